@@ -203,6 +203,8 @@ def _more_rounds(result: Verdict, finished: FinishedTask) -> NextStep | None:
     losses, values = _last_change(finished.curve, "loss"), _last_change(finished.curve, metric)
     if losses is None or values is None or losses.after >= losses.before - NEGLIGIBLE * abs(losses.before):
         return None
+    if has_levelled_off([post["loss"] for entry in finished.curve if "loss" in (post := stage_metrics(entry, "post"))]):
+        return None
     planned, done = task.specification.rounds, finished.curve[-1]["number"]
     if task.round < planned and not was_cancelled(task):  # `patience` has stopped it, and would do so again
         return None
@@ -216,6 +218,18 @@ def _more_rounds(result: Verdict, finished: FinishedTask) -> NextStep | None:
     change = f"from {format_metric(metric, values.before)} to {format_metric(metric, values.after)}"
     reason = f"In the last rounds, this site's test {metric} was still improving, {change}."
     return NextStep(kind="rounds", settings={"rounds": rounds}, reason=reason, caution="")
+
+
+def has_levelled_off(losses: Sequence[float]) -> bool:
+    """Whether a loss has stopped falling within the last third of the rounds; False with fewer than two values.
+
+    The mean of the last third can be well below that of the middle third long after the minimum.
+    """
+    if len(losses) < 2:
+        return False
+    part = max(1, len(losses) // 6)
+    before, after = fmean(losses[-2 * part : -part]), fmean(losses[-part:])
+    return after >= before - NEGLIGIBLE / 2 * abs(before)
 
 
 @dataclass(frozen=True, slots=True)

@@ -124,8 +124,9 @@ def _sum_notes(specification: TaskSpecification, terms: Terms) -> Iterator[str]:
         yield "Warning: a site's sums without noise can show the whole row of a person with a rare value."
     elif fewest < expected:
         yield (
-            f"The task may start with only {fewest} of {expected} sites, and none can join after its first round: "
-            f"with participants = {expected}, min_participants = {expected} waits for all."
+            f"The task may start with only {fewest} of {expected} sites, and none can join after its first round. "
+            f"To wait for all, give a trial --min-participants {expected}, or set participants and min_participants "
+            f"to {expected} in the task file or network.toml."
         )
 
 

@@ -1,6 +1,7 @@
 """The sentences and the table of the one-screen report on a user's dataset. They are made from `Report.to_json`."""
 
 import itertools
+import re
 import shlex
 from collections.abc import Sequence
 from math import sqrt
@@ -10,7 +11,7 @@ from bflnode.fl.scoring.intervals import CONFIDENT
 from bflnode.node.api.comparison_text import METRICS, is_withheld
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.site_model_text import is_result_suitable
-from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, ModelScore
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, ModelScore
 from bflnode.node.api.site_scores import mean_metric, scored_metrics
 
 from .demo_summary import Json, Table
@@ -47,6 +48,47 @@ def counts_text(samples: SampleCounts, options: Json) -> str:
 def warning_lines(samples: SampleCounts, source: str) -> list[str]:
     """All warnings of the reader, without the data's path. Any of them may invalidate the scores, as leakage does."""
     return [note.removeprefix(f"{source[source.find('/') :]}: ") for note in samples["notes"]]
+
+
+def is_class_count(note: str) -> bool:
+    """Whether a note only lists the classes that were found, which every folder of images or table of texts gets."""
+    return re.match(r"the new task gets \d+ classes,", note) is not None
+
+
+def absence_lines(report: Json) -> list[str]:
+    """A warning for each site that delivered no update in some rounds of the first task.
+
+    Sites that screening expelled have their own line. A round without an aggregation says nothing about one site.
+    """
+    rounds = [line for line in report["rounds"] if not line.get("task")]
+    delivered = [
+        {one["node"] for one in line["payments"] if one["exclusion"] not in ("no_commit", "no_reveal", "unavailable")}
+        for line in rounds
+        if line["aggregator"]
+    ]
+    barred, lines = {line["node"] for line in report.get("screening", ()) if line["is_barred"]}, []
+    for name in (line["node"] for line in report["balances"] if line["node"] not in barred):
+        if missed := sum(name not in names for names in delivered):
+            text = f"Warning: {name} missed {missed} of {len(rounds)} rounds."
+            scores = report.get("models", {}).get(name, {}).get("scores", ())
+            own = next((score["round"] for score in scores if score["kind"] == PERSONALISED), None)
+            if own and name not in delivered[-1] and own < rounds[-1]["number"]:
+                text += f" Its personalised model is from round {own}."
+            lines.append(text)
+    return lines
+
+
+def embedding_cache_text(report: Json) -> str:
+    """Where a testnet with an encoder has left data outside its folder; empty for other testnets."""
+    options = report["options"]
+    if not (options["encoder"] or options["agreed"].get("encoder") or " + " in report["chain"].get("model", "")):
+        return ""
+    from bflnode.fl.encoders.cache import cache_folder
+
+    return (
+        f"The cache {cache_folder()} keeps the data's embeddings, which are as confidential as the data: "
+        "`bflnode encoder clear-cache` deletes them."
+    )
 
 
 def main_metric(report: Json) -> str:

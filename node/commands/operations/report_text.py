@@ -66,15 +66,16 @@ def _print_trial(report: dict[str, Any]) -> None:
     options, chain = report["options"], report["chain"]
     paragraph(trial.counts_text(report["samples"], options))
     warnings = trial.warning_lines(report["samples"], options["data"])
-    if warnings and "timings" in report and _has_one_stream():
+    if not all(map(trial.is_class_count, warnings)) and "timings" in report and _has_one_stream():
         warnings = ["Read the notes on the data above, from before training: they may affect these scores."]
     for line in warnings:
         facts([("", line)])
     paragraph(trial.table_title(report))
     table(*trial.site_table(report))
+    absences = trial.absence_lines(report)
     limits = trial.noise_text(report), trial.few_samples_text(report), trial.local_only_text(report)
     screening = (_screening_text(line, options) for line in report["screening"])
-    for text in filter(None, (*limits, *screening, *chain["remarks"], *site_warnings(report["models"]))):
+    for text in filter(None, (*absences, *limits, *screening, *chain["remarks"], *site_warnings(report["models"]))):
         paragraph(text)
     _print_advice(report)
     for check in (check for check in report["checks"] if not check["ok"]):
@@ -103,7 +104,7 @@ def _print_advice(report: dict[str, Any]) -> None:
 
 def print_report(report: dict[str, Any]) -> None:
     """Print a report in full, as `Report.to_json` gives it."""
-    from bflnode.node.testnets.trial_summary import counts_text
+    from bflnode.node.testnets.trial_summary import absence_lines, counts_text
 
     chain, options = report["chain"], report["options"]
     clusters = "chosen by the data" if chain.get("adapts_clusters") else options["clusters"]
@@ -132,6 +133,8 @@ def print_report(report: dict[str, Any]) -> None:
         facts(selection_facts(selection))
     for remark in chain.get("remarks", ()):
         paragraph(remark)
+    for absence in absence_lines(report) if source else ():
+        paragraph(absence)
     _print_balances(report["balances"])
     for line in report.get("screening", ()):
         paragraph(_screening_text(line, options))

@@ -576,11 +576,15 @@ def resume(directory: Path, as_json: bool, is_full: bool = False) -> None:
 
 
 def _show_run(report: dict[str, Any], keep: Path | None, *, as_json: bool, is_full: bool, remark: str = "") -> None:
+    from bflnode.node.testnets.trial_summary import embedding_cache_text
+
     from .report_text import print_report, print_summary
 
     emit(report, as_json, print_report if is_full else print_summary)
     if remark and not as_json:
         paragraph(remark)
+    if not as_json and (cache := embedding_cache_text(report)):
+        paragraph(cache)
     if keep is not None and not as_json and not _show_export(report, keep):
         paragraph(
             f"kept in {keep}: inspect it with "

@@ -17,8 +17,11 @@ if TYPE_CHECKING:
     from bflnode.node.api.learning_types import JournalEntry, Model
 
 
-def print_summary(found: "Model", curve: "Sequence[JournalEntry]") -> None:
-    """One screen about a task's current model. Until it has final scores, the learning curve stands in for them."""
+def print_summary(found: "Model", curve: "Sequence[JournalEntry]", restart: str = "") -> None:
+    """One screen about a task's current model. Until it has final scores, the learning curve stands in for them.
+
+    `restart` is the command that continues the home's testnet, if that is stopped.
+    """
     site = found.get("site")
     if site is not None and site["status"] == "scored":
         _print_scores(site)
@@ -33,7 +36,7 @@ def print_summary(found: "Model", curve: "Sequence[JournalEntry]") -> None:
         verdict = None if site is None else site.get("verdict")
         for text in filter(None, (worth(curve, verdict), site and site_model_text.status_text(site))):
             paragraph(text)
-        paragraph(with_home(f"Next step: {_unscored_step(found)}."))
+        paragraph(with_home(f"Next step: {_unscored_step(found, restart)}."))
     for text in (*found.get("cautions", ()), *(site["warnings"] if site else ())):
         warn(text)
     if site is not None:
@@ -94,10 +97,10 @@ def _scored_step(site: SiteModels) -> str:
     return f"use it with `{command}`"
 
 
-def _unscored_step(found: "Model") -> str:
+def _unscored_step(found: "Model", restart: str) -> str:
     site = found.get("site")
     if found.get("is_initial") or (site is not None and site["status"] == "training"):
-        return "follow the training with `bflnode journal`"
+        return f"continue the training with `{restart}`" if restart else "follow the training with `bflnode journal`"
     return f"export it with `bflnode model export --task {found['task'][:12]}`"
 
 

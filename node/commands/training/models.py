@@ -116,12 +116,15 @@ def model_list(
             with suppress(QuestionError):  # an analysis has files, but no model
                 found = _checked(home, reader.model(task=task))
                 curve = reader.learning_curve(found["task"])
-        label = labels_of(reader, home)
+        label, is_running = labels_of(reader, home), reader.is_running
         title = task_labels(reader).get(answer[0].get("task", "")) if answer else None
     if title and not as_json:
         paragraph(f"task {title}")
     if found is not None and not is_full:
-        print_summary(found, curve)
+        from bflnode.node.testnets.running.resuming import restart_command
+
+        is_stopped_testnet = not is_running and home.is_in_testnet()
+        print_summary(found, curve, restart_command(home.root.resolve().parent) if is_stopped_testnet else "")
         paragraph(f"--full lists the task's {len(answer)} files, and the command for each score.")
         return
     emit(answer, as_json, partial(_show_models, label=label, is_full=is_full))

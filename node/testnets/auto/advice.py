@@ -12,6 +12,7 @@ from bflnode.node.api.site_scores import common_next_step, commonest_step
 from bflnode.node.config.home import HomeError, expanded
 from bflnode.node.formatting import listed
 from bflnode.node.founding.sites import NETWORK_FILE, Wish, stated_settings
+from bflnode.node.state.next_step import has_levelled_off
 from bflnode.node.tasks.task_file import AUTO, flatten, nest
 from bflnode.node.testnets.demo_summary import Json
 from bflnode.node.testnets.folder import TestnetOptions
@@ -43,6 +44,8 @@ def trial_advice(report: Json) -> Advice:
     verdicts = [site["verdict"] for site in sites.values() if site.get("verdict")]
     if not verdicts or any(map(is_withheld, verdicts)):
         return Advice()
+    if not _supports_more_rounds(report):
+        sites = {name: _without_more_rounds(site) for name, site in sites.items()}
     names, step = commonest_step(sites)
     untried = {} if options.is_auto else options.auto_settings
     if encoder := untried.get("encoder"):
@@ -58,6 +61,25 @@ def trial_advice(report: Json) -> Advice:
         return _advice(report, _cause(names, step), step["settings"])
     losers = [name for name in names if not sites[name].get("prefers_boosting")]
     return _without_noise(report, losers) if losers and report["chain"]["epsilon"] else Advice(common_next_step(sites))
+
+
+def _supports_more_rounds(report: Json) -> bool:
+    """One site's curve is noisy, so the sites' mean test loss decides. Without that curve, the majority does."""
+    means = (line["metrics"].get("post", {}) for line in report.get("rounds", ()) if line["task"] == 0)
+    losses = [mean["loss"] for mean in means if "loss" in mean]
+    if losses[1:]:
+        return not has_levelled_off(losses)
+    return 2 * sum(map(_names_more_rounds, report["models"].values())) > len(report["models"])
+
+
+def _names_more_rounds(site: Json) -> bool:
+    return bool(site.get("next_step") and site["next_step"]["kind"] == "rounds")
+
+
+def _without_more_rounds(site: Json) -> Json:
+    reason = "The sites' learning curves together do not show that more rounds would help."
+    step = NextStep(kind="none", settings={}, reason=reason, caution="")
+    return {**site, "next_step": step} if _names_more_rounds(site) else site
 
 
 def _do_better(names: list[str]) -> str:

@@ -39,7 +39,7 @@ class DataFacts:
 
     Attributes:
         sites: the number of sites that train.
-        rows: the rows of all sites' tables together; 0 for other data.
+        rows: the rows with an outcome in all sites' tables together; 0 for other data.
         schema: the table's schema, as drafted for trees; None if free text is its only input.
         text_columns: the table's columns of free text, the one with the most text first.
         image_side: the longer side of a typical image file, in pixels; 0 for other data.
@@ -112,7 +112,9 @@ def _text_column(facts: DataFacts, given: Mapping[str, Any]) -> str:
 def _for_table(facts: DataFacts, schema: Schema, given: Mapping[str, Any]) -> ModelChoice:
     is_large = facts.rows >= MIN_TREE_ROWS
     if not is_large and "depth" not in given:
-        return ModelChoice(f"it takes trees from {MIN_TREE_ROWS:,} rows on, and the data has {facts.rows:,}")
+        return ModelChoice(
+            f"it takes trees from {MIN_TREE_ROWS:,} rows on, and the data has {facts.rows:,} with an outcome"
+        )
     depth = tree_depth(schema, MAX_TREE_DEPTH)
     obstacle = trees_obstacle(facts.sites, len(schema.class_names), schema)
     if given.get("epsilon"):
@@ -126,7 +128,7 @@ def _for_table(facts: DataFacts, schema: Schema, given: Mapping[str, Any]) -> Mo
         )
     if obstacle:
         return ModelChoice(f"it passed over boosted trees: {obstacle}")
-    reason = f"the data has {facts.rows:,} rows" if is_large else "only trees have a depth"
+    reason = f"the data has {facts.rows:,} rows with an outcome" if is_large else "only trees have a depth"
     wanted = {
         "architecture": TREES,
         "rounds": TREE_ROUNDS,

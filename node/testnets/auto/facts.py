@@ -1,7 +1,7 @@
 """Inspects a trial's data for `choose_model`, before the task exists."""
 
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from itertools import islice
@@ -13,16 +13,17 @@ from bflnode.fl.images.listing import list_images
 from bflnode.fl.images.reader import ImageReader
 from bflnode.fl.models.forest import TREES
 from bflnode.fl.support.progress import Progress
+from bflnode.fl.tables.draft.categories import MAX_LEVELS
 from bflnode.fl.tables.draft.draft_options import DraftOptions
-from bflnode.fl.tables.draft.drafting import MAX_CLASSES, MAX_LEVELS, drafted
+from bflnode.fl.tables.draft.drafting import MAX_CLASSES, drafted
 from bflnode.fl.tables.draft.mapped_values import with_mapped_names, with_mapped_values
 from bflnode.fl.tables.draft.semantics import is_free_text
 from bflnode.fl.tables.loading import TableOptions, draft_site, read_site
 from bflnode.fl.tables.schemas.persons import is_personal
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.fl.tables.schemas.translation import distinct
+from bflnode.fl.tables.schemas.translation import NOTHING, distinct
 from bflnode.fl.tables.sites import common_schema
-from bflnode.fl.tables.values.table import Table
+from bflnode.fl.tables.values.table import Column, Table
 from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.node.data.datasets import IMAGES, TABLE
 from bflnode.node.founding.sites import Site, Wish, draft_options, model_settings
@@ -33,6 +34,9 @@ from .choice import DataFacts
 
 SAMPLED_IMAGES = 9
 """Images of each dataset that are decoded to find the typical size."""
+
+MIN_TEXT_SHARE = 0.1
+"""A text column needs a value in this proportion of the rows with an outcome, since an encoder skips the others."""
 
 
 def read_facts(datasets: Sequence[Site], sites: int, wish: Wish, progress: Progress) -> DataFacts:
@@ -76,14 +80,14 @@ def _table_facts(datasets: Sequence[Site], sites: int, wish: Wish, progress: Pro
     settings = model_settings({**wish.settings, "architecture": TREES, "encoder": "", "text": "", "target": ""})
     reading = TableOptions(unit=wish.unit, schema=settings.columns)
     if settings.columns is not None:
-        rows = sum(read_site(dataset.path, reading, progress).table.rows for dataset in datasets)
-        return DataFacts(sites=sites, rows=rows, schema=_task_schema(settings.columns, wish))
+        stated = _task_schema(settings.columns, wish)
+        rows = _rows_with_outcome(_mapped_tables(datasets, reading, progress), stated.target if stated else wish.target)
+        return DataFacts(sites=sites, rows=rows, schema=stated)
     draft = draft_options(wish, settings)
     reading, tables = replace(reading, target=wish.target, draft=draft), list[Table]()
     try:
         if datasets[1:]:
-            reads = (read_site(dataset.path, reading, progress) for dataset in datasets)
-            tables = [with_mapped_values(with_mapped_names(one.table, one.answers), one.answers.value) for one in reads]
+            tables = list(_mapped_tables(datasets, reading, progress))
             schema = common_schema(tables, wish.target, wish.cuts, options=draft)
         else:
             read, found = draft_site(datasets[0].path, reading, wish.cuts, progress=progress)
@@ -91,15 +95,30 @@ def _table_facts(datasets: Sequence[Site], sites: int, wish: Wish, progress: Pro
     except DatasetError as error:
         tables = tables or [read_site(dataset.path, reading, progress).table for dataset in datasets]
         texts = _sole_texts(max(tables, key=lambda table: table.rows), wish, draft, error)
-        return DataFacts(sites=sites, rows=sum(table.rows for table in tables), text_columns=texts)
+        return DataFacts(sites=sites, rows=_rows_with_outcome(tables, wish.target), text_columns=texts)
     texts = _text_columns(max(tables, key=lambda table: table.rows), wish.target, draft)
     used = {column.name for column in schema.columns}
     return DataFacts(
         sites=sites,
-        rows=sum(table.rows for table in tables),
+        rows=_rows_with_outcome(tables, wish.target),
         schema=with_indicators(schema),
         text_columns=tuple(name for name in texts if name not in used),
     )
+
+
+def _mapped_tables(datasets: Sequence[Site], reading: TableOptions, progress: Progress) -> Iterator[Table]:
+    for dataset in datasets:
+        read = read_site(dataset.path, reading, progress)
+        yield with_mapped_values(with_mapped_names(read.table, read.answers), read.answers.value)
+
+
+def _rows_with_outcome(tables: Iterable[Table], target: str) -> int:
+    """All rows count where the outcome is not a column of the file, as when a column mapping computes it."""
+    return sum(_filled_rows(table.column(target)) if table.has(target) else table.rows for table in tables)
+
+
+def _filled_rows(column: Column) -> int:
+    return int((distinct(column)[1] != NOTHING).sum())
 
 
 def _task_schema(stated: Schema, wish: Wish) -> Schema | None:
@@ -114,8 +133,14 @@ def _task_schema(stated: Schema, wish: Wish) -> Schema | None:
 def _text_columns(table: Table, target: str, draft: DraftOptions) -> tuple[str, ...]:
     draft, lengths = draft.resolve(table, target), dict[str, int]()
     unused = {table.column(target).name, table.unit, *draft.exclude, *draft.categorical, *draft.numeric}
+    fewest = MIN_TEXT_SHARE * _rows_with_outcome([table], target)
     for column in map(table.column, draft.columns) if draft.columns else table.columns:
-        if column.numbers is None and not column.is_date and column.name not in unused:
+        if (
+            column.numbers is None
+            and not column.is_date
+            and column.name not in unused
+            and _filled_rows(column) >= fewest
+        ):
             texts = distinct(column)[0]
             if len(texts) > MAX_LEVELS and is_free_text(texts) and not is_personal(column):
                 lengths[column.name] = sum(map(len, texts))

@@ -15,6 +15,19 @@ def resume_command(folder: Path) -> str:
     return shlex.join(["bflnode", "testnet", "resume", str(folder)])
 
 
+def restart_command(folder: Path) -> str:
+    """The command that continues the stopped testnet in a folder; empty if its run is complete or unreadable."""
+    from bflnode.node.config.home import HomeError
+    from bflnode.node.testnets.folder import load_testnet
+
+    try:
+        if load_testnet(folder).options.is_live:
+            return shlex.join(["bflnode", "testnet", "up", str(folder)])
+    except HomeError:
+        return ""
+    return "" if (folder / REPORT_FILE).exists() else resume_command(folder)
+
+
 @contextmanager
 def advising_to_resume(folder: Path | None) -> Iterator[None]:
     """Add a note to a `KeyboardInterrupt` on the remains of the run; `folder` is None if it is temporary."""

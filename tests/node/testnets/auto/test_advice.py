@@ -95,3 +95,14 @@ def test_repeated_rows_at_any_site_withhold_the_advice():
     report["models"]["node1"] = {"verdict": {"outcome": "cannot tell", "obstacle": "repeated rows"}}
 
     assert trial_advice(report) == Advice()
+
+
+@pytest.mark.parametrize(("last_gain", "is_advised"), [(0, False), (48, False), (70, True)])
+def test_more_rounds_need_a_falling_mean_loss(last_gain, is_advised):
+    report = report_of(Options(data="mine"), "rounds", {"rounds": 140})
+    report["chain"]["epsilon"] = 0
+    report["models"]["node1"] = {"verdict": {"outcome": "better", "obstacle": ""}, "next_step": None}
+    assert trial_advice(report).command == ""  # no curve, and no majority
+    report["rounds"] = [{"task": 0, "metrics": {"post": {"loss": 200 - min(one, last_gain)}}} for one in range(70)]
+
+    assert ("--rounds 140" in trial_advice(report).command) == is_advised

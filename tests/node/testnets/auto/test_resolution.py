@@ -46,7 +46,7 @@ def test_the_printed_settings_give_a_real_network_the_same_trees(caplog):
     Path("network.toml").write_text("\n".join([*printed, rest]))
     assert read_agreement(Path("network.toml")).task == read_agreement(Path("net/network.toml")).task
     assert re.fullmatch(rf"trees/.*/8x{choice.MAX_TREE_DEPTH}", task.specification.architecture)
-    assert "5,000 rows. Trees have no differential privacy" in caplog.text
+    assert "5,000 rows with an outcome. Trees have no differential privacy" in caplog.text
     assert f"Your settings replace its `rounds = {choice.TREE_ROUNDS}`" in caplog.text
 
 
@@ -117,3 +117,16 @@ def test_auto_is_refused_without_own_data_and_in_a_file(options):
     Path("task.toml").write_text('architecture = "auto"')
 
     assert "choose from linear, mlp" in complaint(run("testnet", "init", "-o", "net", *options), 1)
+
+
+def test_rows_without_an_outcome_and_nearly_empty_texts_do_not_count(caplog):
+    rows = (
+        f"{row % 97 / 7},{('no', 'yes', '')[row % 3]}," + f"part {row} was far too hot" * (row < 60)
+        for row in range(6000)
+    )
+    Path("parts.csv").write_text("\n".join(["heat,failed,", *rows]))
+    options = Options(data="parts.csv", target="failed", agreed={"architecture": "auto"})
+
+    assert resolution.with_chosen_model(options, lambda *_: None).agreed == {}
+    assert "the data has 4,000 with an outcome" in caplog.text
+    assert "--text" not in caplog.text

@@ -1,0 +1,47 @@
+"""A trial's warnings, and the commands that they advise."""
+
+import re
+
+import pytest
+
+from bflnode.node.testnets.trial_summary import absence_lines, embedding_cache_text, is_class_count
+from tests.node.command_line import run
+from tests.node.testnets.auto.trials import created, task_of, write_photos, write_table
+
+
+def test_rounds_count_as_missed_also_after_the_task_dropped_the_site():
+    present = {"node": "b", "exclusion": "none"}
+    own = [[{"node": "a", "exclusion": "none"}], [{"node": "a", "exclusion": "no_commit"}], []]
+    report = {
+        "rounds": [{"number": at, "aggregator": "b", "payments": [present, *one]} for at, one in enumerate(own, 1)],
+        "balances": [{"node": "a"}, {"node": "b"}],
+        "models": {"a": {"scores": [{"kind": "global", "round": 3}, {"kind": "personalised", "round": 1}]}},
+    }
+
+    assert absence_lines(report) == ["Warning: a missed 2 of 3 rounds. Its personalised model is from round 1."]
+
+
+def test_only_a_trial_with_an_encoder_names_the_cache(monkeypatch, tmp_path):
+    monkeypatch.setenv("BFLNODE_EMBEDDINGS", str(tmp_path))
+    report = {"options": {"encoder": "", "agreed": {}}, "chain": {"model": "linear/1x1x512/6"}}
+    assert embedding_cache_text(report) == ""
+    report["chain"]["model"] = "resnet18 + linear/1x1x512/6"
+
+    assert str(tmp_path) in embedding_cache_text(report)
+
+
+@pytest.mark.slow
+def test_a_stopped_trial_advises_resume_and_its_class_counts_are_no_warning(tmp_path):
+    testnet = created(tmp_path / "net", *write_photos(tmp_path / "photos"), "-v", 2)
+
+    assert sum(map(is_class_count, testnet.samples["notes"])) == 1
+    assert "bflnode testnet resume" in " ".join(run("model", "list", "--home", testnet.homes[0].root).output.split())
+
+
+@pytest.mark.slow
+def test_the_advised_option_makes_trees_wait_for_all_sites(tmp_path, caplog):
+    options = (*write_table(tmp_path / "parts.csv", 250), "--architecture", "trees", "-v", 5)
+    created(tmp_path / "first", *options)
+    advised = re.search(r"give a trial (\S+) (\d+)", caplog.text).groups()
+
+    assert task_of(created(tmp_path / "second", *options, *advised)).specification.clients_min == 5

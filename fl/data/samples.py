@@ -243,6 +243,7 @@ class Shard:
         rules_out_intensity: whether a new task must have no range, whatever other datasets suggest; not stored.
         dropped: the number of a table's rows that were left out because they have no usable target.
         is_view: whether the data was derived from a registered table. Only a view may lack training samples.
+        text_column: the table's column that a text encoder read; empty for other data, and before version 0.9.0.
     """
 
     train: LabelledData
@@ -256,6 +257,7 @@ class Shard:
     rules_out_intensity: bool = field(default=False, kw_only=True, compare=False)
     dropped: int = field(default=0, kw_only=True)
     is_view: bool = field(default=False, kw_only=True)
+    text_column: str = field(default="", kw_only=True)
 
     def __post_init__(self) -> None:
         if not (len(self.train) or self.is_view) or not len(self.test):
@@ -494,6 +496,7 @@ def save_shard(path: Path, shard: Shard) -> None:
         "class_names": np.array(shard.train.class_names, dtype=np.str_),
     }
     texts = {"schema": shard.schema, "answers": shard.answers, "unit": shard.unit.encode(), "split": shard.split}
+    texts["text_column"] = shard.text_column.encode()
     if shard.preprocessing or shard.preprocessing.version:
         texts[PREPROCESSING_KEY] = TaskManifest(preprocessing=shard.preprocessing).to_bytes()
     if shard.preprocessing.intensity or shard.preprocessing.version:
@@ -528,7 +531,7 @@ def load_shard(path: Path, *, exact: bool = True) -> Shard:
     texts = ("schema", "answers", "unit", "split", PREPROCESSING_KEY, _VERSION_KEY, FOLDER_KEY, _FORM_KEY)
     skipped = () if exact else ("exact", "changes")
     records = [f"{name}_{part}" for name in _RECORD_FIELDS if name not in skipped for part in ("train", "test")]
-    arrays = read_npz(path, (*_SHARD_ARRAYS, *records, *texts, "dropped", "is_view"), is_mapped=True)
+    arrays = read_npz(path, (*_SHARD_ARRAYS, *records, *texts, "dropped", "is_view", "text_column"), is_mapped=True)
     if skipped and "schema" in arrays and "x_test" in arrays and not arrays["x_test"].size:
         return load_shard(path)
     if FOLDER_KEY in arrays:
@@ -554,6 +557,7 @@ def load_shard(path: Path, *, exact: bool = True) -> Shard:
             split=stored["split"],
             dropped=int(dropped),
             is_view="is_view" in arrays,
+            text_column=arrays["text_column"].tobytes().decode(errors="replace") if "text_column" in arrays else "",
         )
 
 

@@ -126,6 +126,14 @@ def installed_checkpoint(spec: EncoderSpec) -> Checkpoint:
     return checkpoint
 
 
+def encoder_notice(spec: EncoderSpec) -> str:
+    """The notice for a model file that refers to this encoder."""
+    return (
+        f"The file does not contain the encoder {spec.name}. To use it on another machine, install the `encoders` "
+        f"extra there and {_fetch_advice(spec)}."
+    )
+
+
 def _fetch_advice(spec: EncoderSpec) -> str:
     if pinned := built_in(spec.digest):
         return f"run `bflnode encoder fetch {pinned.spec.name}`"

@@ -43,6 +43,7 @@ class LabelledTexts:
         findings: warnings for the owner, such as the number of rows that were left out.
         unlabelled: the number of rows that were left out for lack of a text or a label.
         left_out: the number of rows that the column mapping file excludes.
+        column: the name of the texts' column in the file.
     """
 
     texts: list[str]
@@ -52,6 +53,7 @@ class LabelledTexts:
     findings: tuple[Finding, ...]
     unlabelled: int = 0
     left_out: int = 0
+    column: str = ""
 
     def report(self) -> None:
         """Log the warnings."""
@@ -132,6 +134,7 @@ def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
         findings,
         unlabelled=int((~is_used & ~excluded).sum()),
         left_out=int(excluded.sum()),
+        column=text.name,
     )
 
 

@@ -40,6 +40,9 @@ _MARKER = f'{{"{_METADATA}"'.encode()
 
 _STATUS = ("differential_privacy", "unfinished")
 
+_ADDED_KEYS = (*_STATUS, "text_column")
+"""Metadata that files from before version 0.9.0 lack."""
+
 _MAX_HEADER_BYTES = 10**8
 """The limit of the safetensors format."""
 
@@ -64,6 +67,7 @@ class ModelDescription:
         column_mapping: TOML text by which the exporting site reads its tables; empty if they follow the schema.
         differential_privacy: "yes" or "no", with details in brackets; empty in files from before version 0.9.0.
         unfinished: such as "round 2 of 8" if the task had not finished; otherwise empty.
+        text_column: the column from which the exporting site's texts came; empty if unknown.
     """
 
     id: str
@@ -77,6 +81,7 @@ class ModelDescription:
     column_mapping: str = ""
     differential_privacy: str = ""
     unfinished: str = ""
+    text_column: str = ""
 
     @property
     def status(self) -> dict[str, str]:
@@ -99,6 +104,7 @@ def described_header(header: bytes, description: ModelDescription) -> bytes:
         **({"origin": description.origin} if description.origin else {}),
         **({"column_mapping": description.column_mapping} if description.column_mapping else {}),
         **description.status,
+        **({"text_column": description.text_column} if description.text_column else {}),
     }
     return _header({_METADATA: metadata, **json.loads(header[SIZE_PREFIX:])})
 
@@ -117,13 +123,13 @@ def without_description(content: bytes | memoryview) -> bytes | memoryview:
 
 
 def digest_without_status(file: BinaryIO) -> str:
-    """The SHA-256 of any file; for a model, without its `status`, and so as for an earlier version's file."""
+    """The SHA-256 of any file; for a model, without `status` and `text_column`, as for an earlier version's file."""
     start = file.read(SIZE_PREFIX + len(_MARKER))
     if start[SIZE_PREFIX:] == _MARKER and len(start) < header_size(start) <= _MAX_HEADER_BYTES:
         start += file.read(header_size(start) - len(start))
         with suppress(ValueError, AttributeError, RecursionError):
             entries = json.loads(start[SIZE_PREFIX:])
-            kept = {key: text for key, text in entries[_METADATA].items() if key not in _STATUS}
+            kept = {key: text for key, text in entries[_METADATA].items() if key not in _ADDED_KEYS}
             if kept != entries[_METADATA]:
                 start = _header(entries | {_METADATA: kept})
     digest = hashlib.sha256(start)
@@ -198,9 +204,9 @@ def _description(metadata: dict[str, Any]) -> ModelDescription:
     version = max(FIRST_VERSION, int(metadata.get("input_version", FIRST_VERSION)))
     rates = ClassRates.from_json(json.loads(metadata["class_rates"]), names) if "class_rates" in metadata else None
     origin, mapping = str(metadata.get("origin", "")), str(metadata.get("column_mapping", ""))
-    status = (str(metadata.get(key, "")) for key in _STATUS)
+    added = (str(metadata.get(key, "")) for key in _ADDED_KEYS)
     return ModelDescription(
-        metadata["id"], metadata["architecture"], names, schema, manifest, version, rates, origin, mapping, *status
+        metadata["id"], metadata["architecture"], names, schema, manifest, version, rates, origin, mapping, *added
     )
 
 

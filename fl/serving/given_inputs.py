@@ -3,6 +3,7 @@
 import logging
 import os
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -11,6 +12,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.manifest import Preprocessing
 from bflnode.fl.data.samples import MAX_UNSCALED
+from bflnode.fl.tables.readers.formats import TABLE_SUFFIXES, format_suffix
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import MAX_NAMED_COLUMNS
 
@@ -30,6 +32,12 @@ OWN_MODEL_ADVICE = (
 def is_path(value: object) -> bool:
     """Whether a value can name a file."""
     return isinstance(value, str | os.PathLike)
+
+
+def looks_like_file(text: str) -> bool:
+    """Whether a text names an existing file, or ends like a table's file name."""
+    exists = os.path.isfile(text)  # noqa: PTH113 - Path's raises for a long text
+    return exists or format_suffix(Path(text)) in TABLE_SUFFIXES
 
 
 def is_text_table(inputs: Any) -> bool:

@@ -4,7 +4,6 @@ Importing this imports torch. How its file is read is in `model_file`.
 """
 
 import logging
-import os
 from collections.abc import Iterable, Iterator
 from itertools import chain
 from pathlib import Path
@@ -38,7 +37,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse
 
 from .blocks import in_blocks
-from .given_inputs import array_tensor, input_advice, is_path, is_text_table, sample_warnings
+from .given_inputs import array_tensor, input_advice, is_path, is_text_table, looks_like_file, sample_warnings
 from .unlabelled import Unlabelled, read_unlabelled, takes_text
 from .unlabelled_text import encode_text_column
 
@@ -64,11 +63,13 @@ class LoadedModel(nn.Module):
         column_mapping: the mapping of the site's dataset, which `read` applies; from a home or from `model export`.
         differential_privacy: the file's statement, which starts with "yes" or "no"; empty if it has none.
         unfinished: such as "round 2 of 8" if the task had not finished when the file was written; otherwise empty.
+        text_column: the column of the training texts, which is read from tables by default; empty if unknown.
     """
 
     origin = ""
     differential_privacy = ""
     unfinished = ""
+    text_column = ""
     column_mapping = b""
     class_rates: ClassRates | None = None
     _logit_offsets: torch.Tensor | None = None
@@ -214,11 +215,12 @@ class LoadedModel(nn.Module):
                 self.column_mapping,
                 preprocessing=self.preprocessing,
                 text=text,
+                trained_column=self.text_column,
                 encoder=self._encoder,
             )
         table = Path(source) if is_path(source) else memory_table(source)
         if table is not None and self._encoder is not None and is_text_model:
-            return Unlabelled.of_rows(*encode_text_column(table, text, self._encoder, silent))
+            return Unlabelled.of_rows(*encode_text_column(table, text, self._encoder, silent, trained=self.text_column))
         if table is not None and self.schema is not None:
             return Unlabelled.of_rows(read_rows(table, self.schema, self.column_mapping, mapping=mapping))
         raise DatasetError(f"cannot read this {type(source).__name__}: {self._advice()}")
@@ -302,7 +304,7 @@ class LoadedModel(nn.Module):
         assert self._encoder is not None, "callers check that the model takes text"
         if not isinstance(inputs, Iterable):
             raise ValueError(self._advice())
-        if isinstance(inputs, str) and os.path.isfile(inputs):  # noqa: PTH113 - Path's raises for a long text
+        if isinstance(inputs, str) and looks_like_file(inputs):
             _log.warning("%r is classified as a text: to read that file, give pathlib.Path(%r)", inputs, inputs)
         texts = [inputs] if isinstance(inputs, str) else list(inputs)
         if not all(isinstance(text, str) for text in texts):

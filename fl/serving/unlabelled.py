@@ -78,6 +78,7 @@ def read_unlabelled(
     keep: tuple[str, ...] = (),
     encoder: Encoder | None = None,
     intensity: Intensity | None = None,
+    trained_column: str = "",
 ) -> Unlabelled:
     """Read samples to classify.
 
@@ -92,6 +93,7 @@ def read_unlabelled(
         keep: columns that the caller will copy from the table.
         encoder: the task's encoder, if it is loaded already.
         intensity: the range of the training images, for a model whose task has none.
+        trained_column: the text column of the training data, which is the default for `text` in a table.
 
     Raises:
         DatasetError: it holds nothing that the model takes; says what to do.
@@ -114,7 +116,7 @@ def read_unlabelled(
             lines = read_lines(path)
             embeddings = encoder.encode_texts(lines, progress)
             return Unlabelled("line", range(1, len(lines) + 1), embeddings, text_flags=encoder.text_flags(lines))
-        return Unlabelled.of_rows(*read_flagged_rows(path, text, encoder, progress, keep))
+        return Unlabelled.of_rows(*read_flagged_rows(path, text, encoder, progress, keep, trained=trained_column))
     if text:
         raise DatasetError("this model has no text encoder: leave out --text")
     if schema is not None and suffix != ARRAY_SUFFIX:

@@ -12,9 +12,11 @@ from bflnode.fl.tables.checks.questions import open_questions
 from bflnode.fl.tables.loading import Rows, table_mapping
 from bflnode.fl.tables.readers.in_memory import MemoryTable
 from bflnode.fl.tables.readers.reading import read_source
-from bflnode.fl.tables.values.table import SpellingNote
+from bflnode.fl.tables.values.table import SpellingNote, Table
 
 DEFAULT_COLUMN = "text"
+
+_COLUMN_ADVICE = "name the text column with --text, or in Python with `model.read(table, text=COLUMN)`"
 
 MAX_TEXT_FILE_BYTES = 2**26
 """About a million sentences, whose embeddings take 1.5 GB."""
@@ -32,39 +34,54 @@ def read_lines(path: Path) -> list[str]:
 
 
 def read_flagged_rows(
-    path: Path, column: str, encoder: Encoder, progress: Progress, keep: tuple[str, ...] = ()
+    path: Path, column: str, encoder: Encoder, progress: Progress, keep: tuple[str, ...] = (), *, trained: str = ""
 ) -> tuple[Rows, TextFlags]:
     """Encode one column of every row, and flag the truncated and the unreadable texts.
 
-    The default column is `text`, or the only one. The columns in `keep` are looked up first, so that a misspelt name is
-    reported before the slow part.
+    The default column is `trained`, that of the training data; else `text`, or the only one. The columns in `keep` are
+    looked up first, so that a misspelt name is reported before the slow part.
 
     Raises:
         DatasetError: the table cannot be read, or lacks a column.
     """
-    return encode_text_column(path, column, encoder, progress, keep)
+    return encode_text_column(path, column, encoder, progress, keep, trained=trained)
 
 
 def encode_text_column(
-    source: Path | MemoryTable, column: str, encoder: Encoder, progress: Progress, keep: tuple[str, ...] = ()
+    source: Path | MemoryTable,
+    column: str,
+    encoder: Encoder,
+    progress: Progress,
+    keep: tuple[str, ...] = (),
+    *,
+    trained: str = "",
 ) -> tuple[Rows, TextFlags]:
     """`read_flagged_rows`, also for a table in memory."""
     answers = table_mapping(source)[0]
-    names = (answers.column.get(column) or column, *keep) if column else ()
+    usual = answers.column.get(trained) or answers.column.get(DEFAULT_COLUMN) or trained
+    wanted = answers.column.get(column) or column or usual
+    names = (wanted, *keep) if wanted else ()
     table = read_source(source, replace(answers.reading, for_prediction=True, known_names=names), progress)
-    name = column or (table.columns[0].name if len(table.columns) == 1 else DEFAULT_COLUMN)
-    name = answers.column.get(name) or name
-    if not column and not table.has(name):
-        found = printable(", ".join(one.name for one in table.columns))
-        raise DatasetError(
-            f"{table.path}: name the text column with --text, or in Python with `model.read(table, text=COLUMN)`; "
-            f"it has {found}"
-        )
+    name, warnings = (wanted, ()) if column else _default_column(table, usual or DEFAULT_COLUMN)
     for kept in keep:
         table.column(kept)
     texts = table.column(name).verbatim()
     # Questions about a column concern its numbers and dates, which are not parsed here.
     table = replace(table, doubts=tuple(doubt for doubt in table.doubts if doubt.column is None))
     notes = {row: ("the text is empty",) for row, text in enumerate(texts) if not text.strip()}
-    remarks = (*(note for note in table.notes if not isinstance(note, SpellingNote)), *open_questions(table))
+    remarks = (*warnings, *(note for note in table.notes if not isinstance(note, SpellingNote)), *open_questions(table))
     return Rows(table, (), encoder.encode_texts(texts, progress), remarks, notes), encoder.text_flags(texts)
+
+
+def _default_column(table: Table, usual: str) -> tuple[str, tuple[str, ...]]:
+    """The column to classify, with a warning if another may be meant."""
+    present = [table.column(name).name for name in (usual, DEFAULT_COLUMN) if table.has(name)]
+    if len(set(present)) > 1:
+        return usual, (f"classifying the column {usual!r}, not {DEFAULT_COLUMN!r}: to choose, {_COLUMN_ADVICE}",)
+    if present:
+        return present[0], ()
+    if len(table.columns) > 1:
+        found = printable(", ".join(one.name for one in table.columns))
+        raise DatasetError(f"{table.path} has no column {usual!r}: {_COLUMN_ADVICE}; it has {found}")
+    only = table.columns[0].name
+    return only, (f"there is no column {usual!r}, so {only!r} is classified: if that is right, {_COLUMN_ADVICE}",)

@@ -121,13 +121,17 @@ class SiteData:
 
 
 class MisfitError(DatasetError):
-    """A table doesn't fit the schema, for the reasons in `findings`."""
+    """A table doesn't fit the schema, for the reasons in `findings`. `summary` is the message without them."""
 
     def __init__(self, text: str, findings: tuple[Finding, ...]) -> None:
         super().__init__(text)
-        self.findings = findings
+        self.summary, self.findings = text, findings
         for finding in findings:  # for programs, whose traceback is all that their person sees
             self.add_note("\n    ".join([f"{finding.column} {finding.text}".strip(), *finding.answers]))
+
+    def __str__(self) -> str:
+        reasons = (" ".join([one.column, one.text, *(f"`{line}`" for line in one.answers)]) for one in self.findings)
+        return "\n- ".join([self.summary, *map(str.strip, reasons)])
 
 
 @dataclass(frozen=True, slots=True)

@@ -108,6 +108,7 @@ def _with_metadata(
     model.column_mapping = description.column_mapping.encode() if description else b""
     if description is not None:
         model.differential_privacy, model.unfinished = description.differential_privacy, description.unfinished
+        model.text_column = description.text_column
     if model.unfinished:
         _log.warning("%s", unfinished_warning(printable(model.unfinished)))
     assumed = description.class_rates if description else None

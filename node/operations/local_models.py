@@ -30,6 +30,7 @@ from bflnode.node.api.wait_types import FINAL_SCORING, download_text, phase_text
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import summary
+from bflnode.node.data.model_files import task_model_of
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.formatting import printable
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -312,6 +313,17 @@ def column_mapping(home: Home, task: str) -> bytes:
         return SiteMapping.of(load_shard(own_data(home, found), exact=False))
     except DatasetError:
         return b""
+
+
+def text_column(home: Home, found: Model) -> str:
+    """The column from which this home read the texts for a model's task; empty if it has none."""
+    encoder = task_model_of(found).manifest.preprocessing.encoder if found["defines_inputs"] else None
+    if encoder is None or encoder.modality != "text":
+        return ""
+    try:
+        return load_shard(own_data(home, found), exact=False).text_column
+    except DatasetError:
+        return ""
 
 
 def dataset_file(home: Home, name: str) -> Path:

@@ -235,6 +235,8 @@ class Predictor:
         description = checked_model(content)[1]
         assert description is not None, "a personalised export is described"
         description = self._with_status(description)
+        if self.dataset is not None and self.dataset.text_column and self.preprocessing.encoder is not None:
+            description = replace(description, text_column=self.dataset.text_column)
         description = replace(description, id=content_id(weights), architecture=self.model.id, origin=self.origin)
         return with_description(weights, replace(description, class_rates=self._assumed_rates(content)))
 

@@ -1,6 +1,7 @@
 """Hands a training task's models to a program, with the class rates that it has."""
 
 from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -9,6 +10,7 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import BFLN_TERMS, SECOND_TRAINING_VERSION, terms_in_force, training_version
 from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE, ClassRates, GivenRates, equal_rates_notice
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.models.model_file import ModelDescription
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.selection_types import BEST
@@ -22,6 +24,7 @@ from bflnode.node.operations.local_models import (
     current_model,
     stored_path,
     task_records,
+    text_column,
     wait_for_baselines,
 )
 from bflnode.node.operations.own_predictor import (
@@ -79,6 +82,10 @@ def _check_cluster(site: str | None, which: str, cluster: object) -> None:
         raise SettingsError("`cluster` selects a shared model, not a site's own: leave out `site` and `which`")
 
 
+def _description(home: Home, found: Model) -> ModelDescription:
+    return replace(complete_description(found, ()), text_column=text_column(home, found))
+
+
 class Delivery:
     """The models behind `TrainingResults`, whose methods describe the arguments. Callers translate the errors."""
 
@@ -114,7 +121,7 @@ class Delivery:
             model = load_model(content, "", code, self._sites.home)
             return self._with_local_tensors(model, home, which)
         found = self._result(home, best, cluster)
-        description = complete_description(found, ())
+        description = _description(home, found)
         is_site_view = site is not None or which not in ("", GLOBAL)
         if rates is not None:
             wanted = self._given_rates(found, site, rates)
@@ -176,7 +183,7 @@ class Delivery:
             exported_kind(self._received(home), which)
             return self._site_file(home, which)
         found = self._result(home, best, cluster)
-        content = self._described(found)
+        content = self._described(home, found)
         if rates is None:
             if complete_description(found, ()).class_rates is not None:
                 self._report(equal_rates_notice("give `class_rates` to save() or to load_model()"))
@@ -284,7 +291,7 @@ class Delivery:
         if which:
             return site_model_file(home, self._task["id"], which, self._warn)
         found = self._received(home)
-        content = self._described(found)
+        content = self._described(home, found)
         if not found["has_prior"] or not (found["defines_inputs"] or own_module(found)):
             return content
         if site := found.get("site"):
@@ -304,9 +311,9 @@ class Delivery:
         with open_reader(home) as reader:
             return fetch_result(reader, self._task["id"], BEST if best else "", self._report, cluster)
 
-    def _described(self, found: Model) -> bytes:
+    def _described(self, home: Home, found: Model) -> bytes:
         self._report_cautions(found)
-        return with_description(Path(stored_path(found)).read_bytes(), complete_description(found, ()))
+        return with_description(Path(stored_path(found)).read_bytes(), _description(home, found))
 
     def _report_cautions(self, found: Model) -> None:
         for caution in found.get("cautions", ()):

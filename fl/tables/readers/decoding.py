@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import accumulate, pairwise
 from json import detect_encoding
+from pathlib import Path
 from typing import BinaryIO
 
 from bflnode.fl.tables.values.table import Doubt, Remarks, UnreadableTable, Vote
@@ -33,6 +34,22 @@ _SIGNS = "°²³€£§±½¼¾«»“”„‘’‚–—…®©·•"
 _ADVICE = "save the file as 'CSV UTF-8', or name its encoding"
 
 
+class EncodingError(UnreadableTable):
+    """A file whose encoding its owner must name. `advice` completes the message."""
+
+    def __init__(self, fault: str, file: BinaryIO) -> None:
+        super().__init__(f"{fault}: {_ADVICE}")
+        self._western = "latin-1" if _first_fault(file, "cp1252") else "cp1252"  # cp1252 lacks five bytes
+
+    def advice(self, mapping_file: Path) -> str:
+        """The message with the line to write, and its file."""
+        return (
+            f'{self}. For English or Western European text, write the line `encoding = "{self._western}"` into the '
+            f"column mapping file, by default {mapping_file}. Central European text is usually cp1250, Cyrillic "
+            "cp1251, Japanese cp932 and Chinese gb18030"
+        )
+
+
 def encoding_of(file: BinaryIO, given: str | None, remarks: Remarks, *, has_header: bool = False) -> str:
     """The encoding of a whole file, which is read once for this.
 
@@ -52,7 +69,7 @@ def encoding_of(file: BinaryIO, given: str | None, remarks: Remarks, *, has_head
         raise UnreadableTable(f"{encoding!r} is not a known encoding: try utf-8 or cp1252") from None
     row = _first_fault(file, encoding)
     if row and (given or encoding != "utf-8"):
-        raise UnreadableTable(f"row {row} isn't text in {encoding}: {_ADVICE}")
+        raise EncodingError(f"row {row} isn't text in {encoding}", file)
     if row:
         encoding = _code_page(file, row, remarks, has_header=has_header)
     file.seek(0)
@@ -111,7 +128,7 @@ def _code_page(file: BinaryIO, row: int, remarks: Remarks, *, has_header: bool) 
     if margins:
         remarks.structure.votes.append(Vote("encoding", "utf-8" if in_utf8 > not_in_utf8 else page, min(margins)))
     if sum(odd_words[page]) > MAX_ODD * word_count:
-        raise UnreadableTable(f"row {row} isn't text in UTF-8, nor in a known code page: {_ADVICE}")
+        raise EncodingError(f"row {row} isn't text in UTF-8, nor in a known code page", file)
     shown = max(words, key=len, default=b"\xa0").decode(page, "replace")
     remarks.doubts.append(
         Doubt(

@@ -17,8 +17,9 @@ from bflnode.fl.tables.values.cells import Cell
 from bflnode.fl.tables.values.raw import PackedCells
 from bflnode.fl.tables.values.table import Column, Reading, Remarks, Table, UnreadableTable, setting_for
 
+from .decoding import EncodingError
 from .delimited import DelimitedText
-from .formats import PARQUET_SUFFIXES, folder_files, is_part, partition_values
+from .formats import PARQUET_SUFFIXES, folder_files, is_part, partition_values, table_name
 from .gaps import ask_about_days, column_of_numbers
 from .gathering import GatheredColumn, gathered
 from .in_memory import IN_MEMORY, MemoryTable, memory_columns
@@ -61,6 +62,9 @@ def read_table(path: Path, reading: Reading = NOTHING_SAID, progress: Progress =
         ) from None
     except OSError as error:
         raise DatasetError(f"{path} cannot be read ({error.strerror}): check the path") from error
+    except EncodingError as error:
+        mapping_file = path.parent / f"{table_name(path)}.toml"
+        raise DatasetError(f"{path} {error.advice(mapping_file)}") from error
     except UnreadableTable as error:
         raise DatasetError(f"{path} {error}") from error
     if not columns:

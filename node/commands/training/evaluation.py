@@ -157,7 +157,7 @@ def model_eval(
             measured = _measure(home, found, predictor, samples, is_test_split=is_test_split)
     except MisfitError as error:
         show_findings([asdict(finding) for finding in error.findings], is_error=True)
-        raise CommandError(str(error)) from error
+        raise CommandError(error.summary) from error
     except (ValueError, OSError) as error:
         raise model_error(error) from error
     if "applied" in measured:

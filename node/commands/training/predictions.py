@@ -80,7 +80,7 @@ class _Input:
     "--text",
     default="",
     metavar="COLUMN",
-    help="The column that a text encoder reads; default: `text`, or the only one.",
+    help="The column that a text encoder reads; default: the one used in training, `text`, or the only one.",
 )
 @click.option("--sentence", is_flag=True, help="Take INPUT as the text itself, even if it looks like a file name.")
 @click.option(
@@ -217,7 +217,7 @@ def _predict_with_export(
 
     _check_output(output, has_classes=True, needs_classes=False)
     names, schema = model.class_names, model.schema
-    samples = _samples(source, model.input_shape, model.preprocessing, schema, model.column_mapping)
+    samples = _samples(source, model.input_shape, model.preprocessing, schema, model.column_mapping, model.text_column)
     predictions = _predictions(model.prepared_outputs, samples, schema, names, keep=source.keep, rule=rule)
     identity = {
         "id": model.id,
@@ -242,7 +242,7 @@ def _prediction_errors(output: Path | None) -> Iterator[None]:
         yield
     except MisfitError as error:
         show_findings([asdict(finding) for finding in error.findings], is_error=True)
-        raise CommandError(str(error)) from error
+        raise CommandError(error.summary) from error
     except ValueError as error:
         raise model_error(error) from error
     except OSError as error:
@@ -310,8 +310,11 @@ def _site_samples(source: _Input, predictor: "Predictor", schema: "Schema | None
     from bflnode.node.operations.own_predictor import OwnPredictor
 
     answers = predictor.dataset.answers if predictor.dataset else b""
+    column = predictor.dataset.text_column if predictor.dataset else ""
     has_own_loop = isinstance(predictor, OwnPredictor) and predictor.has_own_loop
-    return _samples(source, predictor.input_shape, predictor.preprocessing, schema, answers, has_own_loop=has_own_loop)
+    return _samples(
+        source, predictor.input_shape, predictor.preprocessing, schema, answers, column, has_own_loop=has_own_loop
+    )
 
 
 def _samples(
@@ -320,6 +323,7 @@ def _samples(
     preprocessing: "Preprocessing",
     schema: "Schema | None",
     answers: bytes,
+    trained_column: str,
     *,
     has_own_loop: bool = False,
 ) -> "Unlabelled":
@@ -347,6 +351,7 @@ def _samples(
             progress,
             preprocessing=preprocessing,
             text=text,
+            trained_column=trained_column,
             keep=keep,
             intensity=intensity,
         )

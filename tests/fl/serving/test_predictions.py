@@ -84,6 +84,7 @@ def test_one_patient_in_another_unit_is_asked_about_and_then_understood(tmp_path
         read(tmp_path / "other.csv", other)
     (finding,) = refused.value.findings
     assert finding.answers == ("factor.cholesterol = 38.67",)
+    assert str(refused.value).endswith(f"cholesterol {finding.text} `factor.cholesterol = 38.67`")
     assert refused.value.__notes__[0].endswith("\n    factor.cholesterol = 38.67")
 
     understood = read(tmp_path / "other.csv", other, finding.answers[0].encode())

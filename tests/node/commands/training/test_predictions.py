@@ -2,6 +2,7 @@
 
 import csv
 import re
+from dataclasses import replace
 
 import numpy as np
 import pandas as pd
@@ -17,11 +18,15 @@ from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.data import model_files
 from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.operations.local_models import text_column
 from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.studies.repeats.identity import with_contents
+from bflnode.node.studies.training import _has_model
 from bflnode.storage.blob_store import BlobStore
 from tests.fl.encoders.tiny import DIMENSION, install_tiny, use_store
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
@@ -141,6 +146,48 @@ def test_a_text_model_takes_sentences_lines_and_tables(tmp_path, caplog):
     assert "does not exist" in refusal("predict", "my tickets.csv")
     for given in (("see https://a.example/ " + "long " * 2000,), ("new.csv", "--sentence")):
         assert [one["sample"] for one in read("model", "predict", *given)["predictions"]] == [given[0]]
+
+
+def test_an_export_reads_the_text_column_of_the_training_data(text_task, tmp_path, caplog):
+    home, preprocessing = text_task
+    path, texts = tmp_path / "sms.csv", [f"{TEXTS[row % 2]} it‰Û÷s {row}" for row in range(10)]
+    frame = pd.DataFrame({"v1": ["ham", "spam"] * 5, "v2": texts})
+    frame.to_csv(path, index=False, encoding="cp1252")
+    line, mapping = re.search(r"`(encoding = .*?)`.* (\S+\.toml)", refusal("predict", "sms.csv"), re.DOTALL).groups()
+    (tmp_path / mapping).write_text(line)
+    options = LoadOptions(preprocessing=preprocessing, text="v2", table=TableOptions(target="v1"))
+    save_shard(home.shard, load("table", path, options))
+
+    assert "`bflnode encoder fetch tiny/bert`" in run("model", "export").stdout
+    model = bflnode.load_model("model.safetensors")
+    expected = close_to(model.predict_proba(texts))
+    for given in frame, frame.to_dict("records"), path, {"id": list(range(10)), "text": texts}:
+        assert model.predict_proba(given) == expected
+    assert predicted("sms.csv") == expected
+    assert predicted("sms.csv", "--model", "model.safetensors") == expected
+    assert bflnode.load_model(home.root).text_column == "v2"
+    assert text_column(home, read("model", "get", "-o", "shared.safetensors")) == "v2"
+    assert "name the text column" not in caplog.text
+    for given, warning in (
+        (frame[["v1"]], "no column 'v2', so 'v1' is classified"),
+        (frame.assign(text="other"), "'v2', not 'text'"),
+        ("absent.csv", "give pathlib.Path('absent.csv')"),
+    ):
+        model.predict(given)
+        assert warning in caplog.text
+
+
+@pytest.mark.parametrize("key", ["differential_privacy", "unfinished", "text_column", "column_mapping"])
+def test_a_repeated_request_or_save_ignores_only_the_metadata_that_earlier_versions_lack(key, tmp_path):
+    weights, description = serialize({"bias": np.float32([1, 0])}), ModelDescription("00", HEAD, CLASSES)
+    path, is_same = tmp_path / "start.safetensors", key != "column_mapping"
+    path.write_bytes(model_files.with_description(weights, description))
+    request = with_contents({"initial": path.name}, tmp_path)
+    newer = model_files.with_description(weights, replace(description, **{key: "x"}))
+    assert newer != path.read_bytes()
+    assert _has_model(path, newer) == is_same
+    path.write_bytes(newer)
+    assert (with_contents({"initial": path.name}, tmp_path) == request) == is_same
 
 
 async def test_the_served_file_takes_text_and_names_a_missing_encoder(text_task, tmp_path, monkeypatch):

@@ -372,6 +372,10 @@ def model_export(
         warn("The file contains this site's column mapping, and reads tables with this site's names, units and codes.")
     if form == "safetensors" and found["defines_inputs"] and not as_json:
         click.echo(f"In Python: model = bflnode.load_model({str(output)!r})")
+        if predictor is not None and (encoder := predictor.preprocessing.encoder) is not None:
+            from bflnode.fl.encoders.store import encoder_notice
+
+            click.echo(encoder_notice(encoder))
 
 
 @command_errors()

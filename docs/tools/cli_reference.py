@@ -80,7 +80,8 @@ def _option_tables(command: click.Command, context: click.Context) -> Iterator[s
             yield "\n".join([f"| {heading} | description |", "|---|---|", *rows])
     for option in command.params:
         if isinstance(option, RenamedOption):
-            yield from (f"`{flag}` is the former spelling of `{option.opts[-1]}`." for flag in option.opts[:-1])
+            for flags in (option.opts, option.secondary_opts):
+                yield from (f"`{flag}` is another spelling of `{flags[-1]}`." for flag in flags[:-1])
     if common:
         yield f"[Common options](#common-options): {', '.join(sorted(f'`{option.opts[0]}`' for option in common))}."
 

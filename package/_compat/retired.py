@@ -242,7 +242,6 @@ RETIRED = {
         "SHORT_ID": "node.formatting",
         "duration": "node.formatting",
         "moment": "node.formatting",
-        "percent": "node.formatting",
         "short": "node.formatting",
     },
     "node.commands.console.sending": {

@@ -38,7 +38,7 @@ def read_flagged_rows(
 ) -> tuple[Rows, TextFlags]:
     """Encode one column of every row, and flag the truncated and the unreadable texts.
 
-    The default column is `trained`, that of the training data; else `text`, or the only one. The columns in `keep` are
+    The default column is `text`; else `trained`, that of the training data, or the only one. The columns in `keep` are
     looked up first, so that a misspelt name is reported before the slow part.
 
     Raises:
@@ -58,11 +58,12 @@ def encode_text_column(
 ) -> tuple[Rows, TextFlags]:
     """`read_flagged_rows`, also for a table in memory."""
     answers = table_mapping(source)[0]
-    usual = answers.column.get(trained) or answers.column.get(DEFAULT_COLUMN) or trained
+    usual = answers.column.get(DEFAULT_COLUMN) or answers.column.get(trained) or trained
     wanted = answers.column.get(column) or column or usual
     names = (wanted, *keep) if wanted else ()
     table = read_source(source, replace(answers.reading, for_prediction=True, known_names=names), progress)
-    name, warnings = (wanted, ()) if column else _default_column(table, usual or DEFAULT_COLUMN)
+    is_named = column or answers.column.get(DEFAULT_COLUMN)
+    name, warnings = (wanted, ()) if is_named else _default_column(table, usual or DEFAULT_COLUMN)
     for kept in keep:
         table.column(kept)
     texts = table.column(name).verbatim()
@@ -77,7 +78,7 @@ def _default_column(table: Table, usual: str) -> tuple[str, tuple[str, ...]]:
     """The column to classify, with a warning if another may be meant."""
     present = [table.column(name).name for name in (usual, DEFAULT_COLUMN) if table.has(name)]
     if len(set(present)) > 1:
-        return usual, (f"classifying the column {usual!r}, not {DEFAULT_COLUMN!r}: to choose, {_COLUMN_ADVICE}",)
+        return present[1], (f"classifying the column {DEFAULT_COLUMN!r}, not {usual!r}: to choose, {_COLUMN_ADVICE}",)
     if present:
         return present[0], ()
     if len(table.columns) > 1:

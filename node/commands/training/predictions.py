@@ -80,7 +80,7 @@ class _Input:
     "--text",
     default="",
     metavar="COLUMN",
-    help="The column that a text encoder reads; default: the one used in training, `text`, or the only one.",
+    help="The column that a text encoder reads; default: `text`, the one used in training, or the only one.",
 )
 @click.option("--sentence", is_flag=True, help="Take INPUT as the text itself, even if it looks like a file name.")
 @click.option(

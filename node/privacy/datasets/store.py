@@ -248,7 +248,7 @@ class DatasetStore:
         with self.ledger.locked():
             finish_withdrawal(self)
             stored = without_withdrawn(self, name, shard, source)
-            if pinned and shard.answers:
+            if pinned:
                 stored = replace(stored, shard=self._pinned_form(name, stored.shard, shard.answers, pinned))
             self._set_policy(name, policy.model_copy(update={"unit": shard.unit or policy.unit}), stored.shard)
             self._replace(name, stored.shard)
@@ -256,10 +256,10 @@ class DatasetStore:
 
     def _pinned_form(self, name: str, shard: Shard, mapping: bytes, pinned: Collection[str]) -> Shard:
         """The dataset as it was stored before 0.9.0, if that has a pinned version; otherwise unchanged."""
-        if shard.train.mapped_cells is None and shard.answers == mapping:
+        if shard.train.mapped_cells is None and shard.answers == mapping and not shard.text_column:
             return shard
         for answers in (mapping, without_cells(mapping)):  # the latter after a withdrawal from such a dataset
-            earlier = replace(without_counts(shard), answers=answers)
+            earlier = replace(without_counts(shard), answers=answers, text_column="")
             if self._version_for(name, earlier) in pinned:
                 return earlier
         return shard

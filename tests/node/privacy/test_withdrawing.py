@@ -434,3 +434,12 @@ def test_an_older_dataset_is_restored_with_the_version_that_a_pending_personalis
     discard_pending(store.home, task)
     assert "version 0.8" not in run(*owner.arguments("old", file, encoding, *UNIT, "--force")).stderr
     assert b"Lyon" not in store.load("old").answers
+
+
+def test_an_older_text_dataset_keeps_its_pinned_version(owner):
+    store, shard = owner.store, shard_of(owner.file(people()), schema("age"), "code")
+    store.add("old", shard)
+    version = store.version("old")
+    for pinned in ("another version", version):
+        store.save("old", replace(shard, text_column="note"), store.policy("old"), pinned=[pinned])
+        assert (store.version("old") == version) == (pinned == version)

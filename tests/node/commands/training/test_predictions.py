@@ -170,7 +170,7 @@ def test_an_export_reads_the_text_column_of_the_training_data(text_task, tmp_pat
     assert "name the text column" not in caplog.text
     for given, warning in (
         (frame[["v1"]], "no column 'v2', so 'v1' is classified"),
-        (frame.assign(text="other"), "'v2', not 'text'"),
+        (frame.assign(text="other"), "'text', not 'v2'"),
         ("absent.csv", "give pathlib.Path('absent.csv')"),
     ):
         model.predict(given)

@@ -13,6 +13,9 @@ LARGEST = "site0"
 EQUAL_BOUND, UNEQUAL_BOUND, GAP_BOUND = -0.5, -1, 50
 """The targets: the result's lead in points over one site and over the largest, and the percentage of the gap closed."""
 
+MIN_GAP_POINTS = 0.5
+"""The share of a smaller gap is mostly noise."""
+
 LEGEND = """\
 The result is the global model, scored on each site's distribution. Where sizes are equal, scores are means over the
 sites; otherwise they are the largest site's. Differences are paired by split, and ± is their standard error. A target
@@ -131,7 +134,7 @@ def _gap_closed(cases: dict[str, pd.DataFrame]) -> str:
         return "-"
     total = sum(runs[["result", "pooled", "alone"]] for runs in cases.values())
     gain, gap = total["result"] - total["alone"], total["pooled"] - total["alone"]
-    if not gap.mean() > 0:
+    if not gap.mean() > MIN_GAP_POINTS:
         return "-"
     ratio = gain.mean() / gap.mean()
     shares = 100 * (ratio + (gain - ratio * gap) / gap.mean())
@@ -142,6 +145,7 @@ def target_table(means: pd.DataFrame) -> str:
     lines = [
         ["equal sites: result - alone, worst case", f"≥ {EQUAL_BOUND}"],
         ["equal sites: % of the summed gap to pooled that the result closes", f"≥ {GAP_BOUND}"],
+        ["the same share, on tables only", f"≥ {GAP_BOUND}"],
         ["unequal sites: result - largest alone, worst case", f"≥ {UNEQUAL_BOUND}"],
     ]
     groups = {"development cases": {False}, "confirmation cases": {True}, "all": {False, True}}
@@ -150,7 +154,8 @@ def target_table(means: pd.DataFrame) -> str:
         for name, runs in _by_case(means, AUTO).items():
             if LARGE_CASES[name].only_confirms in wanted:
                 (unequal if LARGE_CASES[name].has_unequal_sizes else equal)[name] = runs
-        cells = _worst(equal, EQUAL_BOUND), _gap_closed(equal), _worst(unequal, UNEQUAL_BOUND)
+        tables = {name: runs for name, runs in equal.items() if LARGE_CASES[name].kind == "table"}
+        cells = _worst(equal, EQUAL_BOUND), _gap_closed(equal), _gap_closed(tables), _worst(unequal, UNEQUAL_BOUND)
         for line, cell in zip(lines, cells, strict=True):
             line.append(cell)
     return table(["target", "bound", *groups], lines)

@@ -15,10 +15,10 @@ TIE_POINTS = 0.1
 """A smaller gain or loss may not show in the rounded scores, so it gets neither colour."""
 
 GROUPS = {
-    "Small sites: images and text": (CASES, ("images", "text")),
-    "Small sites: tables, differential privacy (ε = 2)": (CASES, ("table",)),
-    "Large sites: photographs and text, encoder": (LARGE_CASES, ("images", "text")),
-    "Large sites: tables, trees, no differential privacy": (LARGE_CASES, ("table",)),
+    "Small data: images and text": (CASES, ("images", "text")),
+    "Small data: tables, differential privacy (ε = 2)": (CASES, ("table",)),
+    "Large data: photographs and text, encoder": (LARGE_CASES, ("images", "text")),
+    "Large data: tables, trees, no differential privacy": (LARGE_CASES, ("table",)),
 }
 
 SCORE_COLUMNS = {

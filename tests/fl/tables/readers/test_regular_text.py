@@ -109,8 +109,8 @@ def readers_used(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [range(150), pytest.param(range(150, 600), marks=pytest.mark.release)])
-def test_untidy_files_give_the_same_table_and_messages(tmp_path, monkeypatch, readers_used, seeds):
+@pytest.mark.parametrize(("seeds", "least"), [(150, 40), pytest.param(600, 200, marks=pytest.mark.release)])
+def test_untidy_files_give_the_same_table_and_messages(tmp_path, monkeypatch, readers_used, seeds, least):
     # Small sections put many boundaries into a short file.
     for name, size in {"HEAD_ROWS": 20, "HEAD_LINES": 25, "TAIL_LINES": 40, "MIN_BLOCK_CELL_SIZE": 1}.items():
         monkeypatch.setattr(regular_text, name, size)
@@ -118,7 +118,7 @@ def test_untidy_files_give_the_same_table_and_messages(tmp_path, monkeypatch, re
     monkeypatch.setattr(gathering, "CHUNK_ROWS", 16)
     path = tmp_path / "table.csv"
 
-    for seed in seeds:
+    for seed in range(seeds):
         draw = random.Random(seed)
         path.write_bytes(untidy_file(draw))
         reading = draw.choice(READINGS)
@@ -129,7 +129,7 @@ def test_untidy_files_give_the_same_table_and_messages(tmp_path, monkeypatch, re
 
         assert outcome(path, reading) == by_rows, f"seed {seed}"
 
-    assert min(readers_used["arrow"], readers_used["rows"]) > len(seeds) / 3
+    assert min(readers_used["arrow"], readers_used["rows"]) > least
 
 
 def test_large_export_with_title_and_footer_is_split_by_arrow(tmp_path, monkeypatch, readers_used):

@@ -178,6 +178,7 @@ def test_publishing_takes_a_task_and_recognises_its_plain_file(tmp_path, monkeyp
     home = requester_home(tmp_path / "home", chain, weights)
     read("task", "result", "--described", "-o", tmp_path / "result", "--home", home.root)
     description = ModelDescription(content_id(weights), MODEL.id, CLASSES, input_version=2)
+    description = replace(description, differential_privacy="no (the task trained without it)")
     assert read_model((tmp_path / "result").read_bytes()) == (weights, description)
     check = ("proof", "check", tmp_path / "result.proof", "--genesis", home.genesis_file, "--trusting-period", "any")
     assert read(*check, "--model", tmp_path / "result")["model_file"] == "common model"

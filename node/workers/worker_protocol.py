@@ -361,7 +361,7 @@ class AggregateJob:
         classes: which classes each input's client holds, a bit each, least significant first; only where the rule asks.
         triangle: strict upper triangle of how alike inputs' steps are, where that raises what clusters share; or None.
         step: follows the aggregation, which then has one output.
-        result_clusters: the clusters whose members make the common model, if the chain names them.
+        result_clusters: the clusters that are averaged into the global model, if the chain specifies them.
     """
 
     architecture_id: str

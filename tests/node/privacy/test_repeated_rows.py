@@ -14,6 +14,7 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.repeated_rows import has_repeated_rows
 from tests.node.command_line import read, run
 from tests.node.duties.test_final_scoring import scored
+from tests.node.networks import eventually
 from tests.node.nodes import running, until_done
 
 pytestmark = pytest.mark.slow
@@ -43,6 +44,7 @@ async def test_only_the_site_with_copies_gets_no_verdict_and_no_advice(tmp_path,
     async with running(homes) as nodes:
         await until_done(nodes)
         east, west = [await scored(node) for node in nodes]
+        await eventually(lambda: nodes[0].journal.entries()[-1].comparison)
 
     assert (east["verdict"]["obstacle"], west["verdict"]["obstacle"]) == ("repeated rows", "")
     for command in (["model"], ["model", "eval"], ["journal"]):

@@ -271,6 +271,9 @@ class Rules:
     has_stable_groups: bool = False
     """Groups of new tasks survive a late site, a site with one class and an outage. Else these can ruin the result."""
 
+    has_size_allowance: bool = False
+    """Shapley pay of new tasks values a large site's longer update. Else such a site can gain by withholding data."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -372,7 +375,7 @@ _EIGHTH = replace(
 
 _NINTH = replace(_EIGHTH, has_group_models=True, has_third_training_version=True)
 
-_TENTH = replace(_NINTH, has_stable_groups=True)
+_TENTH = replace(_NINTH, has_stable_groups=True, has_size_allowance=True)
 
 _EDITIONS = (Rules(), _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH)
 

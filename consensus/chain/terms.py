@@ -244,6 +244,8 @@ class Terms(Record):
     """Whether each cluster keeps its own model, and its sites when they miss a round; see `rounds.groups`."""
     has_stable_groups: bool = False
     """Whether absent sites count, and only comparable updates form groups; see `groups.roster`. The chain sets it."""
+    has_size_allowance: bool = False
+    """Whether contribution evaluation clips a large site's update less; see `size_allowances`. The chain sets it."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -293,6 +295,7 @@ def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
         terms,
         training_version=version if rules.has_second_training_version and not is_analysis(terms) else 0,
         has_stable_groups=rules.has_stable_groups and terms.has_group_models,
+        has_size_allowance=rules.has_size_allowance and takes_size_allowance(terms),
         screens_mistakes=rules.screens_mistakes and terms.sums is None,
         serves_best_model=rules.serves_best_model and not is_analysis(terms),
         has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0,
@@ -329,6 +332,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "has_loop_module": rules.has_second_training_version,
         "has_group_models": rules.has_group_models,
         "has_stable_groups": rules.has_stable_groups,
+        "has_size_allowance": rules.has_size_allowance,
         "screen": rules.screens_updates,
         "local_training": rules.has_regularised_training,
         "min_steps": rules.has_regularised_training,
@@ -381,6 +385,11 @@ def has_group_models(terms: Terms | None) -> bool:
 def has_stable_groups(terms: Terms | None) -> bool:
     """Whether a task whose terms are in force has group models under the rules of `rounds.groups.roster`."""
     return terms is not None and terms.has_stable_groups
+
+
+def takes_size_allowance(terms: Terms) -> bool:
+    """Whether a task values updates whose norm grows with a site's data: those of gradient training without noise."""
+    return terms.pay is Pay.SHAPLEY and terms.sums is None and not terms.epsilon_milli
 
 
 def manifest_id(terms: Terms | None) -> BlobId:

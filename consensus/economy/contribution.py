@@ -11,9 +11,13 @@ integers. What doesn't: computing a loss, which `fl.aggregate.coalitions` does, 
 import struct
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from math import isqrt
+from statistics import median_low
 from typing import NamedTuple, TypeAlias
 
-from bflnode.consensus.chain.terms import LOSS_BYTES
+from bflnode.consensus.chain.specification import PERMILLE
+from bflnode.consensus.chain.task import MOST_MEDIAN_SAMPLES
+from bflnode.consensus.chain.terms import LOSS_BYTES, Terms
 from bflnode.consensus.codec.types import AccountId
 
 RoundPlayers: TypeAlias = tuple[AccountId, ...]
@@ -77,6 +81,23 @@ def coalitions(rounds: Sequence[RoundPlayers], losses: bytes) -> tuple[Coalition
         for members in _one_by_one(rounds[played[place]])
     ]
     return (*ends, *further)
+
+
+def size_allowances(terms: Terms | None, samples: Sequence[int]) -> tuple[int, ...]:
+    """The norm at which each update of a round is clipped for its evaluation, in thousandths of the median norm.
+
+    A large site takes more optimiser steps, and its update grows with about the square root of its data. Nobody can
+    verify a sample count, so the allowance ends at twice the median norm.
+
+    Args:
+        terms: the task's terms in force.
+        samples: the settled round's count for each included client.
+    """
+    if terms is None or not terms.has_size_allowance or not samples:
+        return (PERMILLE,) * len(samples)
+    median = median_low(samples)
+    bounded = (min(max(count, median), MOST_MEDIAN_SAMPLES * median) for count in samples)
+    return tuple(isqrt(PERMILLE**2 * count // median) for count in bounded)
 
 
 def expected_losses(rounds: Sequence[RoundPlayers], losses: bytes) -> int:

@@ -5,7 +5,8 @@ what it started from. So a coalition's model is the mean of all starting points,
 divided by the number of all clients: who took no step changes nothing, bit for bit.
 
 Before that a step is shortened to the median length of the round's steps. Else two clients whose long steps cancel each
-other would each be worth a lot as the last one, and who lengthens its step more than who doesn't.
+other would each be worth a lot as the last one, and who lengthens its step more than who doesn't. A size allowance
+raises that limit for the weights of a client with more data, whose honest step is longer.
 
 Everybody knows the common step of the learning round before, and to go on in its direction helps without any data. So
 what a client does of that counts for nobody: it stays in the model when the client is outside of the coalition.
@@ -58,6 +59,7 @@ class Coalitions:
         received: Sequence[Tensors] = (),
         before: Sequence[Tensors] = (),
         statistics: Collection[str] | None = None,
+        allowances: Sequence[float] = (),
     ) -> None:
         """Measure and add up the steps.
 
@@ -67,6 +69,7 @@ class Coalitions:
             received: what those had received who took part in the learning round before.
             before: what they had received for that.
             statistics: see `statistics_among`.
+            allowances: each client's limit for the norm of its weights' step, in median norms; by default 1.
         """
         self._statistics = statistics_among(sent[0], statistics)
         self._started, self._sent, self._received, self._before = started, sent, received, before
@@ -74,7 +77,7 @@ class Coalitions:
         self._kept: dict[tuple[int, str, int], _Values] = {}
         self._kept_sums = KEPT_BYTES // (np.float64().itemsize * sum(self._sizes.values()) or 1)
         measures, length = self._measured()
-        self._shares = _shortened([(weights, statistics) for weights, statistics, _ in measures])
+        self._shares = _shortened([(own[0], own[1]) for own in measures], allowances or [1.0] * len(sent))
         self._moved = [client for client, own in enumerate(measures) if any(own)]
         self._along = [share[0] * own[2] / (length or 1.0) for share, own in zip(self._shares, measures, strict=True)]
 
@@ -170,12 +173,13 @@ def _mean(models: Sequence[Tensors], name: str, chunk: slice) -> _Values:
     return total / len(models)
 
 
-def _shortened(lengths: Sequence[tuple[float, float]]) -> list[tuple[float, ...]]:
+def _shortened(lengths: Sequence[tuple[float, float]], allowances: Sequence[float]) -> list[tuple[float, ...]]:
     """What is left of each client's steps; see `Coalitions`."""
-    medians = [_median_step(kind) for kind in zip(*lengths, strict=True)]
+    weights, statistics = (_median_step(kind) for kind in zip(*lengths, strict=True))
+    limits = [(allowance * weights, statistics) for allowance in allowances]
     return [
-        tuple(min(1.0, median / length) if length else 1.0 for length, median in zip(own, medians, strict=True))
-        for own in lengths
+        tuple(min(1.0, limit / length) if length else 1.0 for length, limit in zip(own, allowed, strict=True))
+        for own, allowed in zip(lengths, limits, strict=True)
     ]
 
 

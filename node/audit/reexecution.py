@@ -341,7 +341,10 @@ class ValueAudit(_Audit):
         paths, missing = self._find(round_files(self.rounds, wanted[0].round))
         if missing or self._find(scheme.method_files)[1]:
             return 0
-        job = coalitions_job(self.specification, self.rounds, wanted, paths, data, time_s=inf, sums=scheme.sum_task())
+        sums = scheme.sum_task()
+        job = coalitions_job(
+            self.specification, self.rounds, wanted, paths, data, time_s=inf, sums=sums, terms=self.terms
+        )
         result = self._run(self._with_code(job), data)
         assert isinstance(result, CoalitionsResult), result
         for (coalition, loss), computed in zip(claimed, result.losses, strict=True):

@@ -171,7 +171,9 @@ class Valuer:
         paths = {blob: str(await trio.to_thread.run_sync(self._tools.blobs.path, blob)) for blob in blobs}
         sums = await fetch_method(self._tools, duty.specification, duty.terms)
         time_s = max(JOB_S, len(blobs) * duty.specification.model_bytes / AGGREGATED_BYTES_PER_MS / 1000)
-        job = coalitions_job(duty.specification, rounds, chosen, paths, data, time_s=time_s, sums=sums)
+        job = coalitions_job(
+            duty.specification, rounds, chosen, paths, data, time_s=time_s, sums=sums, terms=duty.terms
+        )
         model = await fetch_task_model(self._tools, duty.specification, duty.terms)
         job = replace(job, manifest=manifest_bytes(model), recipe=await approved_recipe(self._tools, duty.task, model))
         found = dict(zip(chosen, (await self._tools.trainer.run(job)).losses, strict=False))

@@ -34,7 +34,7 @@ from bflnode.consensus.chain.genesis import (
 )
 from bflnode.consensus.chain.screen_records import ScreenContext
 from bflnode.consensus.chain.task import LearningRound, Phase, SettledRound
-from bflnode.consensus.chain.terms import has_stable_groups
+from bflnode.consensus.chain.terms import Terms, has_stable_groups
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
     Attest,
@@ -239,10 +239,15 @@ class VirtualChain:
         return 0 if self.header is None else self.header.height
 
     @property
+    def terms_in_force(self) -> Terms | None:
+        """The task's terms as the ledger stores them, with the fields that the chain sets."""
+        task = TASKS.get(self.tree, self._task)
+        return None if task is None else task.terms
+
+    @property
     def has_stable_groups(self) -> bool:
         """Whether a client that is not sampled still counts in its group, and a round may keep the last result."""
-        task = TASKS.get(self.tree, self._task)
-        return task is not None and has_stable_groups(task.terms)
+        return has_stable_groups(self.terms_in_force)
 
     @property
     def is_screening(self) -> bool:

@@ -6,6 +6,7 @@ from math import inf
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import SettledRound
+from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.economy.contribution import Coalition, coalitions, is_complete, packed
 from bflnode.consensus.economy.valuation import players
 from bflnode.node.workers.coalition_jobs import all_files, coalitions_job
@@ -23,6 +24,7 @@ def coalition_losses(
     *,
     manifest: bytes = b"",
     recipe: RecipeRun | None = None,
+    terms: Terms | None = None,
 ) -> bytes:
     """All coalition losses that the ledger requires. The folder holds the rounds' models and the validation set.
 
@@ -37,7 +39,7 @@ def coalition_losses(
         wanted = coalitions(clients, losses)
         while missing := [coalition for coalition in dict.fromkeys(wanted) if coalition not in known]:
             batch = [coalition for coalition in missing if coalition.round == missing[0].round]
-            job = coalitions_job(specification, rounds, batch, paths, data, time_s=inf)
+            job = coalitions_job(specification, rounds, batch, paths, data, time_s=inf, terms=terms)
             try:
                 result = run_job(replace(job, manifest=manifest, recipe=recipe), lambda *_: None, threads=1)
             except (OSError, ValueError) as error:

@@ -265,9 +265,8 @@ class Simulation(ABC):
 
         specification = chain.task.specification
         self._folder.put_model(specification.validation_set.hex(), self._validation)
-        losses = partial(
-            coalition_losses, self._folder, specification, manifest=manifest_bytes(self._model), recipe=approved
-        )
+        manifest, terms = manifest_bytes(self._model), chain.terms_in_force
+        losses = partial(coalition_losses, self._folder, specification, manifest=manifest, recipe=approved, terms=terms)
         return chain.pay_contributions(losses)
 
     @property

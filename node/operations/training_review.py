@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.specification import Combination, TaskSpecification
-from bflnode.consensus.chain.terms import Terms, terms_in_force
+from bflnode.consensus.chain.terms import Terms, takes_size_allowance, terms_in_force
 from bflnode.consensus.codec.record_json import RecordJsonError, parse_record
 from bflnode.fl.train.clipping import variances
 from bflnode.node.api.learning_types import Task
@@ -67,6 +67,11 @@ def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
         yield (
             "Warning: before edition 10, a late site, a site with one class or an outage can change the groups and "
             "ruin the result. If you expect any of these, set clusters = 1, or see `bflnode chain upgrade status`."
+        )
+    if takes_size_allowance(draft.body.terms) and not rules.has_size_allowance:
+        yield (
+            "Warning: before edition 10, Shapley pay clips every update at the median norm, so a large site can earn "
+            "more by withholding data. If the sites differ much in size, see `bflnode chain upgrade status`."
         )
     profile = profile_of(draft.body)
     if not profile.trains_locally or not variances(draft.model.roles.statistics):

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.chain.task import SettledRound
-from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.consensus.codec.types import BlobId, Hash
-from bflnode.consensus.economy.contribution import Coalition
+from bflnode.consensus.economy.contribution import Coalition, size_allowances
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.recipes.module_samples import module_samples
@@ -48,6 +48,7 @@ def coalitions_job(
     *,
     time_s: float,
     sums: SumTask | None = None,
+    terms: Terms | None = None,
 ) -> CoalitionsJob:
     """The job that finds losses of coalitions.
 
@@ -59,13 +60,16 @@ def coalitions_job(
         data: the opened validation set.
         time_s: after which no further loss is begun.
         sums: the task, if its clients sent vectors.
+        terms: the task's terms in force, which decide whether large sites have a size allowance.
     """
     index = wanted[0].round
     number = rounds[index].slot.number
     share = share_of_last_round(specification.momentum_permille / PERMILLE, number)
+    samples = [rounds[index].clients[position].samples for position in rounds[index].included]
+    allowances = (permille / PERMILLE for permille in size_allowances(terms, samples))
     clients = tuple(
-        ValuedClient(paths[model], paths[base], None if before is None else LookAhead(paths[before], share))
-        for model, base, before in _round_clients(rounds, index)
+        ValuedClient(paths[model], paths[base], None if before is None else LookAhead(paths[before], share), allowance)
+        for (model, base, before), allowance in zip(_round_clients(rounds, index), allowances, strict=True)
     )
     size = (len(clients) + 7) // 8
     masks = tuple(one.members.to_bytes(size, "little") for one in wanted)

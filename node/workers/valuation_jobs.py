@@ -42,6 +42,7 @@ def run_coalitions(job: CoalitionsJob, report: Report) -> CoalitionsResult:
             received=[received[now] for now, _ in stayed],
             before=[received[before] for _, before in stayed],
             statistics=chosen.roles.statistics,
+            allowances=[client.allowance for client in job.clients],
         )
         losses: list[int] = []
         end = monotonic() + job.time_s

@@ -729,11 +729,13 @@ class ValuedClient:
     Attributes:
         base_path: what it had received.
         ahead: of that, with a share of 0 where tasks have no momentum; None for who took no part in the round before.
+        allowance: the norm at which its update is clipped, as a multiple of the round's median norm.
     """
 
     model_path: str
     base_path: str
     ahead: LookAhead | None = None
+    allowance: float = 1.0
 
 
 @dataclass(frozen=True, slots=True)

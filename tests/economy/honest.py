@@ -179,7 +179,7 @@ class Learning(Harness):
         data = self.folder / "opened"
         sealed = self.blobs.get(specification.validation_set)
         data.write_bytes(open_samples(sealed, duty.key, architecture(specification.architecture)))
-        return losses_of(specification, rounds, data, self.blobs)
+        return losses_of(specification, rounds, data, self.blobs, duty.terms)
 
     def _path(self, blob: BlobId) -> str:
         return str(self.blobs.path(blob))

@@ -11,7 +11,7 @@ from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import LearningRound, SettledRound
-from bflnode.consensus.chain.terms import Screen, seal_of
+from bflnode.consensus.chain.terms import Screen, Terms, seal_of
 from bflnode.consensus.chain.transaction import AggregateBody, TaskJudge, TaskUnseal, TaskValue
 from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.economy.contribution import coalitions, is_complete, packed, unpacked
@@ -80,11 +80,15 @@ class ValuedChain(LearningChain):
             data = Path(folder) / "samples"
             samples = probe_samples((0, 1) * 20)
             data.write_bytes(serialize_samples(samples.inputs, samples.labels))
-            return losses_of(self._specification, rounds, data, self.blobs)
+            return losses_of(self._specification, rounds, data, self.blobs, all_tasks(self._tree)[0].terms)
 
 
 def losses_of(
-    specification: TaskSpecification, rounds: tuple[SettledRound, ...], data: Path, blobs: BlobStore
+    specification: TaskSpecification,
+    rounds: tuple[SettledRound, ...],
+    data: Path,
+    blobs: BlobStore,
+    terms: Terms | None,
 ) -> bytes:
     """All losses that a task is valued by, of opened samples."""
     losses = b""
@@ -93,7 +97,7 @@ def losses_of(
         for _, wanted in groupby(coalitions(players(rounds), losses), lambda one: one.round):
             chosen = tuple(wanted)
             files = {blob: str(blobs.path(blob)) for blob in round_files(rounds, chosen[0].round)}
-            result = run(coalitions_job(specification, rounds, chosen, files, data, time_s=inf))
+            result = run(coalitions_job(specification, rounds, chosen, files, data, time_s=inf, terms=terms))
             assert isinstance(result, CoalitionsResult)
             found += result.losses
         losses = packed(found)

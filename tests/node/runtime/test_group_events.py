@@ -1,4 +1,4 @@
-"""One task on real nodes has two groups, a late site, a site with one class and a long outage."""
+"""Two groups on real nodes: with a late site, a site with one class and a long outage, and with an own loss."""
 
 import re
 from pathlib import Path
@@ -8,19 +8,37 @@ import pytest
 import torch
 
 from bflnode.consensus.rounds.cluster_choice import MAX_ABSENCE
+from bflnode.consensus.store.tables import SETTLED, all_tasks, settled_key
 from bflnode.fl.models.networks import load_classifier
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.simulation.population import load_data
 from bflnode.fl.tensors.weights import parse
+from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.testnets.homes import load_testnet
 from tests.compat.test_frozen_consortium import assert_reexecuted
 from tests.node.command_line import read, run
+from tests.node.duties.test_own_models import write_recipe
 from tests.node.nodes import by_program, client_of, is_included, running, settled_rounds, until, until_done
 
 pytestmark = pytest.mark.slow
 
 ROUNDS, PATIENCE_S = 30, 600
+
+REGRESSION = """
+import numpy as np
+from torch import nn
+
+def build_model():
+    return nn.Sequential(nn.Flatten(), nn.Linear(64, 16), nn.ReLU(), nn.Linear(16, 1))
+
+def load_data(path, split):
+    with np.load(path) as arrays:
+        return arrays[f"x_{split}"], (arrays[f"y_{split}"][:, None] / 4.5 - 1).astype("float32")
+
+def loss(outputs, targets):
+    return nn.functional.mse_loss(outputs, targets)
+"""
 
 
 def make_homes(folder, digits):
@@ -78,3 +96,37 @@ async def test_groups_and_result_survive_and_the_advised_joint_rounds_fit_both_g
     assert accuracy(0, ROUNDS, 0) > max(0.8, accuracy(0, before.slot.number, 0) - 0.05)
     assert accuracy(1, 3, 1) > accuracy(0, ROUNDS, 1) + 0.1
     assert_reexecuted(read("chain", "verify", "--reexecute", "--home", homes[1].root), 2)
+
+
+async def test_a_model_with_an_own_loss_finds_two_groups_although_every_site_has_one_class(tmp_path):
+    digits = load_data("digits", None).train
+    (sites := tmp_path / "sites").mkdir()
+    for site in range(4):
+        own = digits.take(np.arange(site, len(digits), 4))
+        np.savez(sites / f"node{site}.npz", x=own.inputs, y=own.labels if site < 2 else 9 - own.labels)
+    founding = ("--architecture", "mlp", "--rounds", 1, "--no-control")
+    made = run("testnet", "init", "--sites", sites, "--clients", 3, *founding, "-o", tmp_path / "net")
+    assert made.exit_code == 0, made.output
+    homes, recipe = load_testnet(tmp_path / "net").homes, write_recipe(tmp_path / "own", REGRESSION)
+    for home in homes:
+        RecipeStore(home).add(recipe, ["shard"], sandbox=False)
+    settings = 'name = "own"\nrecipe = "own"\nreward = 0.1\nparticipants = 4\nrounds = 4\nclusters = 2'
+    (tmp_path / "task.toml").write_text(settings)
+    async with running(homes) as nodes:
+
+        async def command(*words):
+            await until_done(nodes, PATIENCE_S)
+            return await by_program(nodes[0], lambda: read(*words, "--home", homes[0].root))
+
+        await command("task", "publish", tmp_path / "task.toml", "--yes")
+        result = await command("task", "result", 1, "-o", tmp_path / "result")
+        await command(*re.search(r"`bflnode (task publish .*?)`", " ".join(result["cautions"]))[1].split(), "--yes")
+        joint = await command("task", "result", 2, "-o", tmp_path / "joint")
+        state = nodes[0].chain.tree
+        task = all_tasks(state)[1]
+        last = SETTLED.get(state, settled_key(task.id, 4))
+
+    clusters = [client_of(last, home.load_account()).cluster for home in homes]
+    assert task.specification.classes == 1
+    assert clusters[0] == clusters[1] != clusters[2] == clusters[3]
+    assert (joint["round"], joint["architecture"]) == (3, result["architecture"])

@@ -156,12 +156,12 @@ def classes_of(labels: Iterable[str], path: Path) -> tuple[str, ...]:
     return names
 
 
-def with_persons(embedded: Shard, texts: Iterable[str], persons: NDArray[np.uint64]) -> Shard:
-    """The embeddings of these texts, split again by person if anybody has written several.
+def with_persons(embedded: Shard, texts: Iterable[str], persons: NDArray[np.uint64], *, always: bool = False) -> Shard:
+    """The embeddings of these texts, split again by person if anybody has written several, or `always`.
 
     Equal texts have equal embeddings, so any of them may stand for a row.
     """
-    if len(np.unique(persons)) == len(persons):
+    if not always and len(np.unique(persons)) == len(persons):
         return embedded
     authors = defaultdict[int, list[int]](list)
     for text, person in zip(texts, persons.tolist(), strict=True):

@@ -24,7 +24,7 @@ from .checks.questions import log_questions, open_questions
 from .checks.rules import check_column_rules, check_row_rules
 from .draft.draft_options import AUTOMATIC, DraftOptions
 from .draft.drafting import DRAFT_WARNING, Draft, drafted
-from .draft.mapped_values import value_mapping, with_mapped_values
+from .draft.mapped_values import value_mapping, with_mapped_names, with_mapped_values
 from .encoding import encoded, encoded_inputs
 from .readers.in_memory import MemoryTable
 from .readers.limits import MAX_DRAFT_COLUMNS
@@ -38,7 +38,7 @@ from .schemas.python_values import texts_by_value
 from .schemas.schema import Schema
 from .schemas.schema_text import toml_key
 from .schemas.translation import NOTHING, Translated, left_out_rows, translated, translated_labels, without_left_out
-from .values.table import Table
+from .values.table import Table, name_key
 
 _log = logging.getLogger(__name__)
 
@@ -270,6 +270,31 @@ def draft_site(
         DatasetError: the file cannot be read, or has no usable target or input.
     """
     return _draft(_read_whole(path, options, progress, is_for_draft=True), options, cuts, names)
+
+
+def draft_as_mapped(
+    path: Path, options: TableOptions, cuts: Sequence[float] = (), progress: Progress = silent
+) -> tuple[Table, Draft]:
+    """As `draft_site`, but with the names of the column mapping, so that the table can be read by both.
+
+    The options may name a renamed column either way.
+    """
+    site = _read_whole(path, options, progress, is_for_draft=True)
+    if not site.answers.column:
+        site, draft = _draft(site, options, cuts)
+        return site.table, draft
+    table = with_mapped_names(without_left_out(site.table, site.answers), site.answers)
+    renamed = {name_key(own): name for name, own in site.answers.column.items() if own and not table.has(own)}
+
+    def mapped(name: str) -> str:
+        return renamed.get(name_key(name), name)
+
+    table = with_mapped_values(replace(table, unit=mapped(table.unit)), site.answers.value)
+    lists: dict[str, Any] = {
+        key: tuple(map(mapped, getattr(options.draft, key))) for key in ("columns", "exclude", "numeric", "categorical")
+    }
+    how = replace(options.draft, time=mapped(options.draft.time), **lists)
+    return table, drafted(table, mapped(options.target), cuts, options=how)
 
 
 def _draft(

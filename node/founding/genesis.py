@@ -25,7 +25,6 @@ from bflnode.node.p2p.transport.hosts import is_loopback
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import unsupported_setting
 from bflnode.node.tasks.conflicts import missing_rule
-from bflnode.node.tasks.venues import FOUNDING
 
 from .member import Member, SignedMember
 from .network_file import Agreement, founding_task
@@ -104,8 +103,10 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     rules, seed = rules_of(edition), int.from_bytes(beacon[:7], "big")
     # `join` must find the genesis again that an earlier release made, whose deadlines did not grow with the model.
     validators = len(network.validating) if rules.has_member_votes else 0
-    venue = replace(FOUNDING, sizes_deadlines=rules.scales_founding_deadlines, validators=validators)
-    task = founding_task(network, agreement.folder, rules, max(1, participants), seed, venue=venue)
+    venue = replace(network.venue, sizes_deadlines=rules.scales_founding_deadlines, validators=validators)
+    validation = agreement.validation
+    sealed = validation.sealed if validation else None
+    task = founding_task(network, agreement.folder, rules, max(1, participants), seed, venue=venue, sealed=sealed)
     task = with_analysis_version(task, rules)
     if network.links.model_fields_set and not venue.sizes_deadlines:
         raise FoundingError(f"edition {edition} does not support links in a founding task: use the latest edition")
@@ -121,7 +122,7 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     pool = network.newcomers * parameters.admission_amount
     stake = STAKE_FACTOR * (escrow + pool + len(accounts) * POCKET)
     admitting = next(signed.member.account for signed in members if signed.member.name == network.admitting)
-    treasury = treasury_account(beacon)
+    requester = admitting if validation else treasury_account(beacon)  # the treasury cannot publish a key
     alternates = rules.has_proposing_tasks and task.body.terms.election is Election.CACC
     genesis = Genesis(
         name=network.name,
@@ -133,7 +134,7 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
         queue=(),
         admission_key=admitting,
         admission_pool=pool,
-        tasks=(GenesisTask(specification, treasury, escrow, task.body.terms, alternates_proposers=alternates),),
+        tasks=(GenesisTask(specification, requester, escrow, task.body.terms, alternates_proposers=alternates),),
         beacon=beacon,
         edition=edition,
         members=tuple(accounts) if network.validators else (),

@@ -48,8 +48,8 @@ class Joining:
     network_key: bytes | None
 
 
-def check_genesis(home: Home, path: Path) -> Joining:
-    """Check a genesis file; writes nothing.
+def check_genesis(home: Home, path: Path, agreement: Agreement | None = None) -> Joining:
+    """Check a genesis file against the home's network file, or else a trial's `agreement`; writes nothing.
 
     Raises:
         HomeError: it isn't what this founder agreed to, or can't be read.
@@ -65,7 +65,7 @@ def check_genesis(home: Home, path: Path) -> Joining:
     if home.chain.exists() and home.load_genesis().chain_id != file.genesis.chain_id:
         raise HomeError(f"{home.root} has the chain of another network already: use another --home")
     own = _own_entry(home, path, file)
-    agreement = read_agreement(home.network_file)
+    agreement = agreement or read_agreement(home.network_file)
     founded = found(agreement, file.members, file.genesis.edition)
     if founded.genesis.chain_id != file.genesis.chain_id:
         raise HomeError(

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Annotated, Any, Self
+from typing import Annotated, Any, ClassVar, Self
 
 import tomli_w
 from pydantic import AfterValidator, Field, model_validator
@@ -27,6 +27,7 @@ from bflnode.consensus.codec.types import MAX_CLIENTS, Hash
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.data.class_names import in_ascii, unknown
 from bflnode.fl.data.samples import Shard, numbered_classes
+from bflnode.fl.dp.linkage import Tokens
 from bflnode.fl.models import architectures
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.sums.newton import DEFAULT_ROUNDS
@@ -48,6 +49,7 @@ from bflnode.node.tasks.inputs import encoder_setting
 from bflnode.node.tasks.publish import (
     Draft,
     Samples,
+    SealedSet,
     draft_recipe,
     draft_with_samples,
     read_samples,
@@ -67,7 +69,7 @@ from bflnode.node.tasks.task_file import (
     Text,
     parse_settings,
 )
-from bflnode.node.tasks.venues import FOUNDING, Venue
+from bflnode.node.tasks.venues import FOUNDING, TRIAL, Venue
 from bflnode.storage.blob_store import BlobStore
 
 _log = logging.getLogger(__name__)
@@ -170,6 +172,8 @@ FounderName = Annotated[Text, Field(min_length=1, max_length=MAX_NAME), AfterVal
 class NetworkFile(TaskSettings):
     """What all founders want alike."""
 
+    venue: ClassVar[Venue] = FOUNDING
+
     founders: Annotated[tuple[FounderName, ...], Field(strict=False, min_length=1, max_length=MOST_FOUNDERS)]
     """The organisations that begin, each by the name that it gives itself."""
     rounds: Rounds = FOUNDING.defaults["rounds"]
@@ -199,7 +203,8 @@ class NetworkFile(TaskSettings):
 
     @model_validator(mode="after")
     def _founding_task(self) -> Self:
-        for _, message in violations(CONFLICTS[Scope.FOUNDING], self):
+        conflicts = tuple(one for one in CONFLICTS[Scope.FOUNDING] if one in self.venue.unsupported)
+        for _, message in violations(conflicts, self):
             raise ValueError(message)
         members = len(self.founders) + self.newcomers
         for key in sorted(self.model_fields_set & {"participants", "min_participants"}):
@@ -218,6 +223,30 @@ class NetworkFile(TaskSettings):
         return self.validators or self.founders
 
 
+class TrialFile(NetworkFile):
+    """The network file of a trial on one machine, which may have Shapley pay."""
+
+    venue: ClassVar[Venue] = TRIAL
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class TrialValidation:
+    """The validation set of a trial with Shapley pay. The admitting founder is the requester, and keeps the key.
+
+    Attributes:
+        samples: the size of the set.
+        people: the hashed identifiers of held-out rows, each with their column.
+    """
+
+    sealed: SealedSet
+    samples: int
+    people: tuple[tuple[str, Tokens], ...] = ()
+
+
+_PENDING = SealedSet(b"pending", Hash(bytes(32)))
+"""Stands for a trial's validation set in the provisional task, which is needed to read the data."""
+
+
 @dataclass(frozen=True, slots=True)
 class Agreement:
     """A network's file, and what follows from it alone.
@@ -228,6 +257,7 @@ class Agreement:
         initial_model: id of that model in hexadecimal; empty where none is named.
         task: what is learnt first, as far as it doesn't depend on who takes part.
         hash: by which founders know that they agree on the same.
+        validation: only in a trial with Shapley pay, once its data has been read.
     """
 
     network: NetworkFile
@@ -235,9 +265,10 @@ class Agreement:
     initial_model: str
     task: Draft
     hash: Hash
+    validation: TrialValidation | None = None
 
 
-def read_agreement(path: Path) -> Agreement:
+def read_agreement(path: Path, kind: type[NetworkFile] = NetworkFile) -> Agreement:
     """Read a network's file.
 
     Raises:
@@ -245,7 +276,7 @@ def read_agreement(path: Path) -> Agreement:
         OrderError: it asks for what can't be learnt.
     """
     content = with_schema_content(read_bytes(path, "network"), path, "network")
-    network = parse_toml(NetworkFile, content, path, "network")
+    network = parse_toml(kind, content, path, "network")
     task, said = provisional_task(network, path.parent), parse_table(content, path, "network")
     initial_model = task.body.specification.initial_model.hex() if network.initial else ""
     if initial_model:
@@ -277,16 +308,24 @@ def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
     return tomli_w.dumps(parse_table(content, path, "network") | places).encode() if places else content
 
 
-def provisional_task(network: NetworkFile, folder: Path) -> Draft:
+def provisional_task(network: NetworkFile, folder: Path, sealed: SealedSet = _PENDING) -> Draft:
     """The founding task before the members and the edition are known; it defines the data that founders need."""
     # The edition is not chosen yet, so no method on sums is a default. A recipe's description stays whole, because
     # founders sign it, and `join` derives the genesis of any edition from their copy of it.
     rules = replace(rules_of(3), has_second_training_version=True)
-    return founding_task(network, folder, rules, len(network.founders) if network.needs_all_updates else 1)
+    participants = len(network.founders) if network.needs_all_updates else 1
+    return founding_task(network, folder, rules, participants, venue=network.venue, sealed=sealed)
 
 
 def founding_task(
-    network: NetworkFile, folder: Path, rules: Rules, participants: int = 1, seed: int = 1, *, venue: Venue = FOUNDING
+    network: NetworkFile,
+    folder: Path,
+    rules: Rules,
+    participants: int = 1,
+    seed: int = 1,
+    *,
+    venue: Venue = FOUNDING,
+    sealed: SealedSet | None = None,
 ) -> Draft:
     """The founding task. Somebody else may have written the settings, so nothing is run or downloaded.
 
@@ -296,7 +335,8 @@ def founding_task(
         rules: the chain's consensus rules, which decide the default method.
         participants: the number of founders with data, unless the file sets `participants`.
         seed: the seed of the initial weights, unless the file sets `seed`.
-        venue: `FOUNDING`, or its variant for an earlier edition.
+        venue: `FOUNDING`, or its variant for an earlier edition or a trial.
+        sealed: a trial's validation set, for Shapley pay.
 
     Raises:
         OrderError: no task can be built from the settings.
@@ -317,7 +357,8 @@ def founding_task(
         settings, spec = with_recipe(settings, described)
         task = draft_recipe(resolve_settings(settings, venue, rules), spec, start[1], venue=venue)
         return replace(task, supplied=SuppliedFiles(supplied_models(settings, folder)))
-    return draft_with_samples(settings, folder, _probe_set(network, folder), venue=venue)
+    samples = replace(_probe_set(network, folder), sealed=sealed if settings.pay == "shapley" else None)
+    return draft_with_samples(settings, folder, samples, venue=venue)
 
 
 def _probe_set(network: NetworkFile, folder: Path) -> Samples:

@@ -89,6 +89,8 @@ class Scope(Enum):
     """Where a testnet partitions one dataset."""
     SIMULATION = auto()
     """In experiments."""
+    TRIAL = auto()
+    """Where a testnet is founded on a user's data, before any of it is read."""
 
 
 def _only_for_analyses(setting: tuple[Condition, ...], key: str) -> Conflict:
@@ -727,6 +729,28 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             (_RECIPE,),
             "the recipe builds the initial model of each seed",
             "initial is not read here, because {reason}" + _USE_TESTNET,
+        ),
+    ),
+    Scope.TRIAL: (
+        Conflict(
+            (_SHAPLEY,),
+            (_TREES,),
+            "masked sums cannot be valued",
+            "{setting} cannot value the masked sums of {other}: choose linear, splines or mlp, or leave out <pay>",
+        ),
+        Conflict((_ANALYSIS,), (_SHAPLEY,), "an analysis trains no model", _NO_MODEL),
+        Conflict(
+            (_SHAPLEY,),
+            used("shared_noise", "secure_aggregation"),
+            "masked sums cannot be valued",
+            "{setting} needs each site's update, which {other} hides: leave out one of them",
+        ),
+        Conflict(
+            (_SHAPLEY,),
+            (_RECIPE,),
+            "validators confirm that they can run a recipe only for published tasks",
+            "{setting} cannot value a recipe in a trial: choose a built-in <architecture> or an <encoder>, or leave "
+            "out <pay> and publish such a task once the testnet runs",
         ),
     ),
 }

@@ -113,16 +113,26 @@ class Draft:
 
 
 @dataclass(frozen=True, slots=True)
+class SealedSet:
+    """An encrypted validation set and its key."""
+
+    content: bytes
+    key: Hash = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
 class Samples:
     """A task's probe set and validation set; None where it names none.
 
     Attributes:
         sources: by setting, the whole file or folder that a set was drawn from, with its identifiers.
+        sealed: a validation set that is sealed already, in place of `validation`.
     """
 
     probe: LabelledData | None
     validation: LabelledData | None
     sources: Mapping[str, People] = field(default_factory=dict, compare=False, repr=False)
+    sealed: SealedSet | None = None
 
     @property
     def any(self) -> LabelledData | None:
@@ -219,7 +229,8 @@ def draft_with_samples(
         raise OrderError(str(error)) from error
     probe = b"" if samples.probe is None or not needs_probe_set(order) else _serialized(samples.probe)
     validation = b"" if samples.validation is None else _serialized(samples.validation)
-    task = _draft(order.model_copy(update={"classes": names}), model, (initial.weights, probe, validation), venue)
+    files = initial.weights, probe, validation
+    task = _draft(order.model_copy(update={"classes": names}), model, files, venue, samples.sealed)
     sets = {"probe": samples.probe if probe else None, "validation": samples.validation}
     people = tuple(
         (key, samples.sources.get(key) or sample_people(records, path, task.schema, preprocessing))
@@ -317,10 +328,23 @@ def _recipe_samples(
     return probe, validation, imported.sources
 
 
-def _draft(settings: TaskSettings, model: TaskModel, files: tuple[bytes, bytes, bytes], venue: Venue) -> Draft:
+def seal_validation(content: bytes) -> SealedSet:
+    """Seal a serialised validation set with a new key."""
+    key = Hash(secrets.token_bytes(32))
+    return SealedSet(seal(content, key), key)
+
+
+def _draft(
+    settings: TaskSettings,
+    model: TaskModel,
+    files: tuple[bytes, bytes, bytes],
+    venue: Venue,
+    sealed: SealedSet | None = None,
+) -> Draft:
     initial, probe, validation = files
-    key = Hash(secrets.token_bytes(32)) if validation else None
-    inputs = task_inputs(settings, model, initial, probe, b"" if key is None else seal(validation, key), key)
+    sealed = seal_validation(validation) if validation else sealed
+    key = sealed.key if sealed else None
+    inputs = task_inputs(settings, model, initial, probe, sealed.content if sealed else b"", key)
     specification, terms = assemble(settings, inputs, venue)
     assert terms is not None, "the venues of drafts keep default terms"
     contents = tuple(content for _, content in inputs.files)

@@ -67,7 +67,19 @@ FOUNDING = Venue(
     unsupported=CONFLICTS[Scope.FOUNDING] + CONFLICTS[Scope.NETWORK],
     required=CONFLICTS[Scope.FOUNDERS_DATA] + CONFLICTS[Scope.SAMPLES],
 )
-"""`network.toml`, also in a testnet of sites."""
+"""`network.toml`."""
+
+
+def _without_shapley(conflicts: tuple[Conflict, ...]) -> tuple[Conflict, ...]:
+    return tuple(one for one in conflicts if one.settings[0].label != "<pay=shapley>")
+
+
+TRIAL = replace(
+    FOUNDING,
+    unsupported=CONFLICTS[Scope.TRIAL] + _without_shapley(FOUNDING.unsupported),
+    required=_without_shapley(FOUNDING.required),
+)
+"""Founding with `--data` or `--sites`. One owner has all the data, and so can hold out a validation set."""
 
 TESTNET = Venue(
     name="testnets",

@@ -208,6 +208,8 @@ class Testnet:
     options: TestnetOptions
     nodes: tuple[str, ...]
     samples: SampleCounts | None = None
+    validation_samples: int = 0
+    """The size of the validation set of a trial with Shapley pay."""
 
     def home(self, name: str) -> Home:
         """The home of a node.
@@ -272,7 +274,13 @@ def load_testnet(directory: Path, command: str = "") -> Testnet:
     with open_testnet_file(directory, command) as stored:
         content = with_notes(stored, directory)
         options = TestnetOptions(**{"edition": FIRST_EDITION, **content["options"]})
-        return Testnet(directory.absolute(), options, tuple(content["nodes"]), content.get("samples"))
+        return Testnet(
+            directory.absolute(),
+            options,
+            tuple(content["nodes"]),
+            content.get("samples"),
+            content.get("validation_samples", 0),
+        )
 
 
 def share_of_cores(home: Home) -> int:
@@ -399,6 +407,8 @@ def save_testnet(testnet: Testnet) -> None:
     if testnet.options.tasks == 1:
         del options["tasks"]
     content: dict[str, object] = {"options": options, "nodes": list(testnet.nodes)}
+    if testnet.validation_samples:
+        content["validation_samples"] = testnet.validation_samples
     if testnet.samples is not None:
         content["samples"] = testnet.samples
         save_notes(testnet.directory, testnet.samples["notes"])

@@ -12,28 +12,23 @@ from tempfile import TemporaryDirectory, mkdtemp
 from typing import Any
 
 from bflnode.fl.data import partition
-from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, load_shard, naming, save_shard
+from bflnode.fl.data.samples import DatasetError, Shard, load_shard, naming, save_shard
 from bflnode.fl.data.splitting import held_out, unit_count
 from bflnode.fl.loaders.datasets import load
-from bflnode.fl.loaders.options import LoadOptions, split_off_tests
-from bflnode.fl.loaders.texts import read_texts, with_persons
+from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.checks.mapped_cells import orphaned_cells, rare_cells, without_cells
 from bflnode.fl.tables.checks.questions import open_questions
 from bflnode.fl.tables.draft.outcomes import outcome_candidates
-from bflnode.fl.tables.loading import TableOptions, draft_site, load_table, read_site
-from bflnode.fl.tables.schemas.mapping import answers_beside
-from bflnode.fl.tables.schemas.persons import likely_persons
+from bflnode.fl.tables.loading import TableOptions, draft_as_mapped, read_site
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import schema_beside, schema_file_beside
-from bflnode.fl.tables.schemas.translation import NOTHING, translated_labels
 from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place
 from bflnode.node.data.ingest import Source
-from bflnode.node.founding.introducing import founders_data, learnt_first
-from bflnode.node.founding.network_file import Agreement, read_agreement
+from bflnode.node.founding.network_file import TrialFile, read_agreement
 from bflnode.node.founding.sites import NETWORK_FILE, Site, Wish, agreed_by, draft_options, plain_name, stated_settings
 from bflnode.node.operations.waiting import Notify
 from bflnode.node.tasks.inputs import drafted_intensity
@@ -41,6 +36,7 @@ from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings
 
 from .folder import SampleCounts, Testnet, TestnetOptions, require_unused, save_testnet
 from .models import refuse_code_on_one_table
+from .persons import read_with_persons, with_declared_units
 from .sites import (
     checked_before_reading,
     found_testnet,
@@ -51,6 +47,7 @@ from .sites import (
     with_recipe_start,
     write_network_file,
 )
+from .validation import hold_out, needs_hold_out
 
 _log = logging.getLogger(__name__)
 
@@ -152,13 +149,17 @@ def make_of_dataset(directory: Path, options: TestnetOptions, progress: Progress
                 notify("building the recipe's initial model")
                 agreed = with_recipe_start(agreed, directory, settings, options, [site] * len(sites))
             write_network_file(directory, agreed, sites)
-            agreement = read_agreement(directory / NETWORK_FILE)
-            whole = _read_whole(agreement, site, wish, progress)
+            agreement = read_agreement(directory / NETWORK_FILE, TrialFile)
+            whole = read_with_persons(agreement, site, wish, progress)
+        total = len(whole.train) + len(held_out(whole))
+        if needs_hold_out(agreement):
+            agreement, (whole,) = hold_out(agreement, [whole])
+        held = total - len(whole.train) - len(held_out(whole))
         sources = {name: Source(shard=Path(scratch, f"{name}.npz")) for name in names}
         for name, part in zip(names, _parts(whole, path, options), strict=True):
             save_shard(Path(scratch, f"{name}.npz"), part)
         testnet = found_testnet(agreement, options, settings, sources, progress=progress, notify=notify)
-        testnet = replace(testnet, samples=_counts(testnet.homes, notes))
+        testnet = replace(testnet, samples=_counts(testnet.homes, held, notes))
         save_testnet(testnet)
         return testnet
 
@@ -209,48 +210,17 @@ def _with_schema(path: Path, wish: Wish, settings: TaskSettings, progress: Progr
         _log.warning("%s is read with the schema in %s", path, schema_file_beside(path))
     else:
         options = TableOptions(target=wish.target, unit=wish.unit, draft=draft_options(wish, settings))
-        _, draft = draft_site(path, options, wish.cuts, progress=progress)
+        _, draft = draft_as_mapped(path, options, wish.cuts, progress=progress)
         for line in draft.decisions():
             _log.warning("%s: %s", path, line)
+        wish = replace(wish, target=draft.schema.target)
         schema = with_indicators(draft.schema) if settings.grows_trees else draft.schema
     others = {key: value for key, value in wish.settings.items() if key != "columns"}  # the schema has no others
     return replace(wish, cuts=(), drafting={}, settings={**others, "schema": schema.to_document()})
 
 
-def _read_whole(agreement: Agreement, site: Site, wish: Wish, progress: Progress) -> Shard:
-    """All samples as a founder's node reads them. `units` has their persons, even if no option names that column."""
-    network, source = agreement.network, site.source_with(wish)
-    if network.columns is not None and site.kind == TABLE:
-        return _read_table(site.path, replace(source.table, schema=network.columns), progress)
-    if network.needs_code_approval and site.read is not None:
-        return site.read
-    whole, _ = founders_data(network, learnt_first(agreement.task), source, progress)
-    if whole is None:  # the recipe would take the folder as it is
-        return load(site.kind, site.path, LoadOptions(labels=source.labels, is_for_new_model=True, progress=progress))
-    if site.kind != TABLE or whole.unit:
-        return whole
-    rows = read_texts(site.path, LoadOptions(text=network.text, table=TableOptions(target=network.target)))
-    return with_persons(whole, rows.texts, likely_persons(rows.table))
-
-
-def _read_table(path: Path, options: TableOptions, progress: Progress) -> Shard:
-    assert options.schema is not None, "the network has one"
-    read = read_site(path, options, progress)
-    if serious := [finding for finding in read.check(options.schema).findings if finding.is_serious]:
-        questions = " ".join(open_questions(replace(read.table, doubts=()), serious))
-        raise DatasetError(
-            f"{path}: {questions} (write such lines into {answers_beside(path)}, the column mapping file)"
-        )
-    site = load_table(path, options, progress)
-    is_used = translated_labels(read.table, options.schema, read.answers)[0] != NOTHING
-    persons = site.data.units if site.unit else likely_persons(read.table)[is_used]
-    with naming(path):
-        whole = split_off_tests(replace(site.data, units=persons))
-    return replace(whole, schema=site.schema.to_bytes(), answers=site.answers_text, unit=site.unit)
-
-
 def _parts(whole: Shard, path: Path, options: TestnetOptions) -> Iterator[Shard]:
-    """Each site's samples. Persons that were only recognised by a column's name do not become the privacy unit."""
+    """Each site's samples."""
     spread = partition.Spread(clients=options.nodes, seed=options.agreed.get("seed", options.seed))
     sizes = len(whole.train) // spread.min_train, len(whole.test) // spread.min_test
     most = min(*sizes, unit_count(whole.train), unit_count(whole.test))
@@ -260,21 +230,17 @@ def _parts(whole: Shard, path: Path, options: TestnetOptions) -> Iterator[Shard]
             f"{path} has {len(whole.train)} training and {len(whole.test)} test samples, too few for {options.nodes} "
             f"nodes with {spread.min_train} and {spread.min_test} each, of different persons: {advice}"
         )
-
-    def declared(data: LabelledData) -> LabelledData:
-        return data if whole.unit else replace(data, units=None)
-
     with naming(path):
         assignments = partition.by_unit(whole, options.alpha, spread)
     rare = set(rare_cells(whole, whole.answers))
     for own in assignments:
-        part = replace(whole, train=declared(whole.train.take(own.train)), test=declared(whole.test.take(own.test)))
+        part = with_declared_units(replace(whole, train=whole.train.take(own.train), test=whole.test.take(own.test)))
         # A withdrawal finds a person's mapped cells only at the site that has their rows.
         yield replace(part, answers=without_cells(whole.answers, rare.intersection(orphaned_cells(whole, part))))
 
 
-def _counts(homes: Sequence[Home], notes: Sequence[str]) -> SampleCounts:
+def _counts(homes: Sequence[Home], held: int, notes: Sequence[str]) -> SampleCounts:
     """Counted in the homes, since a node splits a table again by its own key."""
     shards = ((home.root.name, load_shard(home.shard, exact=False)) for home in homes)
     sites = {name: [len(shard.train), len(held_out(shard))] for name, shard in shards}
-    return SampleCounts(sites=sites, spares=[], held_out=0, notes=list(notes))
+    return SampleCounts(sites=sites, spares=[], held_out=held, notes=list(notes))

@@ -9,12 +9,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import tomli_w
 from pydantic import ValidationError
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.fl.data.samples import save_shard
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
@@ -30,7 +32,7 @@ from bflnode.node.founding.genesis import found
 from bflnode.node.founding.introducing import NewFounder, introduce
 from bflnode.node.founding.joining import check_genesis, join, record_consent
 from bflnode.node.founding.member import SignedMember, read_members
-from bflnode.node.founding.network_file import MOST_FOUNDERS, Agreement, NetworkFile, read_agreement
+from bflnode.node.founding.network_file import MOST_FOUNDERS, Agreement, TrialFile, read_agreement
 from bflnode.node.founding.sites import (
     NETWORK_FILE,
     Site,
@@ -47,12 +49,14 @@ from bflnode.node.privacy.outputs.repeated_rows import mark_repeats_across
 from bflnode.node.privacy.owner.setup import give_named_consents
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import OrderError, with_default_participants
+from bflnode.node.tasks.conditions import refuse
+from bflnode.node.tasks.conflicts import CONFLICTS, Scope
 from bflnode.node.tasks.declared import explaining
 from bflnode.node.tasks.inputs import drafted_intensity, preprocessing_of
 from bflnode.node.tasks.recipe_task import described_model, takes_imported_data
 from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import TaskSettings
-from bflnode.node.tasks.venues import FOUNDING
+from bflnode.node.tasks.venues import TRIAL
 
 from .faulty_nodes import make_faulty
 from .folder import (
@@ -67,7 +71,9 @@ from .folder import (
     warn_of_memory,
 )
 from .models import approve_recipe, fetch_if_missing, log_notes, require_approval, start_with_dataset
+from .persons import read_with_persons, with_declared_units
 from .task import flag_spelling, option_values
+from .validation import allowance_notes, hold_out, needs_hold_out, store_validation, with_named_validation
 
 _log = logging.getLogger(__name__)
 
@@ -86,7 +92,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress, 
     stated = stated_settings(folder, wish)
     named = named_validators(options.clients, [site.name for site in sites], stated)
     settings = checked_before_reading(options, folder, stated, sites)
-    with founding_in(directory):
+    with founding_in(directory), TemporaryDirectory(dir=directory) as scratch:
         agreed, sites = agreed_by(folder, sites, wish, progress)
         agreed = {**agreed, **named, **drafted_intensity(site.read for site in sites if site.read is not None)}
         if settings.needs_code_approval:
@@ -98,7 +104,13 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress, 
         if "schema" in agreed and "schema" not in stated and schema_beside(folder / NETWORK_FILE) is None:
             _log.warning("%s: %s", directory / NETWORK_FILE, DRAFT_WARNING)
         sources = {site.name: site.source_with(wish) for site in sites}
-        agreement = read_agreement(directory / NETWORK_FILE)
+        agreement = read_agreement(directory / NETWORK_FILE, TrialFile)
+        if needs_hold_out(agreement):
+            shards = [read_with_persons(agreement, site, wish, progress, is_one_of_several=True) for site in sites]
+            agreement, shards = hold_out(agreement, shards)
+            for site, shard in zip(sites, shards, strict=True):
+                save_shard(file := Path(scratch, f"{site.name}.npz"), with_declared_units(shard))
+                sources[site.name] = Source(shard=file)
         testnet = found_testnet(agreement, options, settings, sources, progress=progress, notify=notify)
         save_testnet(testnet)
         return testnet
@@ -126,6 +138,7 @@ def checked_before_reading(
     warn_of_memory(len(sites))
     require_approval(options, stated)
     settings = model_settings(stated, flag_spelling)
+    refuse(CONFLICTS[Scope.TRIAL], settings, flag_spelling)
     _check_columns(options, settings, sites)
     if settings.needs_exact_consent and not options.agreed.keys() & {"analysis", "analyses", "evaluate"}:
         raise HomeError(
@@ -172,11 +185,15 @@ def found_testnet(
 ) -> Testnet:
     """Found the network in the agreement's folder, with a home for each site's source. The caller saves the testnet."""
     directory = agreement.folder
+    if agreement.network.validation:
+        agreement = with_named_validation(agreement)
+    validation = agreement.validation
     genesis = _found(agreement, sources, free_ports(options.base_port, 2 * len(sources)), progress)
     homes = [Home(directory / name) for name in sources]
     for index, home in enumerate(homes):
-        joining = check_genesis(home, genesis)
+        joining = check_genesis(home, genesis, agreement if validation else None)
         record_consent(joining, exact=settings.needs_exact_consent)
+        store_validation(home, agreement)
         join(joining)
         give_named_consents(home, joining.founded.genesis)
         change_settings(home, settings_to_look_at(options) | {"p2p": connection_limits(len(homes))})
@@ -185,10 +202,12 @@ def found_testnet(
         _log.warning("%s", warning)
     make_faulty(homes, options.faulty)
     log_notes(homes[0])
+    for note in allowance_notes(homes[0]) if validation else ():
+        _log.warning("%s", note)
     made = homes[0].load_genesis()
     rounds, validators = made.tasks[0].specification.rounds, len(made.validators)
     options = replace(options, rounds=rounds, validators=validators, clients=len(homes) - validators)
-    return Testnet(directory, options, tuple(sources))
+    return Testnet(directory, options, tuple(sources), validation_samples=validation.samples if validation else 0)
 
 
 def named_validators(clients: int, sites: Sequence[str], stated: Mapping[str, Any]) -> dict[str, list[str]]:
@@ -212,9 +231,9 @@ def _check_method(settings: TaskSettings, sites: Sequence[Site]) -> None:
 def _check_founding(agreed: Mapping[str, Any], sites: Sequence[Site]) -> None:
     """Refuse all that founding would, in terms of flags: the user has not written the file that founding reads."""
     settings = with_default_participants(model_settings(agreed), len(sites))
-    resolve_settings(settings, FOUNDING, rules_of(LATEST_EDITION), flag_spelling)
+    resolve_settings(settings, TRIAL, rules_of(LATEST_EDITION), flag_spelling)
     try:
-        NetworkFile.model_validate(agreed)
+        TrialFile.model_validate(agreed)
     except ValidationError as error:
         raise OrderError(": ".join(filter(None, first_fault(error)))) from error
 

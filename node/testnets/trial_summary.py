@@ -33,10 +33,9 @@ def counts_text(samples: SampleCounts, options: Json) -> str:
     if source := options.get("data"):
         parts = f"parts of this one dataset, with label skew (alpha {options['alpha']:g})"
         parts = parts if options["alpha"] else "random parts of this one dataset, so more alike than real sites"
-        return (
-            f"{Path(source).name}: {train + test:,} samples, {train:,} for training and {test:,} for testing. "
-            f"The {len(sites)} sites are {parts}."
-        )
+        held = samples["held_out"]
+        uses = f"{train:,} for training" + f", {held:,} for validation" * bool(held) + f" and {test:,} for testing"
+        return f"{Path(source).name}: {train + held + test:,} samples, {uses}. The {len(sites)} sites are {parts}."
     total = train + test + sum(spares) + samples["held_out"]
     text = (
         f"The nodes train on {train:,} of {total:,} samples, and test on {test:,}. {len(spares)} spare shards for "

@@ -127,6 +127,14 @@ def likely_persons(table: Table) -> NDArray[np.uint64]:
     return unit_keys(table.units if repeated is None else hash_identifiers(repeated[0]), table.rows)
 
 
+def persons_across_sites(table: Table) -> NDArray[np.uint64]:
+    """As `likely_persons`, but an identifier counts even if it does not repeat here: it may at another site."""
+    column = max(filter(is_identifier, table.columns), key=is_named_identifier, default=None)
+    if column is None or table.units is not None or _repeated_identifier(table):
+        return likely_persons(table)
+    return unit_keys(hash_identifiers(column), table.rows)
+
+
 def repetition_warning(table: Table) -> str:
     """Return a warning if an identifier repeats although no privacy unit is declared; otherwise an empty string."""
     repeated = _repeated_identifier(table)

@@ -131,7 +131,7 @@ def _withdraw(home: "Home", given: Sequence[str], unit: str, as_json: bool, flag
 def _withdraw_from_testnet(
     testnet: "Testnet", given: Sequence[str], unit: str, as_json: bool, flags: dict[str, bool]
 ) -> None:
-    from bflnode.node.privacy.datasets.testnet_withdrawal import combined_json, plan_for_homes
+    from bflnode.node.privacy.datasets.testnet_withdrawal import combined_json, plan_for_homes, sampled_identifiers
     from bflnode.node.stewardship.confirmation import safeguard_lines
 
     homes = {name: _open(testnet.home(name), flags) for name in testnet.nodes}
@@ -141,6 +141,9 @@ def _withdraw_from_testnet(
         **combined_json(plans, len({given[at] for at in unknown}), is_one_dataset=is_one_dataset),
         "dry_run": flags["dry_run"],
     }
+    sampled = sampled_identifiers([store for store, _ in homes.values()], given, unit)
+    unknown = [at for at in unknown if given[at] not in sampled]
+    answer["unknown"] = len({given[at] for at in unknown})
     for key, field in (("tasks", "text"), ("unreached", "reason")):
         for one in answer[key]:
             one[field] = _for_home(one[field], testnet.home(one["home"]))

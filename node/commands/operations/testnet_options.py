@@ -148,9 +148,18 @@ def data_option_groups(max_nodes: int) -> OptionGroups:
             _option("-v --validators", "validators", click.IntRange(1, max_nodes), "Number of nodes."),
             _architecture_option(),
             _encoder_option(),
+            _pay_option(),
             *_column_options(),
         ]
     }
+
+
+def _pay_option() -> click.Option:
+    return _setting(
+        "pay",
+        "Reward scheme. bfln: by cluster size. shapley: by contribution (approximate Shapley value) and "
+        "reputation; it holds out a validation set, which every node can read after training.",
+    )
 
 
 def _rule_option() -> click.Option:
@@ -399,11 +408,7 @@ def _clustering_options(max_nodes: int) -> list[click.Option]:
             "which turns off update screening.",
         ),
         _setting("psi", "Number of probe samples per round for computing prototypes."),
-        _setting(
-            "pay",
-            "Reward scheme. bfln: by cluster size. shapley: by contribution (approximate Shapley value) and "
-            "reputation.",
-        ),
+        _pay_option(),
         _election_option(),
     ]
 

@@ -134,6 +134,13 @@ def sample_effects(
             yield SampleEffect(key, name, setting, is_certain, str(key_file) if can_withhold else "", text)
 
 
+def sampled_keys(store: DatasetStore, keys: Sequence[int], unit: str) -> list[bool]:
+    """Whether each person key is recorded for one of this home's sample sets, in the column `unit` if given."""
+    records = {path.stem: _load(store, path.stem) for path in store.home.sample_records.glob("*.json")}
+    people = [Identifier(key=key, column=name_key(unit)) for key in keys]
+    return [any(record and _has_any(record, blob, [one]) for blob, record in records.items()) for one in people]
+
+
 def _withholding(task: TaskView | None, key_file: Path) -> str:
     """Cancelling is not enough: a task that has paid for a round is valued however it ends."""
     state = "It is still sealed, but the node publishes its key after training, even if you cancel in a round"

@@ -8,6 +8,7 @@ from bflnode.node.api.learning_types import Json
 from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.policy import PolicyError
 
+from .published_samples import sampled_keys
 from .store import DatasetStore
 from .withdrawal_checks import withdrawals
 from .withdrawal_plan import WithdrawalPlan, identifier_keys, plan_withdrawal
@@ -38,6 +39,12 @@ def plan_for_homes(
             own = [identifier for position, identifier in enumerate(identifiers) if position not in foreign]
             plans[name] = plan_withdrawal(*home, own, unit)
     return plans, sorted(unknown)
+
+
+def sampled_identifiers(stores: Sequence[DatasetStore], identifiers: Sequence[str], unit: str) -> set[str]:
+    """The identifiers in any home's sample sets. A person whom a trial has held out is in no dataset."""
+    found = (sampled_keys(store, identifier_keys(store, identifiers), unit) for store in stores)
+    return {identifier for is_sampled in found for identifier in compress(identifiers, is_sampled)}
 
 
 def _require_one_site(identifier: str, holders: Sequence[DatasetStore]) -> None:

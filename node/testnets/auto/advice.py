@@ -122,6 +122,8 @@ def _advice(report: Json, cause: str, changes: Mapping[str, Any], *, as_auto: bo
         own = _compatible(report, filed, own, changes)
         if conflict := _conflict(report, {**filed, **own, **changes}):
             return Advice(f"{cause} Before another trial, change the sites' {NETWORK_FILE}: {conflict}.")
+        if options.agreed.get("pay") == "shapley" and "pay" not in own:
+            cause += " Shapley pay cannot value that model."
     if "schema" in own and (file := Path(report["directory"], NETWORK_FILE)).is_file():
         own["schema"] = str(file)
     clients = 0 if {**filed, **own}.get("validators") else options.clients

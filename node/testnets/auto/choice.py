@@ -15,7 +15,7 @@ from bflnode.node.state.next_step import tree_depth, trees_obstacle
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import with_default_participants
 from bflnode.node.tasks.task_file import flatten, nest
-from bflnode.node.tasks.venues import FOUNDING
+from bflnode.node.tasks.venues import TRIAL
 from bflnode.node.testnets.task import flag_spelling
 
 MIN_TREE_ROWS = 5_000
@@ -94,7 +94,7 @@ def settings_conflict(settings: Mapping[str, Any], sites: int) -> str:
     """The error that a trial with these settings, by dotted key, would end with; empty if they work together."""
     try:
         parsed = with_default_participants(model_settings(nest(settings), flag_spelling), sites)
-        resolve_settings(parsed, FOUNDING, rules_of(LATEST_EDITION), flag_spelling)
+        resolve_settings(parsed, TRIAL, rules_of(LATEST_EDITION), flag_spelling)
     except HomeError as error:
         return str(error)
     return ""

@@ -18,7 +18,7 @@ from bflnode.fl.tables.draft.draft_options import DraftOptions
 from bflnode.fl.tables.draft.drafting import MAX_CLASSES, drafted
 from bflnode.fl.tables.draft.mapped_values import with_mapped_names, with_mapped_values
 from bflnode.fl.tables.draft.semantics import is_free_text
-from bflnode.fl.tables.loading import TableOptions, draft_site, read_site
+from bflnode.fl.tables.loading import TableOptions, draft_as_mapped, read_site
 from bflnode.fl.tables.schemas.persons import is_personal
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.translation import NOTHING, distinct
@@ -90,8 +90,9 @@ def _table_facts(datasets: Sequence[Site], sites: int, wish: Wish, progress: Pro
             tables = list(_mapped_tables(datasets, reading, progress))
             schema = common_schema(tables, wish.target, wish.cuts, options=draft)
         else:
-            read, found = draft_site(datasets[0].path, reading, wish.cuts, progress=progress)
-            tables, schema = [read.table], found.schema
+            table, found = draft_as_mapped(datasets[0].path, reading, wish.cuts, progress=progress)
+            tables, schema = [table], found.schema
+            wish = replace(wish, target=schema.target)
     except DatasetError as error:
         tables = tables or [read_site(dataset.path, reading, progress).table for dataset in datasets]
         texts = _sole_texts(max(tables, key=lambda table: table.rows), wish, draft, error)

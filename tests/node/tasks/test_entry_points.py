@@ -240,7 +240,7 @@ REFUSED: Mapping[tuple[str, object], str] = {
     ("trees", experiment): "is for tasks on sums",
     ("trees", partitioned): "with --sites",
     ("table", partitioned): "with --sites",
-    **{("shapley", entry): "needs a requester" for entry in (network_file, sites)},
+    ("shapley", network_file): "needs a requester",
     **{("own probe", entry): "could cancel a round" for entry in (task_file, network_file, sites)},
 }
 
@@ -397,7 +397,7 @@ def test_a_testnet_names_the_task_file_with_the_mistake(folder, entry, settings)
         ("--clusters 40", "--clusters: give at most 32"),
         ("--set clusters=40", "clusters: give at most 32"),
         ("--sites sites --clusters 40", "--clusters: give at most 32"),
-        ("--sites sites --pay shapley", "--pay shapley needs a requester"),
+        ("--sites sites --pay shapley --secure-aggregation", "--pay shapley needs each site's update"),
         ("--sites sites --combination krum --weighting samples", "krum counts .* --weighting samples"),
         ("--sites sites --clip 2", "--clip has no effect without --combination norm-clipping"),
         ("--sites sites --min-clients 20", "min_participants is above the 7 founders and newcomers"),

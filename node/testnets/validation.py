@@ -23,6 +23,7 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, samples_for, seal_validation
 from bflnode.storage.blob_store import BlobStore
 
+from .folder import Testnet
 from .models import founding_model
 
 _log = logging.getLogger(__name__)
@@ -124,3 +125,10 @@ def allowance_notes(home: Home) -> Iterator[str]:
         )
     elif founding_model(home).roles.statistics:
         yield "The size allowance applies to this model's weights, but not to its BatchNorm statistics."
+
+
+def validation_remarks(testnet: Testnet) -> list[str]:
+    """The size of the validation set for the report, unless the counts of a partitioned dataset have it."""
+    if not testnet.validation_samples or (testnet.samples and testnet.samples["held_out"]):
+        return []
+    return [f"The validation set for Shapley pay has {testnet.validation_samples:,} samples."]

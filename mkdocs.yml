@@ -58,6 +58,7 @@ nav:
       - how-to/founding.md
       - how-to/joining.md
       - how-to/inspecting.md
+      - how-to/pay.md
       - how-to/governance.md
       - how-to/proofs.md
   - Operating:

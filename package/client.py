@@ -30,6 +30,7 @@ from bflnode.node.api.learning_types import (
 from bflnode.node.api.named_metrics import STAGES, stage_metrics
 from bflnode.node.experiments.run_reader import RunReader, read_runs
 from bflnode.node.queries.reader import Reader, connect
+from bflnode.node.reports.statement import Statement
 
 if TYPE_CHECKING:
     import numpy as np
@@ -50,6 +51,7 @@ __all__ = [
     "RoundPayout",
     "RunReader",
     "SettledRound",
+    "Statement",
     "Status",
     "Task",
     "UnreachableError",

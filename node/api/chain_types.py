@@ -395,13 +395,15 @@ class AccountEntry(TypedDict):
     change: int
     counterpart: str | None
     reason: str
+    task: NotRequired[str]
+    category: NotRequired[str]
+    """The line of `tx list --totals` that it belongs to; by default its reason."""
 
 
 class AccountTransaction(TransactionLine, AccountEntry):
     """A transaction that an account sent, or a transfer to it."""
 
     amount: NotRequired[int]
-    task: NotRequired[str]
     round: NotRequired[int]
 
 

@@ -8,6 +8,8 @@ may be named by their first digits, learning rounds and heights by their numbers
 
 from typing import Any, Protocol
 
+from bflnode.node.reports.statement import Statement
+
 from .analysis_types import AnalysisInfo
 from .chain_types import (
     Account,
@@ -257,6 +259,10 @@ class Questions(Protocol):
         return self.call("learning_curve", task=task)
 
     # Rewards
+
+    def statement(self, task: int | str = "") -> Statement | None:
+        """Each site's pay for a whole task. None means that the node is still adding up a long task: ask again."""
+        return self.call("statement", task=task)
 
     def rewards(self, number: int | str = "latest", task: int | str = "") -> Rewards:
         """Who got what in a settled learning round."""

@@ -1,1 +1,1 @@
-"""Independent verification of blocks, aggregations and payouts, and the history of an account's balance."""
+"""Independent verification of blocks, aggregations and payouts, pay statements, and accounts' histories."""

@@ -20,7 +20,6 @@ from bflnode.consensus.economy.audit import (
     due_round,
     due_values,
     first_wrong,
-    reserved,
     stated_round,
     stated_values,
 )
@@ -33,6 +32,7 @@ from bflnode.node.api import chain_types
 from bflnode.storage.chain_store import ChainStore
 
 from .reexecution import Check, fault_at
+from .statement import round_totals, task_statement
 from .verify import Progress, Verification, verify_chain
 
 COMPARED: tuple[Table[Any], ...] = (SETTLED, VALUATIONS, WORTH, TASKS)
@@ -131,27 +131,22 @@ def audit_payouts(
 def account_for(genesis: Genesis, state: StateReader, *, without: Collection[Hash] = ()) -> Iterator[TaskPayouts]:
     """Where the money of each task went, except for the tasks in `without`."""
     for task in (one for one in all_tasks(state) if one.id not in without):
-        rounds = [settled for _, settled in SETTLED.scan(state, task.id)]
-        valuation = VALUATIONS.get(state, task.id)
-        is_valued = valuation is not None and valuation.stage is Stage.DONE
-        worth, centre = (valuation.pot, valuation.centre_income) if valuation is not None else (0, 0)
-        clients = sum(client.gross - client.fee for settled in rounds for client in settled.clients)
-        aggregators = sum(settled.aggregator_income for settled in rounds)
-        pool = reserved(state, task) - worth - centre if is_valued else 0
-        funded = _funded(genesis, task)
+        totals = round_totals(state, task)
+        statement = task_statement(genesis, state, task, totals)
+        sites = statement["sites"]
         yield TaskPayouts(
-            task=task.id.hex(),
-            name=task.specification.name,
-            status=task.status.name.lower(),
-            rounds=sum(settled.reward > 0 for settled in rounds),
-            funded=funded,
-            clients=clients,
-            aggregators=aggregators,
-            worth=worth,
-            centre=centre,
-            pool=pool,
-            refunded=funded - clients - aggregators - worth - centre - pool - task.escrow,
-            held=task.escrow,
+            task=statement["task"],
+            name=statement["name"],
+            status=statement["status"],
+            rounds=totals.paid_rounds,
+            funded=statement["deposit"] or 0,
+            clients=sum(site["round_pay"] for site in sites),
+            aggregators=sum(site["aggregation_fees"] for site in sites),
+            worth=sum(site["contribution_pay"] for site in sites),
+            centre=sum(site["evaluation_fee"] for site in sites),
+            pool=statement["rounding"],
+            refunded=statement["refund"] or 0,
+            held=statement["escrow"],
         )
 
 
@@ -246,10 +241,3 @@ def _task(state: StateReader, task: Hash) -> Task:
     record = TASKS.get(state, task)
     assert record is not None, "tasks are kept for ever"
     return record
-
-
-def _funded(genesis: Genesis, task: Task) -> Amount:
-    """What a task began with: the genesis' own have what it says, contracts the reward of all their rounds."""
-    if task.terms is None or task.number < len(genesis.tasks):
-        return genesis.tasks[task.number].escrow
-    return task.specification.rounds * task.specification.reward

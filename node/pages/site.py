@@ -41,6 +41,7 @@ from bflnode.node.api.wait_types import download_text, phase_text, wait_texts
 from bflnode.node.config.account_names import account_label, with_names
 from bflnode.node.reports import analysis_files
 from bflnode.node.reports.sections import report_sections
+from bflnode.node.reports.statement import Statement, legend_text, sorted_sites, statement_table
 from bflnode.storage.task_archives import MissingArchiveError
 
 from . import contribution, shown
@@ -80,6 +81,9 @@ LISTED = 25
 
 MEASURED_ROUNDS = 200
 """The latest rounds of a chart, all of which it shows. Of earlier ones it has a sample."""
+
+STATEMENT_REQUESTS = 4
+"""Requests for one page's pay statement: enough for 2,000 rounds that the node has not added up before."""
 
 FEATURED_CANDIDATES = 3
 """Recent tasks in which the first page looks for a chart."""
@@ -134,6 +138,9 @@ class Pages:
         )
         self._templates.globals.update(download_text=download_text, phase_text=phase_text)
         self._templates.globals.update(report_sections=report_sections, table_files=analysis_files.table_files)
+        self._templates.globals.update(
+            statement_table=statement_table, sorted_sites=sorted_sites, pay_legend=legend_text
+        )
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {
             "/": self._home,
             "/me": self._me,
@@ -267,15 +274,24 @@ class Pages:
         """A task's metrics at this node, its pictures and its last rounds."""
         task = found["id"]
         timeline = await self._maybe(lambda node: node.timeline(task, before))
+        statement = await self._statement(task)
         return {
             "found": found,
             "task": task,
             "rounds": (await self._maybe(lambda node: node.rounds(task, count=SHOWN_ROUNDS)) or [])[::-1],
             "timeline": timeline,
+            "statement": statement,
             "members": [] if timeline is None else member_rows(timeline, found["participants"], self._name),
             "queue": await self._maybe(lambda node: node.queue(task)),
             **await self._measured(found),
         }
+
+    async def _statement(self, task: str) -> Statement | None:
+        """None if a long task needs further requests, which the page's next refresh makes."""
+        for _ in range(STATEMENT_REQUESTS):
+            if found := await self._maybe(lambda node: node.statement(task)):
+                return found
+        return None
 
     async def _journal(self, task: TaskLine, count: int) -> list[JournalEntry]:
         return await self._ask(lambda node: node.journal(count, task["id"]))

@@ -48,6 +48,7 @@ INSPECTIONS: dict[str, Callable[..., Any]] = {
     "rounds": Inspector.rounds,
     "timeline": Inspector.timeline,
     "clusters": Inspector.clusters,
+    "statement": Inspector.statement,
     "rewards": Inspector.rewards,
     "reward": Inspector.explain_reward,
     "reputation": reputation,

@@ -36,6 +36,7 @@ from bflnode.consensus.store.tables import (
     PARTICIPANTS,
     SETTLED,
     SUPPLY,
+    TASKS,
     all_tasks,
     current_beacon,
     current_queue,
@@ -50,6 +51,7 @@ from bflnode.consensus.validators.staking import standing
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.errors import NO_TASKS, InspectionError
 from bflnode.node.api.selection_types import BEST
+from bflnode.node.audit.statement import StatementCache
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import SHORT_ID
 from bflnode.node.founding.continuation import previous_homes
@@ -58,6 +60,7 @@ from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, pu
 from bflnode.node.privacy.outputs.final_scores import site_task
 from bflnode.node.privacy.outputs.lost_records import lost_approval, lost_approval_text, removed_keys
 from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
+from bflnode.node.reports.statement import Statement
 from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state.journal import Journal, RoundEntry, thinned
@@ -154,6 +157,7 @@ class Inspector:
         self._state = sources.history
         self._counting, self._rounds = Lock(), TaskHistory[int]()
         self._datasets: DatasetStore | None = None
+        self._statements = StatementCache()
         self._names = MemberNames(sources.home)
 
     @property
@@ -489,6 +493,9 @@ class Inspector:
         Raises:
             InspectionError: unknown or ambiguous.
         """
+        is_whole_id = len(reference) == 64 and not reference.strip("0123456789abcdef")
+        if is_whole_id and (found := TASKS.get(self._state, bytes.fromhex(reference))) is not None:
+            return found
         tasks = all_tasks(self._state)
         if not tasks:
             raise InspectionError(NO_TASKS)
@@ -639,6 +646,10 @@ class Inspector:
         if found.aggregation is None:
             raise InspectionError(f"learning round {found.slot.number} has no clusters: it was not aggregated (yet)")
         return inspection_rounds.clusters_json(found, found.aggregation)
+
+    def statement(self, task: str = "") -> Statement | None:
+        """Each site's pay for a whole task; None while rounds are left for another request."""
+        return self._statements.statement(self._store.genesis, self._state, self.task_with_rounds(task))
 
     def rewards(self, number: str = "latest", task: str = "") -> learning_types.Rewards:
         """Who got what in a settled learning round.

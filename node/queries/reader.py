@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
 
 from bflnode.node.api.chain_types import Audit, Snapshot, Status, Verification
 from bflnode.node.api.errors import (
+    METHOD_NOT_FOUND,
     NOT_FOUND,
     ElsewhereError,
     InspectionError,
@@ -27,6 +28,7 @@ from bflnode.node.api.learning_types import ENDED, NO_CLIENT, Rewards, RoundPayo
 from bflnode.node.api.methods import Questions
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.formatting import printable
+from bflnode.node.reports.statement import Statement
 from bflnode.node.wait_notices import Notify, long_step, print_to_stderr
 from bflnode.storage.errors import InUseError
 from bflnode.storage.home_lock import find_holder, is_node, is_read_only, lock_to_read, running_pid
@@ -88,12 +90,26 @@ class Reader(Questions, Protocol):
     def payouts(self, account: str = "", task: int | str = "") -> list[RoundPayout]:
         """What all accounts, or one, got for each settled learning round of a task, oldest first.
 
-        What models were worth is paid for the whole task: `worth_income` in `rewards` has it.
+        What models were worth is paid for the whole task: `statement` has it.
         """
         chosen = self.account(account)["account"] if account else None
         owner = self.task(task)["id"]  # where none is named, it may be another one in a moment
         answers = [self.rewards(settled["number"], owner) for settled in self.rounds(owner)]
         return [row for answer in answers for row in _payouts(answer) if chosen in (None, row["account"])]
+
+    def statement(self, task: int | str = "") -> Statement:
+        """Each site's samples, rounds, contribution and pay for a whole task, which add up to its deposit."""
+        found: Statement | None = None
+        try:
+            while found is None:
+                found = self.call("statement", task=task)
+        except RpcError as error:
+            if error.code != METHOD_NOT_FOUND:
+                raise
+            from bflnode.node.audit.older_statement import older_statement
+
+            return older_statement(self, task)
+        return found
 
     def wait_for_round(
         self, number: int, task: int | str = "", *, timeout_s: float = math.inf, report: Notify = print_to_stderr

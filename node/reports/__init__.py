@@ -1,1 +1,1 @@
-"""The presentation of analysis results as text, tables, files and figures, shared by all front ends."""
+"""Analysis results and pay statements as text, tables, files and figures, shared by all front ends."""

@@ -1,12 +1,11 @@
 """The tables of a training task: the sites' final scores and journals, and clusters and pay from the chain."""
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from statistics import fmean
 from typing import Any
 
-from bflnode.consensus.codec.types import TOKEN
 from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE
 from bflnode.node.api.comparison_text import verdict_text
 from bflnode.node.api.learning_types import JournalEntry, Timeline
@@ -25,6 +24,7 @@ from bflnode.node.config.account_names import account_label
 from bflnode.node.formatting import natural_order
 from bflnode.node.queries.reader import Reader
 from bflnode.node.reports.result_table import ResultTable, plain_table
+from bflnode.node.reports.statement import statement_table
 
 from .errors import StudyError
 
@@ -184,27 +184,8 @@ def group_table(reader: Reader, task: str, number: str = "") -> ResultTable:
 
 
 def pay_table(reader: Reader, task: str, names: Mapping[str, str]) -> ResultTable:
-    """Each member's net pay in tokens."""
-    sums: dict[str, Counter[str]] = defaultdict(Counter)
-    for payout in reader.payouts(task=task):
-        sums[payout["account"]].update(training=payout["net"], aggregation=payout["aggregator_income"])
-    for member in reader.timeline(task)["members"]:
-        sums[member["account"]]["contribution"] = member["contribution_pay"]
-    parts = ["training", "aggregation"]
-    if worth := reader.reward(task=task)["worth"]:
-        parts += ["contribution", "evaluation"]
-        if centre := worth.get("centre"):
-            own = reader.reward(client=centre, task=task)["worth"]
-            sums[centre]["evaluation"] = own["centre_income"] if own else 0
-    records = [
-        {
-            "site": account_label(account, names),
-            **{part: amounts[part] / TOKEN for part in parts},
-            "total": amounts.total() / TOKEN,
-        }
-        for account, amounts in sums.items()
-    ]
-    return plain_table("Net pay in tokens", "pay", sorted(records, key=lambda record: str(record["site"])))
+    """A task's statement, in tokens."""
+    return statement_table(reader.statement(task), lambda account: account_label(account, names))
 
 
 def _timelines(reader: Reader, task: str) -> Iterator[Timeline]:

@@ -31,6 +31,7 @@ from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.round_view import RoundElection
 from bflnode.node.api.site_model_types import SiteModels
 from bflnode.node.api.task_kinds import report_keys
+from bflnode.node.audit.statement import task_statement
 from bflnode.node.config.home import Home
 from bflnode.node.config.testnet_notes import without_notes
 from bflnode.node.privacy.guarantee import epsilon_asked, founding_privacy_text
@@ -41,6 +42,7 @@ from bflnode.node.queries.rounds import round_view
 from bflnode.node.queries.selection import selection_json
 from bflnode.node.queries.sum_tasks import strategy_text
 from bflnode.node.queries.task_remarks import task_remarks
+from bflnode.node.reports.statement import Statement
 from bflnode.node.state.journal import EVALUATIONS, Journal, RoundEntry
 from bflnode.node.state.result_groups import last_group_cautions
 from bflnode.node.state.stored_chain import open_store
@@ -178,6 +180,8 @@ class Report:
         accuracies: each honest site's comparison with training alone, for a classifier of images or texts.
         groups: each founding node's planted group, if the data has any.
         samples: where the samples of a partitioned dataset went.
+        statements: each task's pay statement.
+        names: the name of each node's and guest's account.
     """
 
     directory: str
@@ -194,6 +198,8 @@ class Report:
     accuracies: Mapping[str, SiteAccuracy] = field(default_factory=dict)
     groups: Mapping[str, str] = field(default_factory=dict)
     samples: SampleCounts | None = None
+    statements: tuple[Statement, ...] = ()
+    names: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def passed(self) -> bool:
@@ -282,6 +288,10 @@ class _Reporter:
             accuracies=_accuracies(models),
             groups={name: group_of(index) for index, name in enumerate(founders)},
             samples=self._testnet.samples,
+            statements=tuple(
+                task_statement(self._chain.genesis, self._chain.state, task) for task in all_tasks(self._chain.state)
+            ),
+            names={account_text(account): name for account, name in self._chain.names.items()},
         )
 
     @property

@@ -13,6 +13,7 @@ from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_labels import named_account
 from bflnode.node.formatting import duration, moment, natural_order, plain_tokens, task_label
 from bflnode.node.operations.quote import BY_CLUSTERS, PARTS, Plan, plan_text
+from bflnode.node.reports.statement import Statement, deposit_text, sorted_sites, statement_table
 
 from .measures import class_list
 from .members import Labels
@@ -39,6 +40,9 @@ _ELECTION_LIMITS = {
 _ILLUSTRATION = re.compile(r"\. Membership inference between [^.]*\(guessing: 50\)")
 """The sentence that illustrates epsilon. The summary has room for it only while a site may still decide."""
 
+_GROUP_ADVICE = re.compile(r" Get a cluster's model with .*")
+"""The instructions after the caution about group models, which would take a third of the summary."""
+
 STATUSES = {
     "proposed": "proposed: validators have not accepted it yet",
     "valuing": "trained: contributions are being evaluated",
@@ -64,6 +68,7 @@ def render_task(
     query: Sequence[tuple[str, object]] = (),
     *,
     is_full: bool = True,
+    statement: Statement | None = None,
 ) -> None:
     """A task with its participants; `names` has the owner's names of accounts, and `query` the lines of its query.
 
@@ -72,15 +77,17 @@ def render_task(
     awaited = ", ".join(named_account(account, names or {}) for account in answer.get("waiting_for", ()))
     label = Labels(names or {})
     expelled = [entry["account"] for entry in answer["participants"] if entry.get("is_expelled")]
+    paid = statement if statement and statement["rounds"] else None
+    remarks = [remark if is_full else _GROUP_ADVICE.sub("", remark) for remark in answer.get("remarks", ())]
     facts(
         [
             ("task", f"{task_label(answer['name'], answer['id'])}, number {answer['number']}"),
             ("status", _status_text(answer)),
             *([("reason", answer["status_reason"])] if answer.get("status_reason") else []),
-            *(("note", label.in_text(remark)) for remark in answer.get("remarks", ())),
+            *(("note", label.in_text(remark)) for remark in remarks),
             *expulsion_facts(expelled, label),
             *([("waiting for", awaited)] if awaited else []),
-            *_attendance_facts(answer, label),
+            *_attendance_facts(answer, label, has_statement=paid is not None and not is_full),
             *([("model", answer.get("model_label", answer["architecture"]))] if answer["has_model"] else []),
             *(selection_facts(answer["selection"]) if "selection" in answer else ()),
             *query,
@@ -89,15 +96,38 @@ def render_task(
     )
     participants = sorted(answer["participants"], key=lambda entry: natural_order(label(entry["account"])))
     shown = participants if is_full else participants[:MAX_SHOWN_PARTICIPANTS]
-    _print_participants(answer, shown, label)
+    if is_full or paid is None:
+        _print_participants(answer, shown, label)
+    hidden = len(participants) - len(shown)
+    if paid:
+        hidden = _print_statement(answer, paid, label, is_full=is_full)
+    elif statement and statement["refund"]:
+        paragraph(deposit_text(statement, label))
     print_pooled_rounds(answer.get("selection"), answer["clients"], has_table=is_full)
     if not is_full:
-        hidden = len(participants) - len(shown)
         more = f"{hidden} more participant{'s' * (hidden > 1)}, " if hidden else ""
-        is_noisy = answer["publishes_count"] and epsilon_heading(shown)
+        if remarks != list(answer.get("remarks", ())):
+            more += "how to get a group's model, "
+        is_noisy = paid is None and answer["publishes_count"] and epsilon_heading(shown)
         paragraph(
             f"{'Sample counts include privacy noise. ' if is_noisy else ''}--full adds {more}all settings and cautions."
+            + f" `bflnode reward --task {answer['number']}` has the pay." * (statement is None)
         )
+
+
+def _print_statement(answer: learning_types.Task, statement: Statement, label: Labels, *, is_full: bool) -> int:
+    """Print the brief statement with each site's privacy loss, and return the number of rows left out."""
+    found = statement_table(statement, label, is_brief=True)
+    heading = [] if is_full else epsilon_heading(answer["participants"])
+    spent = {entry["account"]: f"{entry['epsilon']:.2f}" for entry in answer["participants"] if heading}
+    rows = []
+    for row, site in zip(found.rows, sorted_sites(statement, label), strict=True):
+        keys = [site["account"], *reversed(site["former_accounts"])]
+        rows.append([*row, *(next(filter(None, map(spent.get, keys)), "-") for _ in heading)])
+    shown = rows if is_full else rows[:MAX_SHOWN_PARTICIPANTS]
+    table([*found.headings, *heading], shown)
+    paragraph(" ".join(found.notes))
+    return len(rows) - len(shown)
 
 
 def _summary_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str, object]]:
@@ -113,7 +143,7 @@ def _summary_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str
     else:
         split = "by cluster size" if answer.get("has_clusters", True) else "in equal shares"
         found.append(("pay", f"{pay}, {'by contribution' if terms['pay'] == 'shapley' else split}"))
-        found += [*_prospect_facts(answer), ("election", ELECTIONS[terms["election"]])]
+        found += _prospect_facts(answer)
     if answer["privacy"]:
         guarantee = answer["privacy"] if _needs_consent(answer) else _ILLUSTRATION.sub("", answer["privacy"])
         found.append(("privacy", guarantee))
@@ -178,9 +208,12 @@ def _shown_specification(answer: learning_types.Task) -> dict[str, Any]:
     return specification
 
 
-def _attendance_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str, object]]:
+def _attendance_facts(answer: learning_types.Task, label: Labels, *, has_statement: bool) -> list[tuple[str, object]]:
     if (found := answer.get("attendance")) is None:  # a node before version 0.6
         return []
+    if has_statement and len(answer["participants"]) <= MAX_SHOWN_PARTICIPANTS:  # its rows show these sites
+        absent = [account for account in found["absent"] if account not in found["unaccepted"]]
+        found = {**found, "absent": absent, "unaccepted": []}
     lines = {
         "start": found["start"],
         "not registered yet": ", ".join(sorted(map(label, found["awaited"]))),

@@ -22,7 +22,7 @@ from bflnode.node.operations.waiting import long_step
 
 from .block_lines import follow_blocks, render_blocks
 from .round_text import print_next_steps, render_round, render_view, task_command
-from .transaction_list import list_transactions
+from .transaction_list import list_totals, list_transactions
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types
@@ -218,7 +218,12 @@ def _round_title(entry: "BlockRound | RoundView") -> str:
 
 
 @click.command(
-    epilog=examples("bflnode tx 5f0c", "bflnode tx list", "bflnode tx list south --count 100 --before 5000 --json")
+    epilog=examples(
+        "bflnode tx 5f0c",
+        "bflnode tx list",
+        "bflnode tx list --totals",
+        "bflnode tx list south --count 100 --before 5000 --json",
+    )
 )
 @click.argument("identifier", metavar="[ID|list]", default="list")
 @click.argument("account", required=False)
@@ -226,6 +231,7 @@ def _round_title(entry: "BlockRound | RoundView") -> str:
 @click.option("--count", type=click.IntRange(1), help=f"Number of entries to list; default: {LISTED_ENTRIES}.")
 @click.option("--before", type=click.IntRange(1), help="List only entries below this height.")
 @click.option("--all", "show_all", is_flag=True, help="Also list the node's free transactions, such as COMMIT.")
+@click.option("--totals", is_flag=True, help="With `list`: add up the whole history by task and reason.")
 def tx(
     identifier: str,
     home: "Home",
@@ -234,6 +240,7 @@ def tx(
     count: int | None = None,
     before: int | None = None,
     show_all: bool = False,
+    totals: bool = False,
 ) -> None:
     """Show a transaction, or list an account's transactions.
 
@@ -242,6 +249,11 @@ def tx(
     `tx list` shows the history of ACCOUNT, by default this node's, newest first: its transactions, the transfers to it
     and its pay, each with counterpart, amount and reason. The list always ends with a whole block.
     """
+    if totals:
+        if identifier != "list" or count or before or show_all:
+            raise click.UsageError("--totals is for `bflnode tx list`, without --count, --before and --all.")
+        list_totals(home, account or "", as_json=as_json)
+        return
     if identifier == "list":
         list_transactions(home, account or "", count or LISTED_ENTRIES, before, show_all=show_all, as_json=as_json)
         return

@@ -1,9 +1,11 @@
 """The `reward` commands: show, explain and audit payouts."""
 
+import sys
 from functools import partial
 from typing import TYPE_CHECKING
 
 import click
+from click.core import ParameterSource
 
 from bflnode.node.commands.console.members import Labels, chosen_task, labels_of
 from bflnode.node.commands.console.options import (
@@ -15,18 +17,22 @@ from bflnode.node.commands.console.options import (
     require_valid,
     task_option,
 )
-from bflnode.node.commands.console.output import emit, facts, paragraph, progress_bar, table
+from bflnode.node.commands.console.output import emit, facts, grid_lines, paragraph, progress_bar, table, terminal_width
 from bflnode.node.commands.console.spellings import round_selector
-from bflnode.node.formatting import short
+from bflnode.node.formatting import short, task_label
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types
     from bflnode.node.config.home import Home
+    from bflnode.node.reports.statement import Statement
 
 
 @click.group(
     epilog=examples(
-        "bflnode reward show --round 3", "bflnode reward explain --round 3 --client south", "bflnode reward audit"
+        "bflnode reward --task 1",
+        "bflnode reward show --round 3",
+        "bflnode reward explain --round 3 --client south",
+        "bflnode reward audit",
     )
 )
 def reward() -> None:
@@ -38,12 +44,56 @@ def reward() -> None:
 @reading_options
 @task_option
 def reward_show(number: str, home: "Home", as_json: bool, task: str) -> None:
-    """Show each client's payout for a learning round."""
+    """Show each client's payout for a learning round, or for the whole task.
+
+    Without a round, prints the task's statement. --json then has the latest round, and the statement under `statement`.
+    """
+    sources = map(click.get_current_context().get_parameter_source, ("number", "round_option"))
+    has_round = ParameterSource.COMMANDLINE in sources
     with reading(home) as reader:
         task, title = chosen_task(reader, task)
-        answer = reader.rewards(number=number, task=task)
         label = labels_of(reader, home)
-    emit(answer, as_json, partial(_render_rewards, label=label, task=title))
+        if not has_round and not as_json:
+            _render_statement(reader.statement(task), label)
+            return
+        answer = reader.rewards(number=number, task=task)
+        whole = {} if has_round else {"statement": reader.statement(task)}
+    emit({**answer, **whole}, as_json, lambda _: _render_rewards(answer, label, title))
+
+
+@reward.command("statement", epilog=examples("bflnode reward statement", "bflnode reward statement --task 1 --json"))
+@reading_options
+@task_option
+def reward_statement(home: "Home", as_json: bool, task: str) -> None:
+    """Show each site's total pay for a task.
+
+    Lists samples, included and lost rounds, contribution (approximate Shapley value) and pay. With fees and refund,
+    they add up to the task's deposit. `bflnode tx list --totals` reconciles an account's pay with its balance.
+    """
+    with reading(home) as reader:
+        answer = reader.statement(chosen_task(reader, task)[0])
+        label = labels_of(reader, home)
+    emit(answer, as_json, partial(_render_statement, label=label))
+
+
+def _render_statement(answer: "Statement", label: Labels) -> None:
+    from bflnode.node.reports.statement import legend_text, statement_table
+
+    found = statement_table(answer, label)
+    if not grid_lines(found.headings, found.rows, terminal_width(sys.stdout)):
+        found = statement_table(answer, label, is_brief=True)
+    facts(
+        [
+            ("task", f"{task_label(answer['name'], answer['task'])}, number {answer['number']}"),
+            ("status", f"{answer['status']}, {answer['rounds']} round{'s' * (answer['rounds'] != 1)} settled"),
+        ]
+    )
+    table(found.headings, found.rows, empty="no site has registered")
+    for note in found.notes:
+        paragraph(note)
+    if answer["rounds"]:
+        paragraph(f"Pay is in tokens. {legend_text(answer)}")
+        paragraph(f"`bflnode reward show latest --task {answer['number']}` shows one round.")
 
 
 def _render_rewards(answer: "learning_types.Rewards", label: Labels, task: str) -> None:
@@ -98,7 +148,7 @@ def _render_worth(
     from bflnode.node.formatting import plain_tokens
 
     table(
-        ["client", "reputation", "round payout", "contribution (nats)", "task payout", "excluded"],
+        ["client", "reputation", "round payout", "contribution (nats)", "Shapley pay", "excluded"],
         [
             (
                 label(client["account"]),
@@ -113,7 +163,7 @@ def _render_worth(
     )
     if others:
         table(
-            ["client of other rounds", "contribution (nats)", "task payout"],
+            ["client of other rounds", "contribution (nats)", "Shapley pay"],
             [(label(one["account"]), _nats(one["worth"]), plain_tokens(one["worth_income"])) for one in others],
         )
 

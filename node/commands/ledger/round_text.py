@@ -75,7 +75,7 @@ def render_view(view: "RoundView", label: Labels, before: Facts, after: Facts) -
     if view["pay"] is not None:
         columns["paid"] = [plain_tokens(one["pay"] or 0) for one in clients]
     if view["pay"] is not None and view["pay"]["is_evaluated"]:
-        columns["whole task"] = [plain_tokens(one["contribution_pay"] or 0) for one in clients]
+        columns["Shapley pay"] = [plain_tokens(one["contribution_pay"] or 0) for one in clients]
     table(list(columns), zip(*columns.values(), strict=True))
 
 

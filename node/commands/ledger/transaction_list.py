@@ -1,5 +1,7 @@
 """`bflnode tx list`: an account's history, with the counterpart, amount and reason of each entry."""
 
+import sys
+from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING, TypedDict
 
@@ -47,6 +49,35 @@ def list_transactions(
     emit(answer, as_json, partial(_render, label=label))
 
 
+def list_totals(home: "Home", reference: str, *, as_json: bool) -> None:
+    """Print an account's whole history as sums by task and reason, which add up to its balance."""
+    with reading(home) as reader, long_step(notify, "searching the chain"):
+        account = reader.account(reference=reference)
+        before: int | None = max((change["height"] for change in account["history"]), default=0) + 1
+        sums: Counter[str] = Counter()
+        entries: list[_Entry] = []
+        while before is not None:
+            found, before = _entries(reader, account["account"], sys.maxsize, before, show_all=False)
+            entries += found
+        label = labels_of(reader, home)
+    for entry in reversed(entries):
+        sums[entry.get("category", entry["reason"])] += entry["change"]
+    # A pruned chain's opening balance may be later than the account's last change.
+    totals = {name: change for name, change in sums.items() if change} or {"earlier balance": account["balance"]}
+
+    def render(_: object) -> None:
+        paragraph(f"account {label.with_id(account['account'])}")
+        rows = [(name, _signed(change)) for name, change in totals.items()]
+        table(["reason", "tokens"], [*rows, ("= balance", plain_tokens(account["balance"]))])
+        paragraph("`bflnode reward --task N` shows a task's statement.")
+
+    emit({"account": account["account"], "balance": account["balance"], "totals": totals}, as_json, render)
+
+
+def _signed(change: int) -> str:
+    return ("+" if change > 0 else "-") + plain_tokens(abs(change)) if change else "-"
+
+
 def _entries(
     reader: "Reader", account: str, count: int, before: int | None, *, show_all: bool
 ) -> tuple[list[_Entry], int | None]:
@@ -82,7 +113,7 @@ def _page(reader: "Reader", account: str, before: int | None, *, show_all: bool)
 
 
 def _entry(entry: AccountEntry, identifier: str | None, kind: str | None) -> _Entry:
-    return {
+    found: _Entry = {
         "height": entry["height"],
         "time_ms": entry["time_ms"],
         "id": identifier,
@@ -91,6 +122,11 @@ def _entry(entry: AccountEntry, identifier: str | None, kind: str | None) -> _En
         "change": entry["change"],
         "reason": entry["reason"],
     }
+    if "task" in entry:
+        found["task"] = entry["task"]
+    if "category" in entry:
+        found["category"] = entry["category"]
+    return found
 
 
 def _render(answer: _Listing, label: Labels) -> None:
@@ -103,7 +139,7 @@ def _render(answer: _Listing, label: Labels) -> None:
                 moment(entry["time_ms"]).removesuffix(" UTC"),
                 short(entry["id"]),
                 label(entry["counterpart"]),
-                ("+" if entry["change"] > 0 else "-") + plain_tokens(abs(entry["change"])) if entry["change"] else "-",
+                _signed(entry["change"]),
                 entry["reason"],
             )
             for entry in answer["entries"]
@@ -112,3 +148,4 @@ def _render(answer: _Listing, label: Labels) -> None:
     )
     if answer["before"] is not None:
         paragraph(f"For earlier entries, repeat the command with --before {answer['before']}.")
+    paragraph("--totals adds up all entries by task.")

@@ -18,6 +18,7 @@ from bflnode.node.commands.console.measures import MEASURES, baseline, measures
 from bflnode.node.commands.console.output import facts, paragraph, printable, table
 from bflnode.node.commands.console.selection_text import print_pooled_rounds
 from bflnode.node.formatting import percent, plain_tokens, short
+from bflnode.node.reports.statement import statement_table
 
 from .final_models_text import print_final_models
 
@@ -46,6 +47,7 @@ def print_summary(report: dict[str, Any]) -> None:
     paragraph(demo.groups_text(report))
     table(*demo.node_table(report))
     paragraph(demo.DUTIES_TEXT)
+    _print_statements(report, is_brief=True)
     if gain := _mean_gain_text(report):
         paragraph(gain)
     if step := common_next_step(report["models"]):
@@ -77,6 +79,7 @@ def _print_trial(report: dict[str, Any]) -> None:
     screening = (_screening_text(line, options) for line in report["screening"])
     for text in filter(None, (*absences, *limits, *screening, *chain["remarks"], *site_warnings(report["models"]))):
         paragraph(text)
+    _print_statements(report, is_brief=True)
     _print_advice(report)
     for check in (check for check in report["checks"] if not check["ok"]):
         paragraph(f"{mark(False)} {check['title']}: {check['detail']}")
@@ -135,6 +138,7 @@ def print_report(report: dict[str, Any]) -> None:
         paragraph(remark)
     for absence in absence_lines(report) if source else ():
         paragraph(absence)
+    _print_statements(report, is_brief=False)
     _print_balances(report["balances"])
     for line in report.get("screening", ()):
         paragraph(_screening_text(line, options))
@@ -337,6 +341,16 @@ def _screening_text(line: dict[str, Any], options: dict[str, Any]) -> str:
     task = "task 0" if options.get("tasks", 1) > 1 else "the task"
     expelled = f", and was expelled from {task}" if line["is_barred"] else ""
     return f"{name}: {verdict}. It earned {pay} for them{expelled}."
+
+
+def _print_statements(report: dict[str, Any], *, is_brief: bool) -> None:
+    """A summary has room for the first task's statement, and needs it only if the pay follows contributions."""
+    statements, names = report.get("statements", ()), report.get("names", {})
+    for statement in [one for one in statements[:1] if one["pay"] == "shapley"] if is_brief else statements:
+        found = statement_table(statement, lambda account: names.get(account) or short(account), is_brief=True)
+        paragraph(f"{found.title}{', with Shapley values in nats' * (statement['pay'] == 'shapley')}:")
+        table(found.headings, found.rows, empty="no site has registered")
+        paragraph(" ".join(found.notes))
 
 
 def _print_balances(balances: list[dict[str, Any]]) -> None:

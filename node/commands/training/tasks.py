@@ -118,12 +118,19 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
     drops at this site (not with --rpc). While a published task is open, shows what the chain keeps of each site. --full
     adds all settings, and the pooled metric of each round.
     """
+    from bflnode.node.api.errors import METHOD_NOT_FOUND, RpcError
     from bflnode.node.commands.console.task_report import NO_FILE, render_task
     from bflnode.node.commands.datasets.approval import local_queries, local_warnings, may_have_warnings
     from bflnode.node.stewardship.query_report import query_facts
 
     with reading(home) as reader:
         answer = reader.task(reference=reference)
+        try:
+            statement = reader.call("statement", task=answer["id"])  # one request only, so that a long task is quick
+        except RpcError as error:
+            if error.code != METHOD_NOT_FOUND:
+                raise
+            statement = None
         has_query = not answer["has_model"] or (answer["terms"] or {}).get("schema", NO_FILE) != NO_FILE
         query = local_queries(home, reader, {answer["id"]: ""} if has_query else {}).get(answer["id"])
         warnings: list[str] = []
@@ -139,7 +146,10 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
             answer["remarks"] = [*answer.get("remarks", ()), *cautions]
     lines = query_facts(query) if query else [("warning", one) for one in warnings]
     local: dict[str, object] = {"query": query} if query else {"warnings": warnings} if warnings else {}
-    emit({**answer, **local}, as_json, lambda _: render_task(answer, names, lines, is_full=is_full))
+    local["statement"] = statement
+    emit(
+        {**answer, **local}, as_json, lambda _: render_task(answer, names, lines, is_full=is_full, statement=statement)
+    )
 
 
 @task.command(

@@ -8,6 +8,7 @@ from typing import Any, TypeAlias
 from bflnode.consensus.codec.types import TOKEN, Amount
 from bflnode.fl.data.planted_groups import GROUPS
 from bflnode.node.formatting import listed, percent, short
+from bflnode.node.reports.statement import statement_table
 from bflnode.node.tasks.task_file import MICRO, flatten
 
 from .faulty_nodes import UPDATE_SCALE
@@ -113,6 +114,19 @@ def node_table(report: Json) -> Table:
 
 
 DUTIES_TEXT = "Pay is in tokens. Duties, such as aggregating, are verified by the other nodes."
+
+
+def contribution_table(report: Json) -> tuple[Table, str] | None:
+    """With Shapley pay: the first task's accuracies and statement in one table, and the text below it."""
+    statement = next(iter(report.get("statements", ())), None)
+    if statement is None or statement["pay"] != "shapley":
+        return None
+    paid = statement_table(statement, lambda account: report["names"].get(account) or short(account))
+    columns = ("samples", "rounds", "Shapley value", "total pay")
+    cells = {row[0]: dict(zip(paid.headings, row, strict=True)) for row in paid.rows}
+    headings, nodes = node_table(report)
+    rows: list[Sequence[object]] = [(*row[:4], *map(cells.get(str(row[0]), {}).get, columns)) for row in nodes]
+    return ((*headings[:4], *columns), rows), " ".join(["Task 0; values in nats, pay in tokens.", *paid.notes])
 
 
 def other_remarks(report: Json) -> list[str]:

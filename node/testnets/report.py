@@ -56,6 +56,7 @@ from .checks import Check, CommonChain, StoppedNode, check_analysis
 from .earnings import earnings_of
 from .faulty_nodes import ScreeningLine, faulty_names, screening_lines
 from .folder import SampleCounts, Testnet, load_testnet
+from .validation import validation_remarks
 
 
 @dataclass(frozen=True, slots=True)
@@ -313,7 +314,9 @@ class _Reporter:
             "model": first.specification.architecture if model is None else model.label,
             **report_keys(first),
             "selection": selection_json(self._chain.state, first),
-            "remarks": task_remarks(self._chain.state, first) + self._group_cautions(first),
+            "remarks": task_remarks(self._chain.state, first)
+            + self._group_cautions(first)
+            + validation_remarks(self._testnet),
             "strategy": "" if options_suffice else strategy_text(first),
             "adapts_clusters": first.terms is not None and first.terms.adapts_clusters,
             "epsilon": epsilon_asked(first.terms),

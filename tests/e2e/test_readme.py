@@ -120,4 +120,6 @@ def test_reputation_from_earlier_tasks_weighs_the_race(folder):
     assert len({task.specification.validation_set for task in tasks}) == 3
     shown = on_terminal("testnet", "report", kept)
     assert re.search(r"\n 2 +reputation .* -5.5 *\n +race weight .* 5 *\n", shown)
+    values = [site["contribution"] for site in report["statements"][0]["sites"] if site["included_rounds"]]
+    assert [f"{value / 1e6:z.4f}" in shown for value in values] == [True] * 4
     assert_fits(shown, lines=45)

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from bflnode.consensus.codec.types import TOKEN
 from bflnode.node.api.comparison_text import METRICS, main_metrics, metric_text
 from bflnode.node.api.named_metrics import has_baseline_metrics, metric_names, stage_values
 from bflnode.node.api.selection_types import selection_facts
@@ -45,9 +46,9 @@ def print_summary(report: dict[str, Any]) -> None:
     else:
         table(*demo.round_table(report))
     paragraph(demo.groups_text(report))
-    table(*demo.node_table(report))
-    paragraph(demo.DUTIES_TEXT)
-    _print_statements(report, is_brief=True)
+    nodes, pay = demo.contribution_table(report) or (demo.node_table(report), demo.DUTIES_TEXT)
+    table(*nodes)
+    paragraph(pay)
     if gain := _mean_gain_text(report):
         paragraph(gain)
     if step := common_next_step(report["models"]):
@@ -73,7 +74,12 @@ def _print_trial(report: dict[str, Any]) -> None:
     for line in warnings:
         facts([("", line)])
     paragraph(trial.table_title(report))
-    table(*trial.site_table(report))
+    headings, rows = trial.site_table(report)
+    statement = next(iter(report.get("statements", ())), None)
+    if statement and statement["pay"] != "shapley":
+        paid = {report["names"].get(site["account"]): f"{site['total'] / TOKEN:.2f}" for site in statement["sites"]}
+        headings, rows = (*headings, "tokens"), [(*row, paid.get(row[0], "")) for row in rows]
+    table(headings, rows)
     absences = trial.absence_lines(report)
     limits = trial.noise_text(report), trial.few_samples_text(report), trial.local_only_text(report)
     screening = (_screening_text(line, options) for line in report["screening"])

@@ -10,6 +10,7 @@ from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.economy.scheduling import ENDED
+from bflnode.consensus.ledger import next_deadline_ms
 from bflnode.node.api.errors import METHOD_NOT_FOUND, RpcError
 from bflnode.node.audit import account_history, statement
 from bflnode.node.audit.older_statement import OLDER_NODE
@@ -46,7 +47,7 @@ def finish(harness):
 
 def time_out(harness):
     while harness.task.status not in ENDED:
-        harness.wait_until_due()
+        harness.wait(max(1, next_deadline_ms(harness.genesis, harness.tree) - harness.now_ms))
     return harness
 
 

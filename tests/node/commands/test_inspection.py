@@ -106,7 +106,7 @@ def test_the_queue_is_that_of_the_task(home, harness):
 
 def test_an_expelled_site_is_named_with_the_reason(home):
     assert "expelled hospital-0, for" in words(home, "round")
-    assert re.search(r"hospital-0 .* expelled *\n hospital-1 .* active", shown(home, "task show"))
+    assert re.search(r"hospital-0 .* expelled *\n hospital-1 .* 4/4", shown(home, "task show"))
     assert "last excluded in learning round 3. The client's update was rejected" in words(home, "reward explain")
 
 

@@ -7,13 +7,14 @@ import logging
 import math
 import re
 import secrets
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
 from functools import partial
 from pathlib import Path
 from time import monotonic
-from typing import TYPE_CHECKING, Literal, Protocol, cast
+from typing import TYPE_CHECKING, Any, Literal, Protocol, cast
 
 from bflnode.consensus.economy.contribution import MAX_LOSS
 from bflnode.fl.aggregate.coalitions import WORST, Coalitions, coalition_loss
@@ -47,6 +48,7 @@ from .job_files import (
     read_prior,
     read_samples,
     read_tensors,
+    remove_results,
     repeat_result,
     write_models,
     write_parts,
@@ -74,7 +76,6 @@ from .worker_protocol import (
 
 if TYPE_CHECKING:
     from bflnode.fl.train.fitting import TrainingConfig
-    from bflnode.fl.train.personal import MovingAverage
 
 _log = logging.getLogger(__name__)
 
@@ -164,6 +165,28 @@ def run_personalisation(job: PersonalJob, threads: int) -> EvaluateResult:
     return learner.personalise(job, average, threads)
 
 
+def _train_and_personalise(learner: Learner, job: TrainJob, report: Report, threads: int) -> TrainResult:
+    """Do a task's two jobs in a row, for a baseline or any other job that does not defer its personalisation."""
+    files, started_s, trained = job.personal, monotonic(), f"{job.output_path}.trained"
+    assert files is not None, "the job has a personalised model"
+    if not job.site_training.personalises:
+        raise ValueError("the job names the files of a personalised model, but its training makes none")
+    try:
+        first = replace(job, personal=PersonalFiles(trained, ""), defers_personalisation=True)
+        result = learner.train(first, report, threads)
+        if not result.needs_personal_job:
+            for path in filter(None, (files.model_path, files.average_path)):
+                repeat_result(Path(trained), Path(path))
+            return result
+        settings = {field.name: getattr(job, field.name, None) for field in fields(PersonalJob)}
+        settings |= {"trained_path": trained, "training": job.site_training, "generators": result.generators}
+        post = run_personalisation(PersonalJob(**cast(Any, settings)), threads)
+    finally:
+        remove_results([Path(trained)])
+    result = replace(result, post=post.evaluation, post_accuracy=post.accuracy, post_metrics=post.metrics)
+    return replace(result, seconds=monotonic() - started_s, needs_personal_job=False, generators="")
+
+
 def run_score(job: ScoreJob, threads: int) -> ScoreResult:
     """Do a `ScoreJob`."""
     model = task_model(job.architecture_id, job.manifest)
@@ -228,6 +251,8 @@ class BuiltInLearner:
         from bflnode.fl.train.local import measured_round
         from bflnode.fl.train.site_round import SiteRound
 
+        if job.personal is not None and not job.defers_personalisation and job.noise is None:
+            return _train_and_personalise(self, job, report, threads)
         config = _built_in_config(job, threads)
         losses: list[float] = []
 
@@ -260,13 +285,8 @@ class BuiltInLearner:
                     report_epoch,
                     before=None if predicts_with_start else parse(before, chosen.table),
                     share=job.share,
-                    average=None if job.defers_personalisation else self._moving_average(job.personal),
                     defers_personalisation=job.defers_personalisation,
                 )
-                if job.personal is not None and not job.defers_personalisation:
-                    files = {job.personal.model_path: trained.personal, job.personal.average_path: trained.average}
-                    for path in filter(None, files):
-                        write_result(Path(path), files[path])
         with _trained_copies(job, is_wanted=job.defers_personalisation) as copies:
             write_trained(job, chosen, tensor_views(trained.model, chosen.table), copies)
         return TrainResult(
@@ -292,7 +312,8 @@ class BuiltInLearner:
         with combined_model(job.base_path, job.ahead, model) as weights, batching(self._batching(job)):
             start = bounded(model.network, parse(weights, model.table))
             personal, found = measured_personalisation(site, start, in_memory(average, model), shard.test)
-        write_result(Path(job.personal.model_path), serialize(personal))
+        if job.personal.model_path:
+            write_result(Path(job.personal.model_path), serialize(personal))
         return EvaluateResult(found.accuracy, found.loss, found.samples, found, tuple(metrics_of(found).items()))
 
     def _batching(self, job: TrainJob | PersonalJob) -> Batching:
@@ -305,12 +326,6 @@ class BuiltInLearner:
             choose_device("auto")
             job = cpu_fallback(job) if last_gpu_test().has_gpu_failed else job
         return Batching(job.batch_size, precision=job.precision)
-
-    def _moving_average(self, files: PersonalFiles | None) -> "MovingAverage | None":
-        from bflnode.fl.train.personal import MovingAverage
-
-        tensors = _previous_average(files, self.model)
-        return None if files is None or tensors is None else MovingAverage(tensors, files.age)
 
     def evaluate(self, job: EvaluateJob) -> EvaluateResult:
         """Evaluate on a dataset's test split, or on a sample file."""
@@ -457,6 +472,8 @@ class ModuleLearner(ExternalLearner):
 
     def train(self, job: TrainJob, report: Report, threads: int) -> TrainResult:
         """Train with secret batches, dropout and augmentation. Only this process reads and writes the home's files."""
+        if job.personal is not None and not job.defers_personalisation:
+            return _train_and_personalise(self, job, report, threads)
         config = self._seeded_config(job, threads, is_repeatable=job.is_repeatable)
         started_s, files, has_classes = monotonic(), job.personal, bool(self.model.roles.class_rows)
         predicts_with_start = job.ahead is None and job.memory is None
@@ -464,20 +481,11 @@ class ModuleLearner(ExternalLearner):
             "start": lazily_combined(job.base_path, job.ahead, self.model),
             "before": None if predicts_with_start else lazily_combined(job.base_path, job.memory, self.model),
         }
-        if files is not None and not job.site_training.personalises:
-            raise ValueError("the job names the files of a personalised model, but its training makes none")
-        if has_classes and not job.defers_personalisation:
-            models["average"] = _previous_average(files, self.model)
-        named = {} if files is None else {"average": files.average_path, "personal": files.model_path}
-        paths = {name: Path(path) for name, path in named.items() if path}
-        outputs = None
-        if job.defers_personalisation:  # up to edition 7, a model with an own loss may be trained further for its site
-            is_trained_further = job.site_training.is_first_version and not has_classes
-            paths = {"personal": paths["personal"]} if is_trained_further else {}
-            outputs = ["trained", *paths]
+        is_trained_further = job.site_training.is_first_version and not has_classes  # for its site, up to edition 7
+        paths = {"personal": Path(files.model_path)} if files is not None and is_trained_further else {}
 
         def store(received: Iterator[tuple[str, Part, Tensors]]) -> None:
-            with _trained_copies(job, is_wanted=outputs == ["trained"]) as copies:
+            with _trained_copies(job, is_wanted=not paths) as copies:
                 names = ["trained", *paths, *["trained"] * len(copies)]
                 wanted = (
                     (index, part, tensors)
@@ -495,10 +503,9 @@ class ModuleLearner(ExternalLearner):
             config,
             job.site_training,
             share=job.share,
-            age=1 if files is None else files.age,
             store=store,
             on_steps=lambda done, steps: report(done / steps, f"step {done} of {steps}"),
-            deferral=None if outputs is None else Deferral(outputs, returns_generators=job.is_repeatable),
+            deferral=None if files is None else Deferral(["trained", *paths], returns_generators=job.is_repeatable),
         )
         return TrainResult(
             received_accuracy=found.received.metrics.get("accuracy", math.nan),
@@ -512,7 +519,7 @@ class ModuleLearner(ExternalLearner):
             post_metrics=tuple(found.post.metrics.items()),
             training_metrics=tuple(found.training.metrics.items()),
             warnings=logged_alerts(Path(self.run.installation.log)),
-            needs_personal_job=job.defers_personalisation and has_classes,
+            needs_personal_job=files is not None and has_classes,
             generators=found.generators,
         )
 
@@ -521,7 +528,10 @@ class ModuleLearner(ExternalLearner):
 
         def store(received: Iterator[tuple[str, Part, Tensors]]) -> None:
             pieces = ((0, part, tensors) for _, part, tensors in received)
-            write_parts([Path(job.personal.model_path)], self.model.table, pieces)
+            if job.personal.model_path:
+                write_parts([Path(job.personal.model_path)], self.model.table, pieces)
+            else:
+                deque(pieces, maxlen=0)  # the response must be read to its end
 
         found = request_personalisation(
             self._learner,
@@ -582,8 +592,8 @@ def _trained_copies(job: TrainJob, *, is_wanted: bool = True) -> Iterator[list[P
         repeat_result(Path(job.output_path), path)
 
 
-def _previous_average(files: PersonalFiles | None, model: TaskModel) -> Tensors | None:
-    if files is None or not files.previous_path:
+def _previous_average(files: PersonalFiles, model: TaskModel) -> Tensors | None:
+    if not files.previous_path:
         return None
     try:
         return read_tensors(files.previous_path, model.table)

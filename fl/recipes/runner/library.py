@@ -5,6 +5,7 @@ The interpreter may have no bflnode, or another version.
 
 import importlib.util
 import io
+import struct
 import sys
 import zipfile
 from collections.abc import Callable
@@ -60,13 +61,30 @@ class AfterImport:
 
 @cache
 def packed_library() -> bytes:
-    """In the node: the sources of `bflnode.fl` as an importable archive."""
+    """In the node: the sources of `bflnode.fl` as an importable archive, with any cached bytecode.
+
+    Without bytecode, `zipimport` compiles each module twice in every process. Another Python version uses the sources.
+    """
     content, root = io.BytesIO(), Path(__file__).parents[2]
     with zipfile.ZipFile(content, "w") as archive:
         archive.writestr("bflnode/__init__.py", "")
         for source in sorted(root.rglob("*.py")):
-            archive.writestr(_PREFIX + source.relative_to(root).as_posix(), source.read_bytes())
+            name = _PREFIX + source.relative_to(root).as_posix()
+            archive.writestr(name, source.read_bytes())
+            if bytecode := _cached_bytecode(source):
+                archive.writestr(f"{name}c", bytecode)
     return content.getvalue()
+
+
+def _cached_bytecode(source: Path) -> bytes:
+    """Python's own cache of a module as an unchecked .pyc file (PEP 552); empty if it is missing or out of date."""
+    try:
+        cached = Path(importlib.util.cache_from_source(str(source), optimization="")).read_bytes()
+    except OSError:
+        return b""
+    magic, status = importlib.util.MAGIC_NUMBER, source.stat()
+    header = magic + struct.pack("<3I", 0, int(status.st_mtime) % 2**32, status.st_size)
+    return magic + struct.pack("<3I", 1, 0, 0) + cached[len(header) :] if cached.startswith(header) else b""
 
 
 @cache
@@ -91,5 +109,6 @@ def _is_installed(path: Path) -> bool:
 
     root = Path(bflnode.fl.__file__).parent
     with zipfile.ZipFile(path) as archive:
-        files = {name: root / name.removeprefix(_PREFIX) for name in archive.namelist() if name.startswith(_PREFIX)}
+        sources = (name for name in archive.namelist() if name.startswith(_PREFIX) and name.endswith(".py"))
+        files = {name: root / name.removeprefix(_PREFIX) for name in sources}
         return all(file.is_file() and file.read_bytes() == archive.read(name) for name, file in files.items())

@@ -57,7 +57,7 @@ class TableOptions:
         unit: the column that identifies the person (the privacy unit); empty takes `unit` from the answers file.
         draft: how to draft the schema if there is none.
         schema_file: the file that has the schema, for advised commands; None if it is unknown.
-        unoffered: columns that were taken out of a data dictionary, which the column mapping may still name.
+        unoffered: columns left out of a data dictionary or a draft, which the column mapping may still name.
         shared_read: may already hold the table.
     """
 
@@ -274,15 +274,15 @@ def draft_site(
 
 def draft_as_mapped(
     path: Path, options: TableOptions, cuts: Sequence[float] = (), progress: Progress = silent
-) -> tuple[Table, Draft]:
+) -> tuple[Table, Draft, DraftOptions]:
     """As `draft_site`, but with the names of the column mapping, so that the table can be read by both.
 
-    The options may name a renamed column either way.
+    The options may name a renamed column either way. The returned table and options have the new names.
     """
     site = _read_whole(path, options, progress, is_for_draft=True)
     if not site.answers.column:
         site, draft = _draft(site, options, cuts)
-        return site.table, draft
+        return site.table, draft, options.draft
     table = with_mapped_names(without_left_out(site.table, site.answers), site.answers)
     renamed = {name_key(own): name for name, own in site.answers.column.items() if own and not table.has(own)}
 
@@ -294,7 +294,7 @@ def draft_as_mapped(
         key: tuple(map(mapped, getattr(options.draft, key))) for key in ("columns", "exclude", "numeric", "categorical")
     }
     how = replace(options.draft, time=mapped(options.draft.time), **lists)
-    return table, drafted(table, mapped(options.target), cuts, options=how)
+    return table, drafted(table, mapped(options.target), cuts, options=how), how
 
 
 def _draft(
@@ -319,7 +319,7 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
     place = options.answers or answers_beside(path)
     text = read_mapping_file(place, is_needed=options.answers is not None)
     answers = parse_answers(text, place)
-    if options.schema is not None and options.schema.is_dictionary:
+    if options.schema is not None:
         answers = _without_columns(answers, options.unoffered)
     if options.schema is not None and options.target:
         if options.schema.is_dictionary:

@@ -130,8 +130,9 @@ def make_of_dataset(directory: Path, options: TestnetOptions, progress: Progress
     settings = checked_before_reading(options, directory, stated, sites)
     with founding_in(directory), TemporaryDirectory(dir=directory) as scratch:
         with _recorded_warnings() as notes:
+            unused = frozenset[str]()
             if kind == TABLE and not settings.encoder and "schema" not in stated:
-                wish = _with_schema(path, wish, settings, progress)
+                wish, unused = _with_schema(path, wish, settings, progress)
             drafted, (site,) = agreed_by(directory, sites[:1], wish, progress)
             agreed: dict[str, Any] = {
                 **drafted,
@@ -150,7 +151,7 @@ def make_of_dataset(directory: Path, options: TestnetOptions, progress: Progress
                 agreed = with_recipe_start(agreed, directory, settings, options, [site] * len(sites))
             write_network_file(directory, agreed, sites)
             agreement = read_agreement(directory / NETWORK_FILE, TrialFile)
-            whole = read_with_persons(agreement, site, wish, progress)
+            whole = read_with_persons(agreement, site, wish, progress, unused=unused)
         total = len(whole.train) + len(held_out(whole))
         if needs_hold_out(agreement):
             agreement, (whole,) = hold_out(agreement, [whole])
@@ -204,19 +205,22 @@ def usable_schema_beside(path: Path, wish: Wish) -> Schema | None:
     return schema
 
 
-def _with_schema(path: Path, wish: Wish, settings: TaskSettings, progress: Progress) -> Wish:
-    """The wish with the schema beside the table, or else with the one that `data schema` would draft."""
+def _with_schema(path: Path, wish: Wish, settings: TaskSettings, progress: Progress) -> tuple[Wish, frozenset[str]]:
+    """The wish with the schema beside the table, or else with a draft; and the columns that the draft leaves out."""
+    unused = frozenset[str]()
     if (schema := usable_schema_beside(path, wish)) is not None:
         _log.warning("%s is read with the schema in %s", path, schema_file_beside(path))
     else:
         options = TableOptions(target=wish.target, unit=wish.unit, draft=draft_options(wish, settings))
-        _, draft = draft_as_mapped(path, options, wish.cuts, progress=progress)
+        table, draft, _ = draft_as_mapped(path, options, wish.cuts, progress=progress)
         for line in draft.decisions():
             _log.warning("%s: %s", path, line)
         wish = replace(wish, target=draft.schema.target)
         schema = with_indicators(draft.schema) if settings.grows_trees else draft.schema
+        used = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
+        unused = frozenset(column.name for column in table.columns) - used
     others = {key: value for key, value in wish.settings.items() if key != "columns"}  # the schema has no others
-    return replace(wish, cuts=(), drafting={}, settings={**others, "schema": schema.to_document()})
+    return replace(wish, cuts=(), drafting={}, settings={**others, "schema": schema.to_document()}), unused
 
 
 def _parts(whole: Shard, path: Path, options: TestnetOptions) -> Iterator[Shard]:

@@ -23,13 +23,24 @@ from bflnode.node.founding.sites import Site, Wish
 
 
 def read_with_persons(
-    agreement: Agreement, site: Site, wish: Wish, progress: Progress, *, is_one_of_several: bool = False
+    agreement: Agreement,
+    site: Site,
+    wish: Wish,
+    progress: Progress,
+    *,
+    is_one_of_several: bool = False,
+    unused: frozenset[str] = frozenset(),
 ) -> Shard:
-    """All samples as a founder's node reads them. `units` has their persons, even if no option names that column."""
+    """All samples as a founder's node reads them. `units` has their persons, even if no option names that column.
+
+    `unused` are the columns that a drafted schema has left out, and the column mapping may still name.
+    """
     network, source = agreement.network, site.source_with(wish)
     persons = persons_across_sites if is_one_of_several else likely_persons
     if network.columns is not None and site.kind == TABLE:
-        return _read_table(site.path, replace(source.table, schema=network.columns), persons, progress)
+        return _read_table(
+            site.path, replace(source.table, schema=network.columns, unoffered=unused), persons, progress
+        )
     if network.needs_code_approval and site.read is not None:
         return site.read
     whole, _ = founders_data(network, learnt_first(agreement.task), source, progress)

@@ -90,7 +90,7 @@ def _table_facts(datasets: Sequence[Site], sites: int, wish: Wish, progress: Pro
             tables = list(_mapped_tables(datasets, reading, progress))
             schema = common_schema(tables, wish.target, wish.cuts, options=draft)
         else:
-            table, found = draft_as_mapped(datasets[0].path, reading, wish.cuts, progress=progress)
+            table, found, draft = draft_as_mapped(datasets[0].path, reading, wish.cuts, progress=progress)
             tables, schema = [table], found.schema
             wish = replace(wish, target=schema.target)
     except DatasetError as error:

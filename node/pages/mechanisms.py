@@ -1,9 +1,9 @@
-"""The values behind a task's pictures: clusters over the rounds, and bars for pay and reputation."""
+"""The values behind a task's picture of clusters over the rounds."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 
-from bflnode.node.api.learning_types import NO_CLIENT, TaskParticipant, Timeline, TimelineCell
+from bflnode.node.api.learning_types import NO_CLIENT, Timeline, TimelineCell
 from bflnode.node.formatting import natural_order as natural_order
 
 COLOURS = 8
@@ -29,44 +29,15 @@ class Mark:
     text: str
 
 
-@dataclass(frozen=True, slots=True)
-class MemberRow:
-    """A member in both pictures. Widths are per cent of the longest bar."""
-
-    account: str
-    marks: tuple[Mark, ...]
-    pay: int
-    pay_width: float
-    reputation: float | None
-    reputation_width: float
-    is_expelled: bool
-
-
-def member_rows(
-    timeline: Timeline, participants: Sequence[TaskParticipant], name: Callable[[str], str]
-) -> list[MemberRow]:
-    """The members of a timeline, ordered by name."""
-    reputations = {one["account"]: one["standing"] for one in participants if one["standing"] is not None}
-    expelled = {one["account"] for one in participants if one.get("is_expelled")}
-    pay = {one["account"]: one["pay"] + one["contribution_pay"] for one in timeline["members"]}
-    highest_pay = max(pay.values(), default=0) or 1
-    highest_reputation = max(map(abs, reputations.values()), default=0) or 1
-    rows = []
-    for member in timeline["members"]:
-        account = member["account"]
-        cells = zip(timeline["rounds"], member["cells"], strict=True)
-        rows.append(
-            MemberRow(
-                account=account,
-                marks=tuple(_mark(number, cell, has_clusters=timeline["has_clusters"]) for number, cell in cells),
-                pay=pay[account],
-                pay_width=round(100 * pay[account] / highest_pay, 1),
-                reputation=reputations.get(account),
-                reputation_width=round(100 * abs(reputations.get(account, 0)) / highest_reputation, 1),
-                is_expelled=account in expelled,
-            )
+def member_marks(timeline: Timeline, name: Callable[[str], str]) -> dict[str, tuple[Mark, ...]]:
+    """Each account's marks, in the order of the members' names."""
+    return {
+        member["account"]: tuple(
+            _mark(number, cell, has_clusters=timeline["has_clusters"])
+            for number, cell in zip(timeline["rounds"], member["cells"], strict=True)
         )
-    return sorted(rows, key=lambda row: natural_order(name(row.account)))
+        for member in sorted(timeline["members"], key=lambda member: natural_order(name(member["account"])))
+    }
 
 
 def _mark(number: int, cell: TimelineCell, *, has_clusters: bool) -> Mark:

@@ -49,7 +49,7 @@ from .calibration import calibration_plot
 from .chart import chart, pooled_chart
 from .forms import USER
 from .links import linked_content
-from .mechanisms import member_rows
+from .mechanisms import member_marks
 
 Call = Callable[[str, dict[str, Any]], Awaitable[Any]]
 """Asks the node by a method's name, as JSON-RPC does."""
@@ -281,7 +281,7 @@ class Pages:
             "rounds": (await self._maybe(lambda node: node.rounds(task, count=SHOWN_ROUNDS)) or [])[::-1],
             "timeline": timeline,
             "statement": statement,
-            "members": [] if timeline is None else member_rows(timeline, found["participants"], self._name),
+            "members": {} if timeline is None else member_marks(timeline, self._name),
             "queue": await self._maybe(lambda node: node.queue(task)),
             **await self._measured(found),
         }

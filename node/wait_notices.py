@@ -14,6 +14,12 @@ NOTICE_S = 10.0
 MIN_INTERVAL_S, MAX_INTERVAL_S = 15.0, 300.0
 """Between two lines about one wait. Within these limits, the interval is a quarter of its duration so far."""
 
+FIRST_LINE_S = 5.0
+"""A shorter phase is not reported."""
+
+RECONNECT_S = 300.0
+"""How long a wait outlasts a lost connection to the node: enough for a restart."""
+
 Notify = Callable[[str], object]
 """Receives a line about the reason for a wait, while the wait lasts."""
 
@@ -31,6 +37,37 @@ def interval_s(elapsed_s: float) -> float:
 def with_elapsed(text: str, elapsed_s: float) -> str:
     """A line with the duration of its wait."""
     return f"{text}; {duration(round(1000 * elapsed_s))} so far"
+
+
+class WaitLines:
+    """Reports long phases sparingly, however often it is updated. A repeated line gets the elapsed time."""
+
+    def __init__(
+        self, notify: Notify, clock: Callable[[], float] = time.monotonic, *, first_s: float | None = None
+    ) -> None:
+        self._notify, self._clock = notify, clock
+        self._first_s = FIRST_LINE_S if first_s is None else first_s
+        self._phase: object = None
+        self._began_s = self._due_s = 0.0
+        self._said: str | None = None
+
+    def update(self, phase: object, line: Callable[[], str], reason: Callable[[], str] = str) -> None:
+        """Note the current phase, which is any value that identifies it, or None.
+
+        `line` is called only when due. From the second line on, `reason` adds a sentence on the cause of the delay.
+        """
+        now_s = self._clock()
+        if phase != self._phase:
+            self._phase, self._began_s, self._due_s, self._said = phase, now_s, now_s + self._first_s, None
+        if phase is None or now_s < self._due_s:
+            return
+        self._due_s = now_s + interval_s(now_s - self._began_s)
+        earlier, text = self._said, line()
+        self._said = text
+        if text and text == earlier:
+            text = with_elapsed(text, now_s - self._began_s)
+        if sentences := [one for one in (text, "" if earlier is None else reason()) if one]:
+            self._notify(". ".join(sentences))
 
 
 @contextmanager

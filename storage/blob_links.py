@@ -34,11 +34,15 @@ def can_link(folder: Path) -> bool:
     return False
 
 
-def link_equal_blobs(roots: Sequence[Path]) -> None:
-    """Link the copies of each blob in the stores at `roots`. A copy that cannot be linked stays as it is."""
+def link_equal_blobs(roots: Sequence[Path], since_s: float = 0.0) -> None:
+    """Link the copies of each blob in the stores at `roots`. A copy that cannot be linked stays as it is.
+
+    Only the subfolders are listed that have changed in any store from the Unix time `since_s` on.
+    """
     copies = defaultdict[str, list[os.DirEntry[str]]](list)
+    changed = {name for root in roots for name in _changed_folders(root, since_s)}
     for root in roots:
-        for entry in _blob_files(root):
+        for entry in _blob_files(root, changed):
             copies[entry.name].append(entry)
     for entries in copies.values():
         inodes = [entry.inode() for entry in entries]
@@ -49,9 +53,16 @@ def link_equal_blobs(roots: Sequence[Path]) -> None:
                     _link(Path(source), Path(entry))
 
 
-def _blob_files(root: Path) -> Iterator[os.DirEntry[str]]:
+def _changed_folders(root: Path, since_s: float) -> Iterator[str]:
     for folder in root.glob("[0-9a-f][0-9a-f]"):
-        with suppress(OSError), os.scandir(folder) as entries:
+        with suppress(OSError):
+            if folder.stat().st_mtime >= since_s:
+                yield folder.name
+
+
+def _blob_files(root: Path, folders: set[str]) -> Iterator[os.DirEntry[str]]:
+    for folder in folders:
+        with suppress(OSError), os.scandir(root / folder) as entries:
             yield from (entry for entry in entries if entry.is_file(follow_symlinks=False))
 
 

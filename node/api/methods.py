@@ -58,6 +58,7 @@ from .learning_types import (
     Timeline,
 )
 from .member_types import Members
+from .pending.work import PendingWork
 
 
 class Questions(Protocol):
@@ -257,6 +258,10 @@ class Questions(Protocol):
     def learning_curve(self, task: int | str = "") -> list[JournalEntry]:
         """Up to 128 evenly spaced journal entries that span a task."""
         return self.call("learning_curve", task=task)
+
+    def pending_work(self, task: int | str = "", start_baseline: bool = False) -> PendingWork:
+        """A task's unfinished work at a running node, for its owner. `start_baseline` starts a deferred baseline."""
+        return self.call("pending_work", task=task, start_baseline=start_baseline)
 
     # Rewards
 

@@ -17,6 +17,8 @@ _STATUS_TEXTS = {
 
 _POSTPONED = "is postponed: `bflnode health` on the running node has the cause, and a restart tries again at once"
 
+POSTPONED_WORK = f"it {_POSTPONED}"
+
 POSTPONED_BASELINE = f"the local-only baseline {_POSTPONED}"
 
 POSTPONED_PERSONALISATION = f"The latest personalised model {_POSTPONED}. Until then, an earlier model is used."

@@ -33,8 +33,8 @@ DEFERRED_OVERDUE_S = 3600.0
 """The same for a deferred baseline, which the final scores never wait for. That of a cancelled task is dropped then."""
 
 WAITING_POLLS, MIN_POLL_GAP_S, MAX_POLL_GAP_S = 10, 1.0, 20.0
-"""A caller is waiting once it has made this many queries, with gaps within these limits. A program that only exports
-its results makes fewer. Programs of all releases wait by polling, so none has to announce it."""
+"""A client before version 0.9 is waiting once it has made this many queries, with gaps within these limits. A program
+that only exports its results makes fewer. Any caller has stopped waiting after the longer gap."""
 
 
 @dataclass(slots=True)
@@ -49,12 +49,13 @@ class _Baseline:
     is_deferred: bool | None = None
     ended_s: float = math.inf
     is_scored: bool = False
+    requested_s: float = -math.inf
     polls: int = 0
     polled_s: float = -math.inf
 
     @property
     def has_waiting_caller(self) -> bool:
-        return self.polls >= WAITING_POLLS and trio.current_time() <= self.polled_s + MAX_POLL_GAP_S
+        return trio.current_time() <= self.requested_s + MAX_POLL_GAP_S
 
 
 class BaselineSchedule:
@@ -85,12 +86,19 @@ class BaselineSchedule:
         if task in self._baselines:
             self._baselines[task].is_scored = True
 
+    def request(self, task: Hash) -> None:
+        """Note that a caller is waiting for the baseline. The federated models are still scored first."""
+        if (baseline := self._baselines.get(task)) is not None and baseline.is_scored:
+            baseline.requested_s = trio.current_time()
+
     def note_poll(self, task: Hash) -> None:
-        """Note the owner's query for a task's scores. Until the federated models have theirs, it may be for those."""
+        """The adapter for clients before version 0.9, which wait by polling `model`: a series is a `request`."""
         baseline, now_s = self._baselines.get(task), trio.current_time()
         if baseline is not None and baseline.is_scored and now_s >= baseline.polled_s + MIN_POLL_GAP_S:
             baseline.polls = 1 if now_s > baseline.polled_s + MAX_POLL_GAP_S else baseline.polls + 1
             baseline.polled_s = now_s
+            if baseline.polls >= WAITING_POLLS:
+                self.request(task)
 
     def next_task(self) -> TaskView | None:
         """The oldest task whose baseline may train now. Deferred ones come last, because they take longest."""

@@ -22,7 +22,9 @@ from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.fl.scoring.verdict import Measured, compare_with_alone
 from bflnode.node.api.comparison_text import verdict_text
+from bflnode.node.api.pending.work import FINAL_SCORES, WorkItem, work_item
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, PERSONALISED
+from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.guarantee import is_of_table
@@ -102,6 +104,25 @@ class FinalScorer:
     def problem(self) -> str:
         """Why a task has no final scores, for the owner only; otherwise empty."""
         return next(reversed(self._problems.values()), "")
+
+    def pending_work(self, task: Task) -> list[WorkItem]:
+        """An ended task's scoring, unless the site's present models and data have their scores."""
+        if not has_stopped_training(task):
+            return []
+        try:
+            files = site_files(self._store, site_task(self._history, task, self._tools.key.account))
+        except (HomeError, MissingArchiveError) as error:
+            return [work_item(FINAL_SCORES, error_line(error))]
+        if not (files.version and files.part.round):
+            return []
+        stored, problem = load_scores(self._store.home, files), self._problems.get(task.id)
+        if stored is not None and stored.outcome != "failed":
+            return [work_item(FINAL_SCORES)] if files.is_personalising else []
+        is_checked = task.id in self._done or (problem and task.id in self._done_early)
+        if not is_checked or self._stamps != self._home_stamps():
+            return [work_item(FINAL_SCORES)]
+        cause = f"has failed at {problem}" if problem else "does not watch a task this old: restart it"
+        return [work_item(FINAL_SCORES, f"its node {cause}")]
 
     @property
     def _history(self) -> StateReader:

@@ -22,6 +22,7 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.scoring.comparison import Score
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
+from bflnode.node.api.pending.work import ROUND_SCORES, WorkItem, work_item
 from bflnode.node.api.site_model_types import PERSONALISED
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.datasets.rebuilt_home import load_origin
@@ -82,9 +83,20 @@ class Scorer:
         self._provisional: set[Hash] = set()
         """The tasks that were evaluated while their last personalised model was postponed."""
         self._failures = 0
+        self._given_up: dict[Hash, str] = {}
         self.problem = ""
         self.scoring: Task | None = None
         self._last: tuple[CompareJob, CompareResult] | None = None
+
+    def pending_work(self, task: Task) -> list[WorkItem]:
+        """The evaluation of a task's last settled round, unless the journal has it, or none will come."""
+        if not _is_evaluated(task) or self._unscored(task, settled_rounds(self._chain.tree, task)) is None:
+            return []
+        is_due_again = task.id in self._provisional and not is_postponed(self._gate.store.home, task.id)
+        if is_due_again or any(one.id == task.id for one, _, _ in self._pending()):
+            return [work_item(ROUND_SCORES)]
+        cause = self._given_up.get(task.id)
+        return [] if cause is None else [work_item(ROUND_SCORES, f"scoring has failed: {cause}")]
 
     async def run(self) -> None:
         """Follow the chain until cancelled."""
@@ -92,7 +104,7 @@ class Scorer:
         pause_s = PAUSE_S
         while True:
             changed = self._chain.changed
-            is_complete = await self.catch_up()
+            is_complete = await self.catch_up() and not self._provisional  # no block announces their models
             pause_s = PAUSE_S if is_complete else min(2 * pause_s, MAX_PAUSE_S)
             await trio.sleep(pause_s)
             if is_complete:
@@ -127,6 +139,7 @@ class Scorer:
                 if is_transient and self._failures < MAX_FAILURES:
                     is_complete = False
                     continue
+                self._given_up[task.id] = error_line(error)
             finally:
                 self.scoring = None
             self._done[task.id], self._failures = last, 0
@@ -156,8 +169,7 @@ class Scorer:
         return schema == NO_BLOB or await exchange.attempt(schema, max_bytes=MAX_SCHEMA_BYTES)
 
     async def _evaluate(self, task: Task, last: int, model: BlobId) -> None:
-        is_scored = is_of_table(task.terms) or task_profile(task.specification, task.terms).scores_after_round
-        if not is_scored or self._unscored(task, last) is None:
+        if not _is_evaluated(task) or self._unscored(task, last) is None:
             return
         if await trio.to_thread.run_sync(self._has_lost_dataset, task):
             return
@@ -244,6 +256,10 @@ class Scorer:
         if self._last is None or self._last[0] != job:  # a round's base is the output of the round before
             self._last = job, await (self._background or self._tools.trainer).run(job)
         return self._last[1]
+
+
+def _is_evaluated(task: Task) -> bool:
+    return is_of_table(task.terms) or task_profile(task.specification, task.terms).scores_after_round
 
 
 def _stages(before: CompareResult | None, after: CompareResult) -> dict[str, object]:

@@ -2,7 +2,6 @@
 
 import json
 import time
-from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -14,11 +13,13 @@ from bflnode.consensus.codec.record_json import parse_record
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api.client import fetch_model
-from bflnode.node.api.errors import InspectionError, QuestionError, UnreachableError
+from bflnode.node.api.errors import NOT_FOUND, InspectionError, RpcError, UnreachableError
 from bflnode.node.api.learning_types import Model, Task
+from bflnode.node.api.pending.older_nodes import inferred_items, query_work
+from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
+from bflnode.node.api.pending.work import BASELINE, PERSONALISATION, ROUNDS, Kind, PendingWork, work_item
 from bflnode.node.api.site_model_text import (
     NEW_SPLIT_WARNING,
-    POSTPONED_BASELINE,
     UNSCORED_WARNING,
     baseline_text,
     choice_text,
@@ -26,15 +27,14 @@ from bflnode.node.api.site_model_text import (
 )
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, PERSONALISED
 from bflnode.node.api.site_scores import awaits_baseline
-from bflnode.node.api.wait_types import FINAL_SCORING, download_text, phase_text
+from bflnode.node.api.wait_types import download_text
 from bflnode.node.config.dataset_names import FIRST
-from bflnode.node.config.home import Home
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.settings import load_configuration
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.model_files import task_model_of
 from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.formatting import printable
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.outputs.pending_baselines import is_baseline_postponed, pending_rounds
 from bflnode.node.privacy.outputs.personal_models import (
     StoredModel,
 )
@@ -47,21 +47,14 @@ from bflnode.storage.home_lock import running_pid
 from .errors import OperationError
 from .results import fetch_result
 from .results import site_weights as site_weights
-from .waiting import Notify, PhaseLines, ignore
+from .waiting import Notify, ignore
 
 FETCH_WAIT_S = 10.0
 """How long a running node is given to fetch the model that it trains from next: a learning round has just ended."""
 
 POLL_S = 0.2
 
-BASELINE_POLL_S = 1.0
-"""Between two queries while a baseline trains. Each costs the node CPU time, and ten start a deferred baseline."""
-
-SCORING_S = 300.0
-"""How long a site may take to score its models once the baseline is trained. The training itself has no limit."""
-
-IDLE_S = 30.0
-"""A node that shows no work on pending scores for this long is not awaited. It pauses for twelve seconds at most."""
+THIS_NODE = "this node"
 
 
 def current_model(reader: Reader, notify: Notify = ignore, **choice: Any) -> Model:
@@ -70,12 +63,8 @@ def current_model(reader: Reader, notify: Notify = ignore, **choice: Any) -> Mod
     while (found := reader.model(**choice))["path"] is None and reader.is_running and time.monotonic() < deadline:
         ask_peers(reader, found)
         time.sleep(POLL_S)
-    deadline, has_notified = time.monotonic() + SCORING_S, False
-    while "is_personalising" in found.get("site", ()) and reader.is_running and time.monotonic() < deadline:
-        if not has_notified:
-            notify("waiting for the node to personalise its model")
-            has_notified = True
-        time.sleep(POLL_S)
+    if "is_personalising" in found.get("site", ()) and reader.is_running:  # the model's cautions report a failure
+        wait_for_work({THIS_NODE: partial(query_work, reader)}, found["task"], [PERSONALISATION], notify)
         found = reader.model(**choice)
     if found["path"] is None and reader.is_running:
         for download in reader.status().get("downloads", ()):
@@ -172,70 +161,37 @@ def global_model(home: Home, found: Model, notify: Notify) -> Model:
         return fetch_result(reader, found["task"], "", notify)
 
 
-def baseline_progress(name: str, home: Home, task: str) -> str:
-    """A site's steps, or what its baseline waits for; empty if there is nothing to say."""
-    with suppress(QuestionError, UnreachableError), open_reader(home) as reader:
-        working = reader.status().get("progress", ())
-        if own := next((one for one in working if one["task"] == task), None):
-            return printable(phase_text(own, name))
-        if others := [one["task_name"] for one in working]:
-            return printable(f"the baseline of {name} is waiting for its turn; the node is busy with {others[0]!r}")
-    return ""
+class HomeWork:
+    """A home as a source of `wait_for_work`. A stopped node is awaited only if it `was_running`."""
+
+    def __init__(self, home: Home, *, was_running: bool = False) -> None:
+        self._home, self._was_running, self._trains_baseline = home, was_running, False
+        with suppress(HomeError):  # a running node does not depend on the file
+            self._trains_baseline = load_configuration(home).training.control
+
+    def __call__(self, task: str, start_baseline: bool) -> PendingWork:
+        """Connects anew, because a restart may change the node's port."""
+        stopped = f"its node is stopped: {self._home.how_to_start}"
+        if self._was_running and running_pid(self._home.root) is None:  # a reader would lock the home
+            raise UnreachableError(stopped)
+        with open_reader(self._home) as reader:
+            self._was_running |= reader.is_running
+            try:
+                if reader.is_running:
+                    return query_work(reader, task, start_baseline, trains_baseline=self._trains_baseline)
+                items = inferred_items(reader, reader.task(task))
+            except (InspectionError, RpcError) as error:
+                if isinstance(error, RpcError) and error.code != NOT_FOUND:
+                    raise
+                items = [work_item(ROUNDS)]  # the site's chain does not have the task yet
+        items = items if self._was_running else [{**one, "problem": stopped} for one in items]
+        return {"items": items, "is_working": False, "progress": None}
 
 
-class _SiteWait:
-    """Follows one site's baseline and, `with_scores`, the final scoring after it."""
-
-    def __init__(self, name: str, home: Home, task: str, *, with_scores: bool) -> None:
-        self.name, self.home, self.rounds_left = name, home, 0
-        self._task, self._with_scores = task, with_scores
-        self._trained_s = self._worked_s = time.monotonic()
-
-    def is_unfinished(self, warn: Notify) -> bool:
-        """Poll the node, which also starts a deferred baseline. False, with a warning, if waiting is of no use."""
-        self.rounds_left = len(pending_rounds(self.home, self._task))
-        if not (self.rounds_left or self._with_scores):
-            return False
-        try:
-            obstacle = self._obstacle()
-        except UnreachableError:
-            obstacle = "its node does not respond: see its log" if self._is_idle() else ""
-        except QuestionError:  # the site does not know the task
-            return False
-        if obstacle:
-            missing = "local-only baseline is" if self.rounds_left else "final scores are"
-            warn(printable(f"the {missing} unfinished at {self.name}, and {obstacle}"))
-        return obstacle == ""
-
-    def _obstacle(self) -> str | None:
-        """Why the work will not end; empty while it goes on, and None if nothing is left."""
-        stopped = f"its node is stopped: {self.home.how_to_start}" if self.rounds_left else None
-        if running_pid(self.home.root) is None:
-            return stopped
-        with open_reader(self.home) as reader:
-            site, now_s = reader.model(task=self._task).get("site"), time.monotonic()
-            if not reader.is_running:
-                return stopped
-            if site is None or not (self.rounds_left or site["status"] == "pending"):
-                return None
-            if self.rounds_left:
-                self._trained_s = self._worked_s = now_s
-            elif "is_personalising" in site or _may_be_scoring(reader):
-                self._worked_s = now_s
-            elif self._is_idle():
-                return f"its node is not working on them: {evaluation_failure(reader) or 'see its log'}"
-        return "its node is still scoring: try again later" if now_s > self._trained_s + SCORING_S else ""
-
-    def _is_idle(self) -> bool:
-        return time.monotonic() > self._worked_s + IDLE_S
-
-
-def _may_be_scoring(reader: Reader) -> bool:
-    """Tasks are scored one after the other, each after any download. A node before version 0.7 reports no phases."""
-    status = reader.status()
-    if "progress" not in status:
-        return True
-    return bool(status.get("downloads")) or any(one["phase"] == FINAL_SCORING for one in status["progress"])
+def wait_at_home(home: Home, task: str, kind: Kind, notify: Notify, quiet_s: float = 0.0) -> None:
+    """`wait_for_work` for a command. `notify` also learns why the work stays unfinished."""
+    for name, item in wait_for_work({THIS_NODE: HomeWork(home)}, task, [kind], notify, quiet_s=quiet_s).items():
+        notify(unfinished_text(name, item))
 
 
 def evaluation_failure(reader: Reader) -> str:
@@ -244,33 +200,11 @@ def evaluation_failure(reader: Reader) -> str:
     return next((one["text"] for one in warnings if one["cause"] == Cause.EVALUATION.value), "")
 
 
-def wait_for_baselines(
-    homes: Mapping[str, Home], task: str, notify: Notify, warn: Notify, *, with_scores: bool = True
-) -> None:
-    """Return when each of the named sites has trained and scored its baseline, or will not; `warn` is told why not."""
-    sites = [_SiteWait(name, home, task, with_scores=with_scores) for name, home in homes.items()]
-    said, steps = 0, PhaseLines(notify)
-    while sites := [site for site in sites if site.is_unfinished(warn)]:
-        slowest = max(sites, key=lambda site: site.rounds_left)
-        left, names = slowest.rounds_left, printable(", ".join(site.name for site in sites))
-        if left and left != said:
-            notify(f"waiting for the local-only baseline of {names} ({left} round{'s' * (left > 1)} left)")
-        if left:
-            steps.update(left, partial(baseline_progress, slowest.name, slowest.home, task))
-        else:
-            steps.update(FINAL_SCORING, partial(str, f"waiting for the final scores of {names}"))
-        said = left
-        time.sleep(BASELINE_POLL_S if left else BASELINE_POLL_S / 2)
-    for name, home in homes.items():
-        if is_baseline_postponed(home, task):
-            warn(printable(f"at {name}, {POSTPONED_BASELINE}"))
-
-
 def local_model(home: Home, found: Model, notify: Notify = ignore) -> tuple[StoredModel, bytes]:
     """`site_weights` of the local-only model, which must exist. After the task, this waits for its last round."""
     has_ended = "site" in found and found["site"]["status"] != "training"
     if has_ended:
-        wait_for_baselines({"this node": home}, found["task"], notify, notify, with_scores=False)
+        wait_at_home(home, found["task"], BASELINE, notify)
     if stored := site_weights(home, found, LOCAL_ONLY):
         return stored
     if "site" in found and found["site"]["status"] in ("training", "pending"):

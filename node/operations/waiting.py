@@ -11,8 +11,9 @@ from bflnode.node.api.errors import ElsewhereError, QuestionError, UnreachableEr
 from bflnode.node.api.wait_types import TaskProgress, phase_text, wait_texts
 from bflnode.node.config.account_labels import account_label, with_names
 from bflnode.node.formatting import printable
+from bflnode.node.wait_notices import RECONNECT_S as RECONNECT_S
 from bflnode.node.wait_notices import Notify as Notify
-from bflnode.node.wait_notices import interval_s, with_elapsed
+from bflnode.node.wait_notices import WaitLines
 from bflnode.node.wait_notices import long_step as long_step
 
 if TYPE_CHECKING:
@@ -31,12 +32,6 @@ HALT_POLL_S = 2.0
 LARGE_MODEL_BYTES = 64 * 2**20
 """From this size on, hashing, storing or loading a model can take seconds, and is announced."""
 
-FIRST_LINE_S = 5.0
-"""A shorter phase is not reported."""
-
-RECONNECT_S = 300.0
-"""How long a wait outlasts a lost connection to the node: enough for a restart."""
-
 Outcome = TypeVar("Outcome")
 
 
@@ -44,32 +39,8 @@ def ignore(_line: str) -> None:
     """The `Notify` of a caller that shows no progress."""
 
 
-class PhaseLines:
-    """Reports long phases sparingly, however often it is updated. A repeated line gets the elapsed time."""
-
-    def __init__(self, notify: Notify, clock: Callable[[], float] = time.monotonic) -> None:
-        self._notify, self._clock = notify, clock
-        self._phase: object = None
-        self._began_s = self._due_s = 0.0
-        self._said: str | None = None
-
-    def update(self, phase: object, line: Callable[[], str], reason: Callable[[], str] = str) -> None:
-        """Note the current phase, which is any value that identifies it, or None.
-
-        `line` is called only when due. From the second line on, `reason` adds a sentence on the cause of the delay.
-        """
-        now_s = self._clock()
-        if phase != self._phase:
-            self._phase, self._began_s, self._due_s, self._said = phase, now_s, now_s + FIRST_LINE_S, None
-        if phase is None or now_s < self._due_s:
-            return
-        self._due_s = now_s + interval_s(now_s - self._began_s)
-        earlier, text = self._said, line()
-        self._said = text
-        if text and text == earlier:
-            text = with_elapsed(text, now_s - self._began_s)
-        if sentences := [one for one in (text, "" if earlier is None else reason()) if one]:
-            self._notify(". ".join(sentences))
+class PhaseLines(WaitLines):
+    """`WaitLines` for the phases of a task."""
 
     def follow(
         self, progress: TaskProgress | None, heading: str, node: str = "this node", reader: "Questions | None" = None

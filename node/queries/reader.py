@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from threading import Event, Thread
 from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
@@ -20,12 +21,12 @@ from bflnode.node.api.errors import (
     NOT_FOUND,
     ElsewhereError,
     InspectionError,
-    QuestionError,
     RpcError,
     UnreachableError,
 )
 from bflnode.node.api.learning_types import ENDED, NO_CLIENT, Rewards, RoundPayout, SettledRound, Task
 from bflnode.node.api.methods import Questions
+from bflnode.node.api.pending.work import PERSONALISATION
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.formatting import printable
 from bflnode.node.reports.statement import Statement
@@ -131,7 +132,7 @@ class Reader(Questions, Protocol):
                     found = self.round(number, owner["id"])
                     if found["status"] != "running":
                         if found.get("own") == [] and self.is_running:  # its entry may await the personalised model
-                            self._await_personalisation(owner["id"], deadline)
+                            self._await_personalisation(owner["id"], deadline, report)
                             found["own"] = self.round(number, owner["id"])["own"]
                         return found
                 if not self.is_running:
@@ -146,10 +147,12 @@ class Reader(Questions, Protocol):
                 time.sleep(ROUND_POLL_S)
                 owner = self.task(owner["id"])
 
-    def _await_personalisation(self, task: str, deadline: float) -> None:
-        with suppress(QuestionError):  # the task has no model
-            while "is_personalising" in self.model(task=task).get("site", ()) and time.monotonic() < deadline:
-                time.sleep(ROUND_POLL_S)
+    def _await_personalisation(self, task: str, deadline: float, report: Notify) -> None:
+        from bflnode.node.api.pending.older_nodes import query_work
+        from bflnode.node.api.pending.wait import wait_for_work
+
+        sources = {"the node": partial(query_work, self)}
+        wait_for_work(sources, task, [PERSONALISATION], report, deadline=deadline, quiet_s=math.inf)
 
 
 def _task_stage(task: Task) -> str:

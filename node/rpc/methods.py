@@ -20,9 +20,10 @@ from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.store.tables import TASKS
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.api import analysis_types, chain_types, learning_types
-from bflnode.node.api.errors import DroppedError, InspectionError, ParameterError
+from bflnode.node.api.errors import DroppedError, ForbiddenError, InspectionError, ParameterError
 from bflnode.node.api.learning_types import Json
 from bflnode.node.api.member_types import Members
+from bflnode.node.api.pending.work import PendingWork
 from bflnode.node.api.wait_types import Wait
 from bflnode.node.bft.rejection_text import awaited_nonce
 from bflnode.node.clock import now_ms
@@ -119,6 +120,7 @@ class RpcMethods:
             "account": self.account,
             "task": self.task,
             "tasks": self.tasks,
+            "pending_work": self.pending_work,
             "result": self.result,
             "analysis": self.analysis,
             "proof": self.proof,
@@ -168,6 +170,8 @@ class RpcMethods:
 
     async def call_for_others(self, method: str, params: dict[str, Any]) -> Any:
         """`call` for somebody who is not the owner: without the journal entries that the privacy gate withholds."""
+        if method == "pending_work":  # its duration shows a site's sample count
+            raise ForbiddenError("only this node's owner can list its pending work: send the token in run/rpc.token")
         answer = await self.call(method, params)
         if method == "health":
             return self._health(is_owner=False)
@@ -457,6 +461,21 @@ class RpcMethods:
         for line in answer:
             line["obstacle"] = self._obstacle(line)
         return answer
+
+    async def pending_work(self, task: str = "", start_baseline: bool = False) -> PendingWork:
+        """A task's unfinished work at this site."""
+        return await self._in_turn(lambda: self._find_work(task, start_baseline))
+
+    def _find_work(self, reference: str, start_baseline: bool) -> PendingWork:
+        node, task = self._node, self._inspector.resolve_task(reference)
+        if start_baseline:
+            node.pending.start_baseline(task)
+        is_fetching = node.synchroniser.is_syncing or bool(node.exchange.large_downloads())
+        return {
+            "items": node.pending.of(task),
+            "is_working": is_fetching or node.pending.is_working(task),
+            "progress": next((one for one in task_progress(node, []) if one["task"] == task.id.hex()), None),
+        }
 
     def _obstacle(self, task: learning_types.TaskLine) -> str:
         return self._node.participant.reason_against(Hash(bytes.fromhex(task["id"])))

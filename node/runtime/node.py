@@ -108,6 +108,7 @@ from bflnode.storage.snapshot_store import SnapshotStore
 from .health_monitor import Watch
 from .member_addresses import keep_member_addresses
 from .member_names import chain_names, founder_names, keep_names
+from .pending_work import PendingWorkList
 from .router import FollowerRouter
 from .standing_advice import advice
 from .unjailing import Unjailer
@@ -388,6 +389,8 @@ class Node:
         self._controls, self._report_problems = controls, tools.report_problems
         self.scorer = Scorer(self.chain, tools, background, test_set)
         self.final_scorer = FinalScorer(self.chain, replace(tools, context=self._privacy_context), background, controls)
+        baselines = None if controls is None else controls.schedule
+        self.pending = PendingWorkList(self.home, self.chain, self.scorer, self.final_scorer, baselines)
         migrate_site_models(tools.open_gate().store, self.journal)
         discard_drafted_samples(self.home)
         link_previous_homes(self.home)

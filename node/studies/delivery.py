@@ -13,19 +13,21 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import Model, Task
+from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
+from bflnode.node.api.pending.work import BASELINE, FINAL_SCORES
 from bflnode.node.api.selection_types import BEST
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
 from bflnode.node.formatting import printable, size_text
 from bflnode.node.operations.local_models import (
+    HomeWork,
     chosen_kind,
     column_mapping,
     current_model,
     stored_path,
     task_records,
     text_column,
-    wait_for_baselines,
 )
 from bflnode.node.operations.own_predictor import (
     exported_kind,
@@ -69,8 +71,10 @@ def _site_models(sites: Sites, task: str) -> list[tuple[str, SiteModels]]:
 
 def await_baselines(sites: Sites, task: str, report: Report, only: Home | None = None) -> None:
     """Return when each running site, or the given one, has trained and scored its baseline."""
-    homes = {name: home for name, home in sites.homes.items() if only in (None, home)}
-    wait_for_baselines(homes, task, report, lambda text: report(f"Warning: {text.removesuffix('.')}."))
+    sources = {name: HomeWork(home) for name, home in sites.homes.items() if only in (None, home)}
+    left = wait_for_work(sources, task, (BASELINE, FINAL_SCORES), report, baseline_switch=sites.baseline_switch)
+    for name, item in left.items():
+        report(f"Warning: {unfinished_text(name, item).removesuffix('.')}.")
 
 
 def _check_cluster(site: str | None, which: str, cluster: object) -> None:

@@ -12,6 +12,7 @@ from bflnode.fl.data.sample_trees import LoaderForm
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.loaders.own_split import own_split
 from bflnode.fl.loaders.torch_datasets import is_loader
+from bflnode.node.api.pending.wait import BASELINE_SETTING
 from bflnode.node.config.account_names import account_label, known_names
 from bflnode.node.config.home import Home
 from bflnode.node.tasks.publish import Draft
@@ -25,6 +26,9 @@ from .task import PublishedTask, Report
 
 class Sites:
     """On a real network, this is the program's own site, and owners give all approvals. A testnet overrides that."""
+
+    baseline_switch = BASELINE_SETTING
+    """How the user turns local-only baselines off."""
 
     def __init__(self, home: Home, report: Report) -> None:
         self.home, self._report = home, report

@@ -51,6 +51,8 @@ _DEFAULT_SEED = _DefaultSeed()
 class _AllSites(Sites):
     """The owner of a testnet acts for every site. Tasks and results refer to this object, which keeps the testnet."""
 
+    baseline_switch = 'give start_testnet() config={"training": {"control": False}}'
+
     def __init__(self, testnet: folder.Testnet, report: Report, stack: ExitStack, scratch: ExitStack) -> None:
         super().__init__(testnet.homes[0], report)
         self.testnet = testnet
@@ -167,7 +169,8 @@ def start_testnet(
         outcome: the target column or columns, if each dataset is one DataFrame.
         dictionary: the file of the tables' data dictionary.
         unit: the column or key that identifies a person, whose samples then stay on one side of the split.
-        config: settings of every node by section, such as `{"training": {"sandbox": True}}`.
+        config: settings of every node by section, such as `{"training": {"sandbox": True}}`. There,
+            `"control": False` turns off the local-only baselines, nearly half of a long task's CPU time.
         directory: a new folder in which the homes are kept; by default a temporary one.
         report: as for `connect`.
 

@@ -14,29 +14,36 @@ from typing import TYPE_CHECKING
 from bflnode.fl.data.class_rates import GivenRates
 from bflnode.fl.models.model_file import digest_without_status
 from bflnode.node.api.errors import QuestionError
-from bflnode.node.api.learning_types import ENDED, JournalEntry, Task, TaskLine
+from bflnode.node.api.learning_types import JournalEntry, Task, TaskLine
 from bflnode.node.api.named_metrics import format_metric
+from bflnode.node.api.pending.older_nodes import lacks_baseline, last_entry
+from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
+from bflnode.node.api.pending.work import FEDERATED_WORK
 from bflnode.node.api.selection_types import BEST
-from bflnode.node.api.site_scores import awaits_baseline, common_next_step, is_scoring, site_warnings
+from bflnode.node.api.site_scores import awaits_baseline, common_next_step, site_warnings
 from bflnode.node.api.task_names import namesakes_of
-from bflnode.node.api.wait_types import FINAL_SCORING
 from bflnode.node.config.account_names import known_names, with_names
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.formatting import printable
-from bflnode.node.operations.local_models import current_model, evaluation_failure, recipe_cautions, task_records
+from bflnode.node.operations.local_models import (
+    HomeWork,
+    evaluation_failure,
+    recipe_cautions,
+    task_records,
+)
 from bflnode.node.operations.results import download_progress
 from bflnode.node.operations.waiting import PhaseLines
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.reports.result_table import ResultTable
 from bflnode.node.task_profile import task_profile
-from bflnode.node.testnets.run import MEASURING_DEADLINE_S
+from bflnode.node.wait_notices import FIRST_LINE_S
 from bflnode.storage.durable import atomic_file
 
 from .delivery import Delivery, await_baselines, final_scores, unscored_reasons
 from .errors import PublicationError, StudyError, translated
 from .sites import Sites
-from .task import POLL_S, PublishedTask, Report
+from .task import PublishedTask, Report
 from .training_tables import cluster_table, final_table, final_text, group_table, metric_table, pay_table, scores_of
 
 if TYPE_CHECKING:
@@ -75,10 +82,21 @@ class TrainingTask(PublishedTask):
             UnreachableError: the task has not ended, and the node is stopped or stays away for five minutes.
         """
         task = self._wait(self._outcome, timeout)
-        deadline = time.monotonic() + min(MEASURING_DEADLINE_S, math.inf if timeout is None else timeout)
+        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
         with translated():
+            unfinished = wait_for_work(
+                {name: HomeWork(home) for name, home in self._sites.homes.items()},
+                self.id,
+                FEDERATED_WORK,
+                lambda line: self._report(f"{self.name}: {line}"),
+                deadline=deadline,
+                quiet_s=FIRST_LINE_S,
+                baseline_switch=self._sites.baseline_switch,
+            )
             for name, home in self._sites.homes.items():
-                if problem := self._reconnecting(partial(self._await_site, home, deadline), deadline):
+                if name in unfinished:
+                    self._report(f"Warning: {unfinished_text(name, unfinished[name]).removesuffix('.')}.")
+                elif problem := self._reconnecting(partial(self._lost_baseline, home), deadline):
                     self._report(printable(f"Warning: the last metrics of {name} are incomplete: {problem}."))
                 for caution in recipe_cautions(home, task, self.id):
                     self._report(printable(f"Warning from {name}: {caution}"))
@@ -106,30 +124,12 @@ class TrainingTask(PublishedTask):
             return "fetching the model"
         return task
 
-    def _await_site(self, home: Home, deadline: float) -> str:
-        """Wait for a site's last metrics and model, which follow the last block; returns the reason if it lacks any."""
-        trains_baseline, problem = load_configuration(home).training.control, ""
+    def _lost_baseline(self, home: Home) -> str:
+        """Why a finished site has no baseline of the last round, although it trains baselines; otherwise empty."""
         with open_reader(home) as reader:
-            if not reader.is_running:
-                with suppress(QuestionError):  # it may have stopped before the task was published
-                    if _has_measured(reader, self.id, trains_baseline):
-                        return _BASELINE_LOST if trains_baseline and _lacks_baseline(reader, self.id) else ""
-                return "its node is stopped, so start it and call wait() again"
-            while not problem and not _has_measured(reader, self.id, trains_baseline):
-                overdue = "it is still evaluating, so call wait() again" if time.monotonic() > deadline else ""
-                problem = evaluation_failure(reader) or overdue
-                self._last_phases.update(FINAL_SCORING, self._scoring_text)
-                time.sleep(0 if problem else POLL_S)
-            if not problem and trains_baseline and _lacks_baseline(reader, self.id):
-                problem = evaluation_failure(reader) or _BASELINE_LOST
-            if reader.journal(1, self.id):
-                current_model(reader, self._report, task=self.id)
-        return problem
-
-    def _scoring_text(self) -> str:
-        sites = len(self._sites.homes)
-        finished = f", {len(final_scores(self._sites, self.id))} of {sites} sites finished" if sites > 1 else ""
-        return FINAL_SCORING + finished
+            if not (load_configuration(home).training.control and _lacks_baseline(reader, self.id)):
+                return ""
+            return (evaluation_failure(reader) if reader.is_running else "") or _BASELINE_LOST
 
     def _check(self, task: Task) -> None:
         if time.monotonic() < self._checked + FAILURE_POLL_S:
@@ -171,39 +171,19 @@ class TrainingTask(PublishedTask):
         return ""
 
 
-def _has_measured(reader: Reader, identifier: str, trains_baseline: bool) -> bool:
-    """Whether no more metrics will come, except those of a baseline that the node's final scores have not awaited."""
-    task = reader.task(reference=identifier)
-    if task["status"] not in ENDED:
-        return False
-    if is_scoring(site := reader.model(task=identifier).get("site")):
-        return awaits_baseline(site) and reader.is_running
-    if _is_compared(task):
-        entry = _last_entry(reader, task)
-        return entry is None or entry["comparison"] is not None
-    return site is not None or not (trains_baseline and _lacks_baseline(reader, identifier))
-
-
 def _lacks_baseline(reader: Reader, identifier: str) -> bool:
     task = reader.task(reference=identifier)
     if _is_compared(task) or not task_profile(*task_records(task)).trains_baseline:
         return False
     if "baseline_rounds_left" in reader.model(task=identifier).get("site", ()):
         return False
-    entry = _last_entry(reader, task)
-    return entry is not None and bool(entry["metrics"].get("post")) and not entry["metrics"].get("control")
+    entry = last_entry(reader, task)
+    return entry is not None and lacks_baseline(entry)
 
 
 def _is_compared(task: Task) -> bool:
     specification, terms = task_records(task)
     return task_profile(specification, terms).scores_after_round or (terms is not None and any(terms.schema))
-
-
-def _last_entry(reader: Reader, task: Task) -> JournalEntry | None:
-    """The site's entry for the last round, if the task has completed that round."""
-    last = reader.rounds(task["id"], 1)[-1]
-    entries = [one for one in reader.journal(task=task["id"]) if one["number"] == last["number"]]
-    return entries[-1] if entries and last["status"] == "settled" and not task["is_cancelled"] else None
 
 
 class TrainingResults:

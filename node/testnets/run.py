@@ -5,6 +5,7 @@ What belongs here: the order of these steps and their deadlines. Each step is so
 """
 
 import json
+import logging
 import shlex
 import signal
 import threading
@@ -12,14 +13,17 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
+from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
+from bflnode.node.api.pending.work import ALL_WORK, PendingWork
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.testnet_notes import with_notes
-from bflnode.node.queries.reader import open_reader
+from bflnode.node.operations.local_models import HomeWork
 from bflnode.node.task_profile import TaskProfile, profile_of
 from bflnode.node.wait_notices import long_step
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
@@ -33,18 +37,17 @@ from .processes import NodeStatus, TestnetError
 from .recipe_failures import RecipeFailures
 from .refusals import PATIENCE_S, require_enough_sites
 from .running.disk import require_space
-from .running.resuming import REPORT_FILE
-from .running.scores import wait_for_baselines, wait_for_scores
-from .task_series import publish_task
+from .running.restarts import Restarts
+from .running.resuming import REPORT_FILE, resume_command
+from .task_series import publish_task, published_tasks
+
+_log = logging.getLogger(__name__)
 
 WATCH_INTERVAL_S = 0.5
 """Between two looks at all nodes: each costs every node a few milliseconds."""
 
 STALL_DEADLINE_S = 1_200.0
 """Without a new block for this long nothing will come: a phase lasts ten minutes at most, and is extended once."""
-
-MEASURING_DEADLINE_S = 120.0
-"""The last metrics are computed after the last block. The report goes without them if all nodes idle for so long."""
 
 REPORT_ENTRY = "bflnode.node.testnets.report:main"
 
@@ -126,14 +129,14 @@ def _run_to_report(testnet: Testnet, client: LauncherClient, view: View, timings
     processes.up(testnet)
     timings.lap("start")
     view.step("learning")
-    _watch(testnet, view)
+    restarts = Restarts(testnet, view.step)
+    _watch(testnet, view, restarts)
     timings.lap("learning")
     if _profile(testnet).has_model:
-        wait_for_baselines(testnet, view.step)
-        wait_for_scores(testnet, view.step, MEASURING_DEADLINE_S)
+        _wait_for_scores(testnet, view, restarts)
     timings.lap("measuring")
     if testnet.options.tasks > 1:
-        _run_later_tasks(testnet, view)
+        _run_later_tasks(testnet, view, restarts)
         timings.lap("later_tasks")
     view.step("stopping nodes")
     processes.stop_nodes(testnet)
@@ -198,30 +201,39 @@ def _profile(testnet: Testnet) -> TaskProfile:
     return profile_of(testnet.homes[0].load_genesis().tasks[0])
 
 
-def _run_later_tasks(testnet: Testnet, view: View) -> None:
-    with open_reader(testnet.homes[0]) as reader:
-        published = len(reader.tasks())
-    for number in range(published, testnet.options.tasks):
+def _wait_for_scores(testnet: Testnet, view: View, restarts: Restarts) -> None:
+    def supervised(work: HomeWork, task: str, start_baseline: bool) -> PendingWork:
+        restarts.check()
+        return work(task, start_baseline)
+
+    sources = {name: partial(supervised, HomeWork(testnet.home(name), was_running=True)) for name in testnet.nodes}
+    for name, item in wait_for_work(sources, "0", ALL_WORK, view.step, baseline_switch="add --no-control").items():
+        _log.warning("%s; `%s` tries again", unfinished_text(name, item), resume_command(testnet.directory))
+
+
+def _run_later_tasks(testnet: Testnet, view: View, restarts: Restarts) -> None:
+    for number in range(published_tasks(testnet), testnet.options.tasks):
         view.step(f"publishing the next task ({number + 1} of {testnet.options.tasks})")
-        publish_task(testnet, number)
-        _watch(testnet, view, number + 1)
+        _watch(testnet, view, restarts, publish_task(testnet, number))
 
 
-def _watch(testnet: Testnet, view: View, tasks: int = 1) -> None:
-    """Show the nodes until so many tasks have ended at all of them; one that died is started again at the end.
+def _watch(testnet: Testnet, view: View, restarts: Restarts, tasks: int = 1) -> None:
+    """Show the nodes until so many tasks have ended at all of them.
 
     Raises:
-        TestnetError: nothing goes on.
+        TestnetError: nothing goes on, or nodes keep ending.
     """
     height, last_block, linked_rounds = -1, time.monotonic(), 0
+    has_links, linked_s = can_link(testnet.directory), 0.0
     needed = testnet.homes[0].load_genesis().tasks[0].specification.clients_min
     failures = RecipeFailures(testnet) if _profile(testnet).needs_code_approval else None
     while True:
+        restarts.check()
         statuses = processes.statuses(testnet)
         view.update(testnet, statuses)
-        if (settled := _settled_rounds(statuses)) > linked_rounds:
-            linked_rounds = settled
-            _link_blobs(testnet)
+        if has_links and (settled := _settled_rounds(statuses)) > linked_rounds:
+            linked_rounds, since_s, linked_s = settled, linked_s, time.time()
+            link_equal_blobs([home.blobs for home in testnet.homes], since_s)
         if failures is not None:
             failures.check(statuses)
         front = max((found.status["height"] for found in statuses if found.status is not None), default=-1)
@@ -229,17 +241,11 @@ def _watch(testnet: Testnet, view: View, tasks: int = 1) -> None:
             height, last_block = front, time.monotonic()
         if failures is None and time.monotonic() > last_block + PATIENCE_S:
             require_enough_sites(statuses, needed)
-        running = [found for found in statuses if found.pid is not None]
-        if not running or time.monotonic() > last_block + STALL_DEADLINE_S:
-            what = f"no block after {height} for {STALL_DEADLINE_S:.0f} s" if running else "all nodes have ended"
-            first = testnet.homes[0]
+        if time.monotonic() > last_block + STALL_DEADLINE_S:
+            what, first = f"no block after {height} for {STALL_DEADLINE_S:.0f} s", testnet.homes[0]
             raise TestnetError(f"{what}: see the logs, such as {first.log_file}", processes.log_tail(first))
-        if all(_has_ended(found, tasks) for found in running):
-            stopped = [found.name for found in statuses if found.pid is None]
-            if not stopped:
-                return
-            view.step(f"{', '.join(stopped)} ended before the others: starting again")
-            processes.up(testnet, stopped)
+        if all(_has_ended(found, tasks) for found in statuses):
+            return
         time.sleep(WATCH_INTERVAL_S)
 
 
@@ -266,13 +272,14 @@ def _link_blobs(testnet: Testnet) -> None:
 
 def _report(testnet: Testnet, client: LauncherClient) -> dict[str, Any]:
     """The report, made by a child of the launcher: importing torch here would take seconds."""
-    target, log = testnet.directory / REPORT_FILE, testnet.run / "report.log"
+    target, log = testnet.directory / f"{REPORT_FILE}.new", testnet.run / "report.log"
     target.unlink(missing_ok=True)  # that of an earlier run must not hide a failure
     request = StartProcess("report", REPORT_ENTRY, (str(testnet.directory), str(target)), str(log))
     processes.run_child(client, request)
     try:
         report: dict[str, Any] = json.loads(target.read_text(encoding="utf-8"))
-    except FileNotFoundError as error:
+    except (FileNotFoundError, ValueError) as error:
         lines = log.read_text(encoding="utf-8", errors="replace").splitlines() if log.exists() else []
         raise TestnetError(f"the report could not be created: see {log}", lines[-processes.LOG_TAIL_LINES :]) from error
+    target.replace(testnet.directory / REPORT_FILE)
     return with_notes(report, testnet.directory)

@@ -5,6 +5,7 @@ its validation set when it ends, so each task gets other samples.
 """
 
 from collections.abc import Sequence
+from itertools import count
 from pathlib import Path
 
 from bflnode.consensus.codec.keys import account_text
@@ -47,8 +48,23 @@ def _validation_file(directory: Path, number: int) -> Path:
     return directory / "spare" / f"validation{number}.npz"
 
 
-def publish_task(testnet: Testnet, number: int) -> None:
+def published_tasks(testnet: Testnet) -> int:
+    """How many tasks of the series are on the chain. Tasks that were published by hand do not count."""
+    first = testnet.homes[0].load_genesis().tasks[0]
+    with open_reader(testnet.homes[0]) as reader:
+        names = {task["name"] for task in reader.tasks() if task["requester"] == account_text(first.requester)}
+    return next(number for number in count(1) if _task_name(first.specification.name, number) not in names)
+
+
+def _task_name(first: str, number: int) -> str:
+    return f"{first}-{number}"
+
+
+def publish_task(testnet: Testnet, number: int) -> int:
     """Publish the task with this number, from 1, and wait for its block. The earlier tasks have ended.
+
+    Returns:
+        The number of all tasks on the chain.
 
     Raises:
         HomeError: the task cannot be drafted, or the chain refuses it.
@@ -59,6 +75,7 @@ def publish_task(testnet: Testnet, number: int) -> None:
         barred = sum(one["is_barred"] for one in reader.reputation(requester=account_text(requester))["accounts"])
         draft = draft_task(home, _later_settings(testnet, number, barred), testnet.directory)
         publish_draft(reader, home, draft)
+        return len(reader.tasks())
 
 
 def _later_settings(testnet: Testnet, number: int, barred: int) -> TaskSettings:
@@ -66,7 +83,7 @@ def _later_settings(testnet: Testnet, number: int, barred: int) -> TaskSettings:
     settings, first = task_settings(testnet.options), testnet.homes[0].load_genesis().tasks[0].specification
     participants = testnet.options.nodes - barred
     changes = {
-        "name": f"{first.name}-{number}",
+        "name": _task_name(first.name, number),
         "architecture": first.architecture,
         "seed": settings.seed + number,
         "participants": participants,

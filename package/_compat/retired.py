@@ -519,7 +519,18 @@ RETIRED = {
         "RUN_FOLDER": "node.testnets.folder",
         "load_testnet": "node.testnets.folder",
     },
+    "node.operations.local_models": {
+        "BASELINE_POLL_S": "_compat.names.duties.baseline_waits",
+        "IDLE_S": "_compat.names.duties.baseline_waits",
+        "SCORING_S": "_compat.names.duties.baseline_waits",
+        "baseline_progress": "_compat.names.duties.baseline_waits",
+        "wait_for_baselines": "_compat.names.duties.baseline_waits",
+    },
+    "node.testnets.run": {
+        "MEASURING_DEADLINE_S": "node.api.pending.wait:IDLE_S",
+    },
     "node.operations.waiting": {
+        "FIRST_LINE_S": "node.wait_notices",
         "MAX_INTERVAL_S": "node.wait_notices",
         "MIN_INTERVAL_S": "node.wait_notices",
     },
@@ -527,8 +538,8 @@ RETIRED = {
         "is_unconfirmed": "_compat.names.node.state_unconfirmed",
     },
     "node.studies.delivery": {
-        "BASELINE_POLL_S": "node.operations.local_models",
-        "SCORING_S": "node.operations.local_models",
+        "BASELINE_POLL_S": "_compat.names.duties.baseline_waits",
+        "SCORING_S": "_compat.names.duties.baseline_waits",
     },
     "node.studies.repeats.call": {
         "DRAFTS": "node.config.home_layout",

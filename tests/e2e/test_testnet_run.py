@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.node.testnets.processes import launcher_client
+from bflnode.node.testnets.processes import kill, launcher_client
+from bflnode.node.testnets.running.restarts import MAX_RESTARTS
 from tests.e2e.network import DEADLINE_S, Network, checks, command, eventually, run_program
 
 
@@ -73,6 +74,19 @@ def test_nothing_goes_on_when_a_run_is_killed(short_path: Path) -> None:
         assert len(network.pids()) == 2
     eventually("all nodes have ended", lambda: network.pids() == {})
     eventually("the launcher has ended", lambda: not launcher_client(network.testnet).is_alive())
+
+
+def test_a_killed_node_is_restarted_at_once_until_it_has_ended_too_often(short_path: Path) -> None:
+    with run_that_learns(short_path) as (process, network):
+        home = network.testnet.home("node1")
+        for _ in range(MAX_RESTARTS):
+            kill(home)
+            assert process.stderr is not None
+            next(line for line in process.stderr if "node1 ended unexpectedly: starting again" in line)
+            next(line for line in process.stderr if " of 1000" in line)
+        kill(home)
+        assert "node1 has ended 4 times" in process.communicate(timeout=DEADLINE_S)[1]
+        assert process.returncode == 1
 
 
 def test_an_interrupted_trial_resumes_by_the_printed_command_with_all_scores(

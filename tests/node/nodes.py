@@ -20,11 +20,12 @@ from bflnode.consensus.codec.types import AccountId, TransactionId
 from bflnode.consensus.governance.upgrade import upgrade_payload
 from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, all_tasks, current_round
 from bflnode.node import clock as node_clock
+from bflnode.node.api.pending.wait import wait_for_work
+from bflnode.node.api.pending.work import ALL_WORK, PERSONALISATION, Kind, PendingWork
 from bflnode.node.bft import quorum_wait as gathering
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.daemon import _started, _write_address_file
-from bflnode.node.privacy.outputs.pending_personalisation import load_pending
 from bflnode.node.rpc import server as rpc
 from bflnode.node.runtime.node import Node, open_node
 from bflnode.node.testnets.folder import Testnet, TestnetOptions
@@ -32,7 +33,6 @@ from bflnode.node.testnets.homes import make_testnet
 from bflnode.storage.chain_store import ChainStore
 from tests.fork_server import forking
 from tests.node.command_line import run
-from tests.node.networks import eventually
 from tests.waiting import DEADLINE_S
 
 GATHERING_S = 0.5
@@ -95,15 +95,41 @@ async def until(node: Node, condition: Callable[[], bool], patience_s: float = D
 
 
 async def until_done(nodes: Sequence[Node], patience_s: float = DEADLINE_S) -> None:
-    """Wait until all tasks have ended at all nodes, and their last rounds are personalised."""
+    """Wait until all tasks have ended at all nodes, and their last rounds are personalised.
+
+    Scores and baselines may still be pending: a test that reads them needs `until_scored`.
+    """
 
     def is_done(node: Node) -> bool:
         return all(task.status is TaskStatus.DONE for task in all_tasks(node.chain.tree))
 
     for node in nodes:
         await until(node, partial(is_done, node), patience_s)
-    places = [(node.home, task.id) for node in nodes for task in all_tasks(node.chain.tree)]
-    await eventually(lambda: not any(load_pending(*place) for place in places), patience_s)
+    await until_finished(nodes, [PERSONALISATION], patience_s=patience_s)
+
+
+async def until_scored(nodes: Sequence[Node], patience_s: float = DEADLINE_S) -> None:
+    """`until_done`, and until the sites' journals, baselines and final scores are complete."""
+    await until_done(nodes, patience_s)
+    await until_finished(nodes, ALL_WORK, patience_s=patience_s)
+
+
+async def until_finished(
+    nodes: Sequence[Node], kinds: Sequence[Kind], task: str = "", patience_s: float = DEADLINE_S
+) -> None:
+    """Wait for the pending work of a task, by id, or of all. Unlike a user's wait, this starts no deferred baseline."""
+
+    def pending(node: Node) -> PendingWork:
+        tasks = [one for one in all_tasks(node.chain.tree) if task in ("", one.id.hex())]
+        return {"items": [item for one in tasks for item in node.pending.of(one)], "is_working": True, "progress": None}
+
+    def source(node: Node, *_: object) -> PendingWork:
+        trio.from_thread.check_cancelled()
+        return trio.from_thread.run_sync(pending, node)
+
+    sources = {str(node.home.root): partial(source, node) for node in nodes}
+    with trio.fail_after(patience_s):
+        await trio.to_thread.run_sync(wait_for_work, sources, task, kinds, lambda _: None)
 
 
 async def send(node: Node, body: Body) -> TransactionId:

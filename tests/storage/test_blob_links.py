@@ -23,9 +23,9 @@ def blob(stores):
     return one
 
 
-def link(stores):
+def link(stores, since_s=0):
     """Returns the link count of each file."""
-    link_equal_blobs([store.root for store in stores])
+    link_equal_blobs([store.root for store in stores], since_s)
     assert not [path for store in stores for path in (store.root / TEMPORARY).iterdir()]
     return [path.stat().st_nlink for store in stores for path in store.root.glob("??/*")]
 
@@ -38,6 +38,12 @@ def test_copies_become_one_private_file_that_each_store_deletes_for_itself(store
     stores[0].delete(blob)
     assert link(stores) == [2, 2]
     assert stores[1].read_chunk(blob, 0, trusts_fresh=True) == stores[2].get(blob) == DATA
+
+
+def test_only_folders_that_have_changed_in_some_store_are_linked(stores, blob):
+    for changed_s, store in enumerate(stores):
+        os.utime(store.path(blob).parent, (changed_s, changed_s))
+    assert (link(stores, since_s=3), link(stores, since_s=2)) == ([1, 1, 1], [3, 3, 3])
 
 
 def test_a_damaged_copy_neither_spreads_nor_is_hidden(stores, blob):

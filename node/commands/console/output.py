@@ -19,7 +19,7 @@ from bflnode.fl.support.progress import RecordsToEncode
 from bflnode.node.formatting import fact_lines, percent
 from bflnode.node.formatting import printable as printable
 from bflnode.node.formatting import size_text as size_text
-from bflnode.node.wait_notices import NOTICE_S, Notify, interval_s
+from bflnode.node.wait_notices import NOTICE_S, Notify, WaitLines
 
 from .terminal import text_width, unfiltered, wrap_words
 
@@ -142,28 +142,17 @@ def reading_text(done: int, whole: int) -> str:
     return f"{percent(done / whole)} of the data read"
 
 
-class ReadingLines:
+def reading_lines(say: Notify) -> Callable[[int, int], None]:
     """Progress for a pipe or a log: a line once reading or encoding has lasted `NOTICE_S`, then at intervals."""
-
-    def __init__(self, say: Notify) -> None:
-        self._say = say
-        self._began_s: float | None = None
-        self._due_s = NOTICE_S
-
-    def __call__(self, done: int, whole: int) -> None:
-        """So much of the data is done."""
-        if self._began_s is None:
-            self._began_s = time.monotonic()
-        if done < whole and (elapsed_s := time.monotonic() - self._began_s) >= self._due_s:
-            self._due_s = elapsed_s + interval_s(elapsed_s)
-            self._say(reading_text(done, whole))
+    lines = WaitLines(say, time.monotonic, first_s=NOTICE_S)
+    return lambda done, whole: lines.update("reading", lambda: reading_text(done, whole)) if done < whole else None
 
 
 @contextmanager
 def reading_bar() -> Iterator[Callable[[int, int], None]]:
     """Shows the progress of reading or encoding data, if that takes a while: a bar in a terminal, otherwise lines."""
     if not sys.stderr.isatty():
-        yield ReadingLines(notify)
+        yield reading_lines(notify)
         return
     with ExitStack() as stack:
         bars: list[Callable[[int, int], None]] = []

@@ -15,7 +15,7 @@ from rich.text import Text
 
 from bflnode.node.api.wait_types import duty_text, work_text
 from bflnode.node.commands.console.measures import metric_cell
-from bflnode.node.commands.console.output import ReadingLines, grid_lines, printable, reading_text
+from bflnode.node.commands.console.output import grid_lines, printable, reading_lines, reading_text
 from bflnode.node.commands.console.terminal import unfiltered
 from bflnode.node.formatting import plain_tokens
 from bflnode.node.operations.waiting import PhaseLines
@@ -47,7 +47,7 @@ class PlainView:
         self._started = time.monotonic()
         self._last = ""
         self._phases = PhaseLines(self._say)
-        self._reading = ReadingLines(self._say)
+        self._reading = reading_lines(self._say)
 
     def step(self, text: str) -> None:
         """A step begins."""
@@ -115,9 +115,10 @@ def summary(testnet: Testnet, statuses: Sequence[NodeStatus]) -> str:
     names = {found.status["account"]: found.name for found in statuses if found.status is not None}
     attempt = f" (attempt {front['attempt'] + 1})" if front["attempt"] else ""
     aggregator = front["aggregator"] or ""
+    attested = f"attested {front['attested']}, " if front["attested"] else ""  # a quorum usually comes in one block
     return (
         f"round {front['round']} of {front['rounds']}{attempt}: {front['phase']}, committed {front['committed']} and "
-        f"revealed {front['revealed']} of {front['clients']}, attested {front['attested']}, "
+        f"revealed {front['revealed']} of {front['clients']}, {attested}"
         f"aggregator {names.get(aggregator, aggregator[:12])}{suffix}"
     )
 

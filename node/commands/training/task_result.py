@@ -10,6 +10,7 @@ import click
 
 from bflnode.node.api.errors import NO_TASKS, QuestionError, UnreachableError
 from bflnode.node.api.learning_types import ENDED
+from bflnode.node.api.pending.work import PERSONALISATION
 from bflnode.node.api.selection_types import BEST, NO_REPORTS, Selection, selection_facts
 from bflnode.node.commands.console.members import Labels, chosen_task, labels_of
 from bflnode.node.commands.console.options import (
@@ -27,6 +28,7 @@ from bflnode.node.commands.console.options import (
 from bflnode.node.commands.console.output import emit, facts, notify, paragraph, printable
 from bflnode.node.commands.proofs.proof import ANCHOR_KEYS, show_check_command, show_contents, start_option, write_proof
 from bflnode.node.formatting import natural_order
+from bflnode.node.wait_notices import FIRST_LINE_S
 
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
@@ -60,7 +62,7 @@ PROOF_KEYS = (*ANCHOR_KEYS, "in_proof")
     help="File to write: the model (default: NAME.safetensors), or an analysis' proof (default: NAME.proof).",
 )
 @click.option("--force", is_flag=True, help="Overwrite existing files.")
-@click.option("--wait", is_flag=True, help="Wait until the task's last learning round is over.")
+@click.option("--wait", is_flag=True, help="Wait for the task's last round, and this site's personalised model.")
 @click.option(
     "--best", is_flag=True, help="Fetch the best round's model instead of the last; at a site, its cluster model."
 )
@@ -119,7 +121,7 @@ def task_result(
     command says why and exits with code 1. --csv and --figures write files for all analyses of a plan that finished.
     """
     from bflnode.node.config.account_names import with_names
-    from bflnode.node.operations.local_models import recipe_cautions
+    from bflnode.node.operations.local_models import recipe_cautions, wait_at_home
     from bflnode.node.queries.reader import open_reader
 
     from .analysis_output import FileRequest
@@ -149,6 +151,7 @@ def task_result(
             raise CommandError("only a task that trains a model has clusters: leave out --cluster")
         if wait and reader.is_running:
             _wait_through_restarts(home, reference)
+            wait_at_home(home, reference, PERSONALISATION, notify, FIRST_LINE_S)
             reader = reopened.enter_context(open_reader(home))  # noqa: PLW2901 - a restart may change the node's port
         elif wait:
             _wait_for_end(reader, reference)

@@ -19,6 +19,7 @@ LIVE = {
     "unconfirmed_txs": RpcMethods.unconfirmed_transactions,
     "broadcast_tx": RpcMethods.broadcast_transaction,
     "privacy_context": RpcMethods.privacy_context,
+    "pending_work": RpcMethods.pending_work,
     "tx": RpcMethods.transaction,
     "audit": RpcMethods.audit,
     "audit_progress": RpcMethods.audit_progress,

@@ -204,8 +204,7 @@ def test_progress_is_told_of_the_node_that_is_furthest_ahead(net: Path, capsys: 
     text = summary(testnet, nodes)
 
     assert text == (
-        "round 2 of 2 (attempt 2): reveal, committed 3 and revealed 1 of 3, attested 0, aggregator node1"
-        " · node0, node2 down"
+        "round 2 of 2 (attempt 2): reveal, committed 3 and revealed 1 of 3, aggregator node1 · node0, node2 down"
     )
     assert nodes_table(nodes).row_count == 3
     screen = StringIO()

@@ -25,11 +25,11 @@ from bflnode.node.duties.baseline_schedule import (
 )
 from bflnode.node.duties.final_scoring import FinalScorer
 from bflnode.node.duties.local_baseline import Controls
-from bflnode.node.operations import local_models, waiting
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
 from bflnode.node.rpc import server
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.studies.delivery import await_baselines
+from bflnode.node.studies.sites import Sites
 from bflnode.studies import connect
 from tests.node.command_line import run
 from tests.node.duties.test_local_baseline import controls_of, never_finishes
@@ -152,7 +152,7 @@ def test_a_modules_size_has_its_frozen_tensors_and_all_buffers_once():
 def home(tmp_path, monkeypatch):
     """A site whose baseline is deferred, and which stays busy with another task."""
     monkeypatch.setattr(baseline_schedule, "MAX_CONCURRENT_BYTES", 0)
-    monkeypatch.setattr(baseline_schedule, "WAITING_POLLS", 3)
+    monkeypatch.setattr(baseline_schedule, "WAITING_POLLS", 10**6)
     monkeypatch.setattr(BaselineSchedule, "is_site_training", lambda _: True)
     return small_network(tmp_path, validators=1, control=True, agreed={"wait_for_all": True}).homes[0]
 
@@ -185,6 +185,7 @@ async def test_a_call_that_needs_the_baseline_returns_while_the_site_is_in_anoth
         await as_owner(node, partial(call, home, tmp_path, said))
     assert not pending_rounds(home)
     assert re.search(r"waiting for the local-only baseline of .* \(1 round left\)", " ".join(said))
+    assert "CPU time; to turn it off, set `training.control = false`" in " ".join(said)
 
 
 @pytest.mark.slow
@@ -218,14 +219,12 @@ async def test_scores_that_have_failed_are_not_awaited(tmp_path, monkeypatch):
         raise ValueError("the model is damaged")
 
     monkeypatch.setattr(FinalScorer, "_update", fail)
-    monkeypatch.setattr(local_models, "IDLE_S", 2)
-    monkeypatch.setattr(waiting, "FIRST_LINE_S", 0)
     [home], said = small_network(tmp_path, validators=1, agreed={"wait_for_all": True}).homes, []
     async with running([home]) as [node]:
         await until_done([node])
         await eventually(lambda: node.final_scorer.problem)
-        await as_owner(node, partial(await_baselines, SimpleNamespace(homes={"a": home}), task_of(node), said.append))
-    assert re.fullmatch(r"Warning: the final scores are unfinished at a, .* not working on them: .*damaged.*", said[-1])
+        await as_owner(node, partial(await_baselines, site_a(home), task_of(node), said.append))
+    assert re.fullmatch(r"Warning: the final scores are unfinished at a, and its node has failed .*damaged.*", said[-1])
     assert all(line.startswith("waiting for the final scores of a") for line in said[:-1])
 
 
@@ -235,10 +234,14 @@ async def test_a_stopped_nodes_baseline_is_named_and_not_awaited(home, monkeypat
     async with running([home]) as [node]:
         await until_done([node])
         task, said = task_of(node), []
-    await_baselines(SimpleNamespace(homes={"a": home}), task, said.append)
+    await_baselines(site_a(home), task, said.append)
     assert said == [
         f"Warning: the local-only baseline is unfinished at a, and its node is stopped: {home.how_to_start}."
     ]
+
+
+def site_a(home):
+    return SimpleNamespace(homes={"a": home}, baseline_switch=Sites.baseline_switch)
 
 
 def task_of(node):

@@ -17,7 +17,8 @@ import bflnode
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.fl.data.samples import as_float, load_shard
 from bflnode.node.api.comparison_text import lead_text, score_and_baseline, verdict_text
-from bflnode.node.api.errors import InspectionError, ParameterError
+from bflnode.node.api.errors import ForbiddenError, InspectionError, ParameterError
+from bflnode.node.api.pending.work import ALL_WORK
 from bflnode.node.config.home import Home
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.duties import final_scoring, personalisation
@@ -31,7 +32,7 @@ from bflnode.node.studies.training_tables import final_table
 from tests.answer_types import faults
 from tests.node.command_line import read, run
 from tests.node.networks import eventually
-from tests.node.nodes import DEADLINE_S, running, until_done
+from tests.node.nodes import running, until_done, until_finished
 from tests.node.pages.test_site import visitor
 from tests.node.rpc.test_public_fields import ANSWERS, withheld_values
 from tests.ready_python import ready_python
@@ -53,14 +54,10 @@ def write_table(path, rows, seed):
 
 
 async def scored(node, task=""):
-    """The node's final scores, once it has them."""
+    """The node's final scores, once the task has no pending work."""
     methods = RpcMethods(node, "")
-    with trio.fail_after(DEADLINE_S):
-        while True:
-            site = (await methods.call("model", {"task": task}))["site"]
-            if site["status"] not in ("training", "pending"):
-                return site
-            await trio.sleep(0.05)
+    await until_finished([node], ALL_WORK, (await methods.call("model", {"task": task}))["task"])
+    return (await methods.call("model", {"task": task}))["site"]
 
 
 async def train(folder):
@@ -260,6 +257,8 @@ async def test_a_stranger_gets_only_the_public_fields(home):
             public = json.loads(encoded(await methods.call_for_others(name, asked.get(name, {}))))
             assert (list(faults(public, kind, name)), withheld_values(public, kind)) == ([], set())
             withheld |= withheld_values(own, kind)
+        with pytest.raises(ForbiddenError, match="only this node's owner"):
+            await methods.call_for_others("pending_work", {"start_baseline": True})
     assert withheld >= {("Model", "site"), ("JournalEntry", "comparison")}
 
 

@@ -17,11 +17,12 @@ from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.store.tables import all_tasks
+from bflnode.node import wait_notices
+from bflnode.node.api.pending import wait
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
 from bflnode.node.duties import baseline_schedule, failures, local_baseline
 from bflnode.node.duties.local_baseline import Controls, Trained
-from bflnode.node.operations import local_models, waiting
 from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
 from bflnode.node.privacy.outputs.personal_models import stored_models
@@ -229,15 +230,15 @@ async def test_a_large_baseline_ends_for_the_next_task_unless_it_is_overdue(tmp_
 async def test_an_export_that_waits_for_the_baseline_shows_its_steps(tmp_path, monkeypatch):
     [home] = small_network(tmp_path, validators=1, control=True, agreed={"wait_for_all": True}).homes
     monkeypatch.setattr(baseline_schedule, "MAX_CONCURRENT_BYTES", 0)
-    monkeypatch.setattr(waiting, "FIRST_LINE_S", 0)
+    monkeypatch.setattr(wait_notices, "FIRST_LINE_S", 0)
     train = Controls._train
     monkeypatch.setattr(Controls, "_train", lambda controls, job: train(controls, replace(job, epochs=10**6)))
-    monkeypatch.setattr(local_models, "pending_rounds", Mock(side_effect=[["round 1"], []]))  # one poll
+    monkeypatch.setattr(wait, "time", Mock(monotonic=lambda: 0, sleep=Mock(side_effect=KeyboardInterrupt)))  # one poll
     async with running([home]) as [node]:
         await eventually(node.baseline_job)
         waited = await by_command(node, "model", "get", "--which", "local-only", "-o", tmp_path / "local")
     assert re.search(
-        r"baseline of this node \(1 round left\)\n.*local-only baseline; this node: training", waited.stderr
+        r"baseline of this node \(1 round left\)\n(.*\n)+local-only baseline; this node: training", waited.stderr
     )
 
 

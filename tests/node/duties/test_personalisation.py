@@ -14,6 +14,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.train.local import measure
 from bflnode.node.api.site_model_text import POSTPONED_PERSONALISATION
 from bflnode.node.api.site_scores import site_warnings
+from bflnode.node.commands.training import task_result
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties import failures
@@ -110,7 +111,7 @@ async def test_the_next_round_the_log_and_a_command_wait_for_it(tmp_path, monkey
 
         async def counted(self, method, *arguments, **options):
             answers.append(method)
-            if answers.count("model") == 3:
+            if answers.count("pending_work") == 2:
                 assert "Train" in node.participant.activity
                 assert [entry.number for entry in node.journal.entries()] == [1]
                 may_go.set()
@@ -121,7 +122,7 @@ async def test_the_next_round_the_log_and_a_command_wait_for_it(tmp_path, monkey
             monkeypatch.setattr(RpcMethods, "call", counted)
             result = await by_command(node, "model", "eval", "--prior")
             assert (result.exit_code, may_go.is_set(), "not finished" in result.output) == (0, True, False)
-            assert "waiting for the node to personalise" in result.stderr
+            assert "waiting for the personalised model" in result.stderr
             await until_done([node])
             await eventually(lambda: "digits round 2: " in caplog.text)
         assert stored_model(node.home).read_bytes() == MLP.dump(replayed(node, REGULARISED).model.classifier)
@@ -135,7 +136,15 @@ def load_from_results(folder):
     return results.model(*sites.homes)
 
 
-@pytest.mark.parametrize("load", [load_model, load_from_results])
+def fetch_result(folder):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(task_result, "FIRST_LINE_S", 0)
+        patch.setattr(task_result, "notify", logging.warning)
+        read("task", "result", "0", "--wait", "-o", folder / "result", "--home", folder)
+    assert stored_models(Home(folder), "personalised")
+
+
+@pytest.mark.parametrize("load", [load_model, load_from_results, fetch_result])
 async def test_a_program_that_loads_the_model_is_told_once_that_it_waits(tmp_path, monkeypatch, caplog, load):
     async with opened(network(tmp_path, validators=1, rounds=1)) as [node]:
         is_held, may_go = hold_personalisation(node, monkeypatch, 1)
@@ -143,7 +152,7 @@ async def test_a_program_that_loads_the_model_is_told_once_that_it_waits(tmp_pat
 
         async def counted(self, method, params):
             answers.append(method)
-            if answers.count("model") == 4:
+            if answers.count("pending_work") == 3:
                 may_go.set()
             return await call(self, method, params)
 
@@ -152,7 +161,7 @@ async def test_a_program_that_loads_the_model_is_told_once_that_it_waits(tmp_pat
             await eventually(is_held.is_set)
             monkeypatch.setattr(RpcMethods, "call", counted)
             await by_program(node, lambda: load(node.home.root))
-    assert caplog.text.count("waiting for the node to personalise") == 1
+    assert caplog.text.count("waiting for the personalised model") == 1
 
 
 async def test_a_program_that_waits_for_a_round_gets_its_scores(tmp_path, monkeypatch):
@@ -162,7 +171,7 @@ async def test_a_program_that_waits_for_a_round_gets_its_scores(tmp_path, monkey
 
         async def releasing(self, method, params):
             answer = await call(self, method, params)
-            if method == "model":
+            if method == "pending_work":
                 may_go.set()
             return answer
 
@@ -230,7 +239,7 @@ async def test_a_lost_worker_is_replaced_and_a_lasting_failure_postpones_the_rou
 
             fails = iter([False])
             monkeypatch.setattr(failures.Retries, "is_due", lambda *_: True)
-            await until_done([node])
+            await eventually(lambda: not tasks_with_pending_files(node.home))
             site = await scored(node)
             assert (site["cautions"], site["scores"][-1]["round"], node.evaluation_problems()) == ([], 2, [])
         assert stored_model(node.home).read_bytes() == MLP.dump(replayed(node, REGULARISED).model.classifier)

@@ -7,10 +7,10 @@ import pytest
 import trio
 
 from bflnode.consensus.codec.keys import account_text
+from bflnode.node import wait_notices
 from bflnode.node.api.wait_types import job_text
 from bflnode.node.commands.operations.progress import PlainView
 from bflnode.node.commands.training import task_result
-from bflnode.node.operations import waiting
 from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, PhaseLines, long_step
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.studies.delivery import Delivery
@@ -96,7 +96,7 @@ def test_a_blocking_step_is_reported_only_if_it_is_long(monkeypatch):
 
 
 def test_a_wait_shows_the_download_of_the_final_model(monkeypatch):
-    monkeypatch.setattr(waiting, "FIRST_LINE_S", 0)
+    monkeypatch.setattr(wait_notices, "FIRST_LINE_S", 0)
     download = {"id": "m", "size_bytes": 2**23, "received_bytes": 2**21, "bytes_per_s": 10**6, "remaining_s": 6}
     reader = SimpleNamespace(
         is_running=True,
@@ -172,7 +172,8 @@ def notebook_line(task, home):
 
 @pytest.mark.slow
 async def test_every_view_shows_the_phase_and_only_the_owner_sees_the_steps(tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr(waiting, "FIRST_LINE_S", 0)
+    monkeypatch.setattr(wait_notices, "FIRST_LINE_S", 0)
+    monkeypatch.setattr("bflnode.node.studies.training.FIRST_LINE_S", 0)
     phase, steps = "training, 1 of 2 sites finished", "training (step 12 of 80)"
     net = small_network(tmp_path, validators=2)
     assert net.homes[0].load_genesis().tasks[0].specification.clients_min == 2, "the round waits for the held site"

@@ -18,7 +18,7 @@ OWNER_ONLY = {("Model", "site"), ("Health", "duties"), ("JournalEntry", "compari
 ANSWERS = {
     name: get_type_hints(method)["return"]
     for name, method in vars(Questions).items()
-    if isfunction(method) and not name.startswith("_") and name not in {"call", *WRITES}
+    if isfunction(method) and not name.startswith("_") and name not in {"call", "pending_work", *WRITES}
 }
 
 

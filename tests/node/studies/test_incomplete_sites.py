@@ -1,6 +1,7 @@
 """The messages of `wait()` about a site that was stopped at the end of a task, or whose baseline is late."""
 
 import json
+import re
 
 import pytest
 
@@ -18,7 +19,7 @@ def test_an_interrupted_site_is_named_and_not_awaited():
     with start_testnet(sites={"a": patients(100, 0.5, 0), "b": patients(100, 0.5, 1)}, report=said.append) as net:
         task, home = net.train("linear", rounds=1), net.nodes["b"].home
         task.wait(300)
-        assert "incomplete" not in "".join(said)
+        assert not re.search("incomplete|unfinished", "".join(said))
 
         run("testnet", "down", net.directory, "b")
         for path in home.own_models.glob("*.local"):  # as after a kill before the baseline has finished
@@ -27,7 +28,7 @@ def test_an_interrupted_site_is_named_and_not_awaited():
             entry = json.loads(path.read_text())
             path.write_text(json.dumps({**entry, "control": None, "control_accuracy": None}))
         task.wait(300)
-        assert "of b are incomplete: its node is stopped" in "".join(said)
+        assert "the final scores are unfinished at b, and its node is stopped" in "".join(said)
         assert said[-1].endswith("(at a)")
 
         run("testnet", "up", net.directory, "b")
@@ -68,13 +69,14 @@ def test_only_the_figures_of_a_deferred_baseline_wait_for_it(tmp_path, monkeypat
         said.append(line)
         if line.startswith("local-only baseline; a: training"):
             assert "waiting for the local-only baseline of a, b (2 rounds left)" in said
+            assert 'turn it off, give start_testnet() config={"training": {"control": False}}' in "".join(said)
             hold.unlink(missing_ok=True)
 
     sites = {"a": patients(100, 0.5, 0), "b": patients(100, 0.5, 1)}
     with start_testnet(sites=sites, report=report) as net:
         results = net.train(recipe=write_recipe(tmp_path / "own", FROZEN_AND_HELD), rounds=2).wait(300)
         assert said[-1].endswith("; the local-only baseline is still training")
-        assert ("personalised" in said[-1], "incomplete" in "".join(said)) == (True, False)
+        assert ("personalised" in said[-1], "unfinished" in "".join(said)) == (True, False)
         results.model()
         assert hold.exists()
         if is_closed_first:

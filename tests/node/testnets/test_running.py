@@ -1,4 +1,4 @@
-"""A run's check of the disk, its wait for scores, and its advice after an interrupt."""
+"""A run's check of the disk, its report, and its advice after an interrupt."""
 
 import shutil
 from pathlib import Path
@@ -11,10 +11,12 @@ from bflnode.fl.support.progress import RecordsToEncode
 from bflnode.node.commands.console import output
 from bflnode.node.commands.operations.progress import PlainView
 from bflnode.node.config.home import HomeError
+from bflnode.node.queries.reader import HomeReader, open_reader
 from bflnode.node.testnets import folder, processes, run
 from bflnode.node.testnets.homes import make_testnet
-from bflnode.node.testnets.running import disk, scores
+from bflnode.node.testnets.running import disk
 from bflnode.node.testnets.running.resuming import advising_to_resume, earlier_trial_text
+from bflnode.node.testnets.task_series import published_tasks
 
 OPTIONS = folder.TestnetOptions(validators=2, rounds=20, samples=200)
 
@@ -42,21 +44,20 @@ def test_the_estimate_counts_only_remaining_rounds_and_all_copies_without_links(
         disk.require_space(net, "")
 
 
-@pytest.mark.parametrize("responds", [True, False])
-def test_the_wait_for_scores_ends_early_only_if_no_node_works(net, responds, monkeypatch, caplog):
-    sleep, lines = Mock(), []
+def test_a_failed_report_leaves_the_earlier_one(net, monkeypatch):
+    (earlier := net.directory / "report.json").write_text("{}")
+    monkeypatch.setattr(processes, "run_child", lambda _, request: Path(request.arguments[1]).write_text("{"))
+    with pytest.raises(processes.TestnetError, match="could not be created"):
+        run._report(net, None)
+    assert earlier.read_text() == "{}"
 
-    def statuses(_):
-        status = {"progress": [{}] * (sleep.call_count < 100), "trainer": None, "accuracy": None}
-        return [processes.NodeStatus("node1", Path(), 1, None, status if responds else None)]
 
-    monkeypatch.setattr(scores, "time", SimpleNamespace(sleep=sleep, monotonic=lambda: 10 * sleep.call_count))
-    monkeypatch.setattr(processes, "statuses", statuses)
-    scores.wait_for_scores(net, lines.append, idle_s=120)
-
-    assert (sleep.call_count, "may lack scores of node1" in caplog.text) == ((100, False) if responds else (13, True))
-    assert lines[0] == "scoring the final models and local-only baselines: 1 of 2 sites finished"
-    assert lines[1].endswith("s so far")
+def test_tasks_published_by_hand_are_not_part_of_a_series(net, monkeypatch):
+    with open_reader(net.homes[0]) as reader:
+        [first] = reader.tasks()
+    later = [{"name": "mine"}, {"name": f"{first['name']}-1"}, {"name": f"{first['name']}-2", "requester": "other"}]
+    monkeypatch.setattr(HomeReader, "tasks", lambda _: [first, *(first | one for one in later)])
+    assert published_tasks(net) == 2
 
 
 def test_a_long_encoding_writes_lines_into_a_pipe(monkeypatch, capsys):

@@ -1,0 +1,70 @@
+"""Infers the pending work where no node lists it: before version 0.9, in a stopped home, and for non-owners.
+
+An old node starts a deferred baseline when its `model` is polled, which this does. `BaselineSchedule.note_poll` is the
+counterpart for old clients.
+"""
+
+from bflnode.node.api.errors import FORBIDDEN, METHOD_NOT_FOUND, RpcError
+from bflnode.node.api.learning_types import ENDED, JournalEntry, Task
+from bflnode.node.api.methods import Questions
+from bflnode.node.api.site_model_text import POSTPONED_WORK
+from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED, SiteModels
+from bflnode.node.api.site_scores import awaits_baseline
+from bflnode.node.api.wait_types import FINAL_SCORING
+
+from .work import BASELINE, FINAL_SCORES, PERSONALISATION, ROUND_SCORES, ROUNDS, PendingWork, WorkItem, work_item
+
+
+def query_work(node: Questions, task: str, start_baseline: bool, *, trains_baseline: bool = False) -> PendingWork:
+    """`pending_work` of a running node of any version. Only one before 0.6 needs `trains_baseline`, its setting."""
+    try:
+        return node.pending_work(task, start_baseline)
+    except RpcError as error:
+        if error.code not in (METHOD_NOT_FOUND, FORBIDDEN):
+            raise
+    found, status = node.task(task), node.status()
+    items = inferred_items(node, found, trains_baseline=trains_baseline)
+    is_training = any(one["rounds"] or (one["kind"] == PERSONALISATION and not one["problem"]) for one in items)
+    is_scoring = any(one["phase"] == FINAL_SCORING for one in status.get("progress", ()))
+    is_working = is_training or is_scoring or bool(status.get("downloads"))
+    return {"items": items, "is_working": is_working, "progress": found.get("progress")}
+
+
+def inferred_items(node: Questions, task: Task, *, trains_baseline: bool = False) -> list[WorkItem]:
+    """The pending work according to the methods `model` and `journal`."""
+    items = [] if task["status"] in ENDED else [work_item(ROUNDS)]
+    if not task["has_model"]:
+        return items
+    model = node.model(task=task["id"])
+    if not items and (entry := last_entry(node, task)) is not None:
+        if model.get("schema") or task["scores_after_round"]:
+            items += [] if entry.get("comparison") else [work_item(ROUND_SCORES)]
+        elif "site" not in model and trains_baseline and lacks_baseline(entry) and not task["needs_code_approval"]:
+            items.append(work_item(FINAL_SCORES))
+    return [*_site_items(model["site"]), *items] if "site" in model else items
+
+
+def _site_items(site: SiteModels) -> list[WorkItem]:
+    items = [work_item(PERSONALISATION)] if "is_personalising" in site else []
+    if site["status"] == "pending" and not awaits_baseline(site):
+        items.append(work_item(FINAL_SCORES))
+    if rounds := site.get("baseline_rounds_left"):
+        items.append(work_item(BASELINE, rounds=rounds))
+    if PERSONALISED in site.get("postponed", ()):
+        items.append(work_item(PERSONALISATION, POSTPONED_WORK))
+    if LOCAL_ONLY in site.get("postponed", ()):
+        items.append(work_item(BASELINE, POSTPONED_WORK))
+    return items
+
+
+def last_entry(node: Questions, task: Task) -> JournalEntry | None:
+    """The site's journal entry for an ended task's last round, if the task has completed that round."""
+    rounds = node.rounds(task["id"], 1)
+    if not rounds or rounds[-1]["status"] != "settled" or task["is_cancelled"]:
+        return None
+    return next((one for one in reversed(node.journal(task=task["id"])) if one["number"] == rounds[-1]["number"]), None)
+
+
+def lacks_baseline(entry: JournalEntry) -> bool:
+    """Whether a round has the site's own scores, but none of its local-only baseline."""
+    return bool(entry["metrics"].get("post")) and not entry["metrics"].get("control")

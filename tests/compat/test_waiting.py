@@ -1,0 +1,69 @@
+"""A client gets a deferred baseline from a node of the other version, where only a waiting caller can start it."""
+
+import subprocess
+
+import pytest
+
+from bflnode.node.config.home import Home
+from bflnode.node.duties import baseline_schedule
+from bflnode.node.testnets import processes
+from bflnode.studies import connect
+from tests.compat.released import FORMAT_9, has
+from tests.compat.shared_releases import preloaded_release
+from tests.e2e.network import DEADLINE_S, eventually
+from tests.node.duties.test_baseline_schedule import as_owner
+from tests.node.nodes import running
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_9), reason="the repository's history isn't here")]
+
+LIMITS = {"MAX_CONCURRENT_BYTES": 0, "MIN_POLL_GAP_S": 0.4, "WAITING_POLLS": 4}
+
+BUSY_NODE = f"""
+import runpy
+from bflnode.node.duties import baseline_schedule
+
+vars(baseline_schedule).update({LIMITS})
+baseline_schedule.BaselineSchedule.is_site_training = lambda _: True
+runpy.run_module("bflnode.node.cli", run_name="__main__")
+"""
+
+CLIENT = """
+import sys
+from bflnode.studies import connect
+
+print(connect(sys.argv[1]).training(0).wait().accuracy().records[0]["local_only"])
+"""
+
+
+@pytest.fixture
+def old():
+    return preloaded_release(FORMAT_9)
+
+
+@pytest.fixture
+def home(old, short_path):
+    old.cli("testnet", "init", "-v", "1", "-o", short_path / "net", "--rounds", "1", "--samples", "300")
+    return Home(short_path / "net" / "node0")
+
+
+async def test_an_old_client_gets_its_baseline_from_a_new_node(old, home, tmp_path, monkeypatch):
+    for name, value in LIMITS.items():
+        monkeypatch.setattr(baseline_schedule, name, value)
+    monkeypatch.setattr(baseline_schedule.BaselineSchedule, "is_site_training", lambda _: True)
+    (program := tmp_path / "client.py").write_text(CLIENT)
+    async with running([home]) as [node]:
+        assert float(await as_owner(node, lambda: old.python(program, home.root))) > 0.3
+
+
+def test_a_new_client_gets_its_baseline_from_an_old_node(old, home, tmp_path):
+    (program := tmp_path / "busy_node.py").write_text(BUSY_NODE)
+    said = []
+    with subprocess.Popen([old.interpreter, program, "start", "--home", home.root], env=old.environment):
+        try:
+            eventually("the node answers", home.address_file.exists)
+            results = connect(home.root, report=said.append).training(0).wait(DEADLINE_S)
+            assert "personalised" in said[-1]
+            assert results.accuracy().records[0]["local_only"] > 0.3
+        finally:
+            processes.kill(home)
+    assert "unfinished" not in "".join(said)

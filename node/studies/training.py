@@ -279,7 +279,7 @@ class TrainingResults:
             return group_table(reader, self._task["id"], BEST if best else "")
 
     def pay(self) -> ResultTable:
-        """Each member's net pay in tokens; with Shapley pay, also for its contribution and for evaluating all."""
+        """The task's statement: each member's samples, rounds, Shapley value and pay in tokens."""
         return self._chain_table(pay_table)
 
     def _chain_table(self, build: Callable[[Reader, str, Mapping[str, str]], ResultTable]) -> ResultTable:

@@ -11,7 +11,7 @@ from bflnode.node.tasks.task_file import flatten
 from bflnode.node.testnets.folder import TestnetOptions
 from bflnode.node.testnets.task import flag_spelling
 
-_FLAGS = ("architecture", "encoder", "text", "recipe", "solver", "epsilon", "rounds", "training.learning_rate")
+_FLAGS = ("architecture", "encoder", "text", "recipe", "solver", "epsilon", "rounds", "pay", "training.learning_rate")
 """The settings that are written as flags. All others take `--set`."""
 
 

@@ -48,6 +48,9 @@ BLOB_WRITERS = {
     "aggregates of revealed models": "precomputation.store",
     "task files, gated by `task_files`": "homes._make_genesis initialisation._write joining.join "
     "introducing._store network_file.kept_copy publishing._keep_files testnet.prepare",
+    "a trial's sealed validation set, whose records are in no home or have passed the gate": (
+        "validation.store_validation"
+    ),
     "other objects with such a method": "peers._welcome pool.__init__ message_filter._receive_late message_filter.end "
     "following._append streams.push synchroniser._ask_in_turn synchroniser._use worker._watch",
 }

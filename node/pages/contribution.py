@@ -18,7 +18,7 @@ HEADERS = ("round", "contribution", "standalone gain", "leave-one-out gain", "no
 LEGEND = (
     "Gains are reductions in validation loss, in nats. A round's contribution (approximate Shapley value) is the mean "
     "of the two gains. A round is not counted if all clients together gained nothing, or less than 10 % of the best "
-    "round's gain."
+    "round's gain. Updates are clipped first, at the median norm or a large site's allowance."
 )
 
 _MICRO = 10**6

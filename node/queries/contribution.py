@@ -8,12 +8,14 @@ Standings are in points, worths in micro-nats, amounts in micro-tokens.
 """
 
 from collections.abc import Mapping
+from statistics import median_low
 
+from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.task import SettledRound, Task
-from bflnode.consensus.chain.terms import WHOLE
+from bflnode.consensus.chain.terms import WHOLE, takes_size_allowance, valued_round_count
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.contribution import gains
+from bflnode.consensus.economy.contribution import gains, size_allowances
 from bflnode.consensus.economy.division import earning_positions
 from bflnode.consensus.economy.history import entry_behind, found_worths
 from bflnode.consensus.economy.payment import in_proportion
@@ -137,6 +139,29 @@ def worth_sentences(terms: WorthTerms) -> list[str]:
     if income := terms.get("centre_income"):
         sentences.append(f"As the task's computing centre, the account received {plain_tokens(income)} tokens.")
     return sentences
+
+
+def clipping_sentences(task: Task, settled: SettledRound, position: int) -> list[str]:
+    """The norm at which contribution evaluation clips a client's update; empty if that update is not evaluated."""
+    terms = task.terms
+    is_evaluated = settled.aggregation is not None and settled.slot.number <= valued_round_count(
+        task.specification, terms
+    )
+    if terms is None or not is_evaluated or position not in settled.included:
+        return []
+    if not terms.has_size_allowance:
+        kind = "from before edition 10" if takes_size_allowance(terms) else "on sums or with differential privacy"
+        return [
+            "Contribution evaluation clips every update at the round's median L2 norm: "
+            f"a task {kind} has no size allowance for large sites."
+        ]
+    samples = [settled.clients[other].samples for other in settled.included]
+    allowance = size_allowances(terms, samples)[settled.included.index(position)] / PERMILLE
+    return [
+        f"Contribution evaluation clips this update at {allowance:.2f} times the round's median L2 norm. This size "
+        f"allowance is the square root of the client's recorded samples ({settled.clients[position].samples:,}) over "
+        f"the median ({median_low(samples):,}), limited to between 1 and 2."
+    ]
 
 
 def summarise_contribution(terms: WorthTerms) -> str:

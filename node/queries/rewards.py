@@ -36,7 +36,14 @@ from bflnode.node.formatting import listed, plain_tokens
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.chain_store import ChainStore
 
-from .contribution import reputation_json, reputation_sentences, summarise_contribution, worth_json, worth_sentences
+from .contribution import (
+    clipping_sentences,
+    reputation_json,
+    reputation_sentences,
+    summarise_contribution,
+    worth_json,
+    worth_sentences,
+)
 from .task_remarks import (
     REPEATED_AS_COPY,
     UNCHANGED,
@@ -200,6 +207,7 @@ def explain(
         }
         return cast(Reward, answer)
     client = found.clients[position]
+    for_task = [*clipping_sentences(task, found, position), *for_task]
     net = client.gross - client.fee
     answer = {
         **head,

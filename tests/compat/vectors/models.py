@@ -394,6 +394,24 @@ def coalitions(folder: Path) -> Iterator[int]:
         yield from _run(jobs.CoalitionsJob(MLP, clients, files.samples(), members, time_s=3600)).losses
 
 
+def allowances(_folder: Path) -> Iterator[bytes]:
+    """Size allowances for odd and even numbers of clients."""
+    from bflnode.consensus.economy.contribution import size_allowances
+
+    for samples in ((7,), (1, 3), (3000, 1000, 310, 300, 100), (5, 99, 100, 101, 399, 401)):
+        yield repr(size_allowances(replace(TERMS, has_size_allowance=True), samples)).encode()
+
+
+def coalitions_with_allowances(folder: Path) -> Iterator[int]:
+    """Validation losses where some clients' updates may exceed the median norm."""
+    files = Files(folder)
+    members = tuple(bytes([mask]) for mask in (0, 1, 4, 21, 95, 126, 127))
+    ahead = jobs.LookAhead(files.model("earlier"), 0.7)
+    entries = zip(*files.clients(), (2.0, 1.0, 1.414, 1.0, 1.01, 2.0, 1.1), strict=True)
+    clients = tuple(jobs.ValuedClient(model, base, ahead, allowance) for model, base, allowance in entries)
+    yield from _run(jobs.CoalitionsJob(MLP, clients, files.samples(), members, time_s=3600)).losses
+
+
 def newton_coalitions(folder: Path) -> Iterator[int]:
     """The same for the vectors of Newton's method."""
     columns = tuple(NumberColumn(name=name) for name in "abcd")
@@ -438,6 +456,7 @@ EXACT: dict[str, Callable[[Path], Iterator[bytes]]] = {
     "bases and pay of groups": group_bases,
     "stable groups": stable_groups,
     "results of groups": results_of_groups,
+    "size allowances": allowances,
 }
 
 WITH_RECIPE = {"similarities of an own model": own_similarities, "coalitions of an own model": own_coalitions}
@@ -446,6 +465,7 @@ WITH_RECIPE = {"similarities of an own model": own_similarities, "coalitions of 
 APPROXIMATE = {
     "similarities": similarities,
     "coalitions": coalitions,
+    "coalitions with size allowances": coalitions_with_allowances,
     "Newton coalitions": newton_coalitions,
     **WITH_RECIPE,
 }

@@ -140,6 +140,16 @@ def test_variances_stay_between_those_that_clients_had_and_sent(clients: int, se
         assert (found <= every.max(axis=0) * (1 + 1e-6)).all()
 
 
+def test_an_allowance_raises_the_limit_of_weights_but_lengthens_no_step_and_spares_no_statistics() -> None:
+    generator, variance = np.random.default_rng(1), "representation.n.running_var"
+    start = model(generator)
+    sent = [stepped(start, model(generator), norm) | {variance: start[variance] + norm} for norm in (1, 1, 1, 1.5, 9)]
+    coalitions = Coalitions([start] * 5, sent, allowances=[1, 1, 2, 2, 2])
+    alone = [coalitions.model(1 << client) for client in range(5)]
+    assert [5 * distance(one, start) for one in alone] == pytest.approx([1, 1, 1, 1.5, 2], rel=1e-4)
+    assert [5 * (one[variance] - start[variance])[0] for one in alone] == pytest.approx([1] * 5, rel=1e-4)
+
+
 def losses(architecture_id: str = "cnn/1x8x8/10") -> list[int]:
     """Of a round whose steps are the same bytes on every machine, and long enough for losses of some nats."""
     chosen, data = architecture(architecture_id), load_digits().test.take(np.arange(60))

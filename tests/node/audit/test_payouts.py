@@ -21,8 +21,9 @@ from bflnode.node.audit.payouts import PayoutAudit, audit_payouts
 from bflnode.node.config.home import Home
 from bflnode.node.state.stored_chain import open_store
 from bflnode.storage.chain_store import ChainStore
-from tests.consensus.economy.contract_harness import ORDER, VALUED_TERMS, cancel, ordered
+from tests.consensus.economy.contract_harness import ORDER, VALUED_TERMS, accept, cancel, ordered, publish
 from tests.consensus.harness import Harness
+from tests.consensus.old_tasks import upgrade
 from tests.node.command_line import complaint, read, run
 from tests.node.stored_homes import home_of
 
@@ -226,6 +227,33 @@ def test_the_formula_alone_finds_a_changed_amount_from_the_state(valued: Harness
 def value_fault(reader: StateReader, harness: Harness) -> str:
     wrong = first_wrong(due_values(reader, harness.task), stated_values(reader, harness.task))
     return "" if wrong is None else wrong.name
+
+
+def test_tasks_from_before_and_after_the_size_allowance_keep_their_rules_and_pass_the_audit(tmp_path: Path) -> None:
+    def finish() -> None:
+        for _ in range(ORDER.rounds):
+            harness.play_round()
+        while harness.task.status is TaskStatus.VALUING:
+            harness.step()
+
+    harness = ordered(VALUED_TERMS, edition=9)
+    upgrade(harness, 10)
+    finish()
+    task = publish(harness, VALUED_TERMS, name="later")
+    accept(harness)
+    harness.block(*(harness.register(actor, samples=count, task=task) for actor, count in enumerate((90, 40, 10))))
+    finish()
+    root, client = home_of(tmp_path / "home", harness).root, account_text(harness.account(0))
+
+    found = read("reward", "audit", "--home", root)
+    assert (found["is_valid"], found["payouts"], found["fault"]) == (True, 2 * (ORDER.rounds + 1), None)
+    earlier, later = (
+        " ".join(run("reward", "explain", "--task", name, "--client", client, "--home", root).stdout.split())
+        for name in ("order", "later")
+    )
+    assert "clips every update at the round's median L2 norm: a task from before edition 10" in earlier
+    assert "clips this update at 1.50 times" in later
+    assert "samples (90) over the median (40)" in later
 
 
 def test_an_audit_says_where_the_money_went(home: Home) -> None:

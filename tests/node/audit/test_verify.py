@@ -497,6 +497,15 @@ def test_every_loss_that_a_contract_was_valued_by_is_found_again(contract: Value
     assert 6 <= task.losses == task.recomputed
 
 
+def test_losses_without_the_size_allowance_are_a_fault(contract: ValuedChain, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as older:
+        older.setattr("bflnode.node.workers.coalition_jobs.size_allowances", lambda _, samples: [1000] * len(samples))
+        contract.value()
+    fault = verify_chain(contract.store, contract.blobs, reexecute=True).fault
+    assert fault is not None
+    assert (fault.check, fault.rule) == (Check.VALUE, "loss")
+
+
 @pytest.mark.parametrize(("wrong", "who"), [(0, "learning round 1, nobody"), (3, "learning round 2, everybody")])
 def test_the_first_wrong_loss_is_named_although_the_committee_approved_it(
     contract: ValuedChain, wrong: int, who: str

@@ -9,6 +9,7 @@ import pytest
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import Revealed, SettledRound
+from bflnode.consensus.chain.terms import SHAPLEY_TERMS, Terms
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import BlobId, Hash, TransactionId
@@ -39,16 +40,17 @@ class Valued:
         self.node = node
         self.specification = specification
         self.rounds = rounds
+        self.terms: Terms | None = None
 
     def valuer(self) -> Valuer:
         """One that remembers nothing."""
         return Valuer(self.node.participant._work._tools)
 
     def duty(self, seconds: float = 60.0) -> ValueModels:
-        return ValueModels(Hash(bytes(32)), self.specification, KEY, now_ms() + int(1000 * seconds))
+        return ValueModels(Hash(bytes(32)), self.specification, KEY, now_ms() + int(1000 * seconds), self.terms)
 
     async def is_judged_good(self, losses: bytes, seconds: float = 60.0) -> bool:
-        duty = JudgeLosses(Hash(bytes(32)), self.specification, KEY, VALUE, self.duty(seconds).deadline_ms)
+        duty = JudgeLosses(Hash(bytes(32)), self.specification, KEY, VALUE, self.duty(seconds).deadline_ms, self.terms)
         return (await self.valuer().judge(duty, self.rounds, losses)).is_good
 
 
@@ -104,6 +106,14 @@ async def test_a_judge_finds_the_centres_losses_again_and_any_wrong_one(tmp_path
                 changed = [loss + moved * (position == index) for position, loss in enumerate(losses)]
                 assert await at.is_judged_good(packed(changed)) is is_good
         assert not await at.is_judged_good(b""), "the samples can be used"
+
+        last = at.rounds[1]
+        sized = (replace(client, samples=count) for client, count in zip(last.clients, (40, 10), strict=True))
+        at.rounds = (at.rounds[0], replace(last, clients=tuple(sized)))
+        assert await at.is_judged_good(body.losses), "an older task ignores sizes"
+        at.terms = replace(SHAPLEY_TERMS, has_size_allowance=True)
+        assert not await at.is_judged_good(body.losses)
+        assert await at.is_judged_good((await at.valuer().value(at.duty(), at.rounds)).losses)
 
 
 async def test_of_two_clients_each_loss_is_judged_although_some_are_of_the_same_coalition(tmp_path: Path) -> None:

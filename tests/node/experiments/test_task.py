@@ -45,6 +45,8 @@ def make(tmp_path: Path) -> Make:
 
     def folder(task: dict[str, Any], **outer: Any) -> ExperimentFolder:
         base = {"name": "test", "clients": 4, "rounds": 2, "alphas": [0], "architecture": "mlp"}
+        if outer.get("data", {}).get("kind") == "sites":
+            del base["alphas"]
         content = tomli_w.dumps({**base, "data": {"kind": "npz", "path": "data.npz"}, **outer, "task": task}).encode()
         file = tmp_path / "experiment.toml"
         return make_folder(tmp_path / str(next(numbers)), file, parse_experiment(content, file), content)
@@ -92,6 +94,22 @@ def test_a_screened_label_flipper_is_neither_paid_nor_valued(make: Make, tmp_pat
     assert (settled.clients[flipper].exclusion, settled.clients[flipper].gross) == (Exclusion.DISAGREES, 0)
     payouts = read_table(folder, "contributions.csv", dict)
     assert {int(row["client"]) for row in payouts if row["contribution"]} == set(range(4)) - {flipper}
+
+
+def test_from_edition_10_a_large_site_earns_more_than_with_a_tenth_of_its_data(make: Make, tmp_path: Path) -> None:
+    inputs = np.random.default_rng(1).random((900, 1, 2, 2), np.float32) - np.float32(0.5)
+    data = LabelledData(inputs, (inputs[:, 0, 0, 0] > 0).astype(np.int64), ("no", "yes"))
+    (tmp_path / "sites").mkdir()
+
+    def payout(samples: int, edition: int) -> int:
+        *sites, rest = np.split(np.arange(len(data)), [60, 120, 180, 180 + samples])
+        for index, rows in enumerate(sites):
+            save_shard(tmp_path / "sites" / f"{index}.npz", Shard(data.take(rows), data.take(rest[-100:])))
+        outer = {"data": {"kind": "sites", "path": "sites"}, "edition": edition}
+        run_experiment(folder := make(SHAPLEY | {"min_steps": 0}, **outer), Workers(), lambda _: None)
+        return column(folder, "contributions", "payout")[3]
+
+    assert payout(600, 10) > 1.25 * max(payout(60, 10), payout(600, 9))
 
 
 def test_validation_and_valued_decide_the_contributions(make: Make) -> None:

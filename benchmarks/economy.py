@@ -1,10 +1,15 @@
 """Measure contribution evaluation: its error, its cost, and the rewards of attackers.
 
     python -m benchmarks.economy [values] [cost] [cheats] [--seeds 3] [--json FILE]
+    OMP_NUM_THREADS=1 python -m benchmarks.economy sizes [--data FOLDER] [--runs FILE]
 
 Ten clients train with the chain's aggregation strategies, and their rounds are evaluated as a computing centre does it.
 `values` compares the result with exact Shapley values over all 1,024 coalitions, on digits, digits with feature shift,
 and a table. `cost` measures the time, and `cheats` compares rewards. Together they take some minutes on one core.
+
+`sizes` reports the pay of five sites of unequal size, and of cheats on the size allowance; see `economy_runs`. It reads
+the stored runs. With `--data`, the folder of `prepare_data SOURCES FOLDER groups banking77 large`, it first adds the
+missing ones, so a new `--runs` file measures everything again, in about 15 CPU minutes.
 
 Results that stored/summaries lacks: evaluating one round of 64 clients on 200 samples takes one core 0.2 s
 for an MLP, 1.8 s for a small CNN, and 43 s for ResNet-18. Under `paa`, a client without data was credited with 0.79 of
@@ -12,11 +17,13 @@ an honest client's contribution.
 """
 
 import argparse
+import csv
 import json
 import platform
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import product
 from pathlib import Path
 from statistics import mean
 from typing import Any
@@ -25,10 +32,14 @@ import numpy as np
 from rich.console import Console
 from rich.table import Table
 
+from benchmarks.economy_runs import DATASETS, LAST, PRIVATE, SCENARIOS, UNEQUAL
+from benchmarks.economy_runs import measure as measure_scenario
 from bflnode._compat.names.shapley import Game, exact
-from bflnode.consensus.chain.terms import LOSS_BYTES
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.specification import PERMILLE
+from bflnode.consensus.chain.terms import LOSS_BYTES, SHAPLEY_TERMS, terms_in_force
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.contribution import Coalition, coalitions, packed, worth
+from bflnode.consensus.economy.contribution import Coalition, coalitions, packed, size_allowances, worth
 from bflnode.consensus.economy.payment import in_proportion
 from bflnode.fl.aggregate.coalitions import Coalitions, coalition_loss
 from bflnode.fl.aggregate.robust import RobustRule
@@ -55,6 +66,10 @@ VALIDATION = 200
 POT = 10**9
 MEASURED = 5
 """Losses that are timed."""
+
+RUNS = Path(__file__).parent / "stored" / "pay-by-size.csv"
+FIGURES = ("value", "value_before", "exact", "pay", "lost", "lost_to_labels")
+"""Columns of `RUNS`, with a number for each site. `value_before` is the contribution without the size allowance."""
 
 Row = dict[str, Any]
 
@@ -228,7 +243,7 @@ def data_of(setting: Setting, seed: int) -> tuple[list[Shard], LabelledData, Lab
     return own, shift.mixture(held.validation), shift.mixture(held.global_test)
 
 
-def learn(setting: Setting, seed: int, cheat: Cheat = CHEATS[0]) -> Learned:
+def learn(setting: Setting, seed: int, cheat: Cheat = CHEATS[0], edition: int = LATEST_EDITION) -> Learned:
     """Play all rounds; the last client's data is the cheat's."""
     own, validation, test = data_of(setting, seed)
     if cheat.is_flipping:
@@ -239,6 +254,8 @@ def learn(setting: Setting, seed: int, cheat: Cheat = CHEATS[0]) -> Learned:
     received: Sequence[Tensors] = [parse(chosen.initial_weights(seed), chosen.table)] * len(own)
     before, kept = received, [{}] * len(own)
     last_of_other = difference(received[0], received[0])
+    terms = terms_in_force(SHAPLEY_TERMS, rules_of(edition))
+    allowances = [one / PERMILLE for one in size_allowances(terms, [len(shard.train) for shard in own])]
     valued = []
     for number in range(1, ROUNDS + 1):
         started = starting_points(method, number, received, before)
@@ -256,7 +273,7 @@ def learn(setting: Setting, seed: int, cheat: Cheat = CHEATS[0]) -> Learned:
             )
         last_of_other = difference(sent[0], started[0])
         known = {"received": received, "before": before} if number > 1 else {}
-        valued.append(Coalitions(started, sent, **known))
+        valued.append(Coalitions(started, sent, allowances=allowances, **known))
         gathered = gather(chosen, number, own, list(zip(received, sent, strict=True)), test)
         before, received, kept = received, method.aggregate(gathered).received, [update.kept for update in updates]
     with repeatable_torch(1):
@@ -324,13 +341,13 @@ def pay(worths: Sequence[int]) -> list[float]:
     return [amount / POT for amount in in_proportion(POT, worths)]
 
 
-def values(seeds: int) -> list[Row]:
+def values(seeds: int, edition: int = LATEST_EDITION) -> list[Row]:
     """Two losses a client against the Shapley values of all coalitions, in the rounds that count."""
     rows = []
     for setting in SETTINGS:
         wrong, unpaid, counting, accuracies = [], [], [], []
         for seed in range(1, seeds + 1):
-            task = learn(setting, seed)
+            task = learn(setting, seed, edition=edition)
             rounds, losses = [task.players] * ROUNDS, task.task_value()
             found = list(worth(rounds, losses).values())
             counted = sorted({one.round for one in coalitions(rounds, losses)[2 * ROUNDS :]})
@@ -384,7 +401,7 @@ def cost(_: int) -> list[Row]:
     return rows
 
 
-def cheats(seeds: int) -> list[Row]:
+def cheats(seeds: int, edition: int = LATEST_EDITION) -> list[Row]:
     """What somebody earns beside nine honest clients; 1 is their mean."""
     rows = []
     for cheat in CHEATS:
@@ -392,7 +409,7 @@ def cheats(seeds: int) -> list[Row]:
         for setting in CHEATED:
             incomes, accuracies = [], []
             for seed in range(1, seeds + 1):
-                task = learn(setting, seed, cheat)
+                task = learn(setting, seed, cheat, edition)
                 shares = pay(list(worth([task.players] * ROUNDS, task.task_value()).values()))
                 honest = shares[: -cheat.accounts]
                 incomes.append(sum(shares[-cheat.accounts :]) / mean(honest))
@@ -403,13 +420,91 @@ def cheats(seeds: int) -> list[Row]:
     return rows
 
 
+def stored_runs(file: Path) -> dict[tuple[str, str, int], dict[str, list[int]]]:
+    """The figures by dataset, scenario and seed."""
+    rows = csv.DictReader(file.read_text().splitlines())
+    return {
+        (row["dataset"], row["scenario"], int(row["seed"])): {key: list(map(int, row[key].split())) for key in FIGURES}
+        for row in rows
+    }
+
+
+def add_missing_runs(file: Path, folder: Path, seeds: int) -> None:
+    if not file.exists():
+        file.write_text(",".join(("dataset", "scenario", "seed", *FIGURES)) + "\n")
+    known = stored_runs(file)
+    for seed, dataset, (name, scenario) in product(range(1, seeds + 1), DATASETS, SCENARIOS.items()):
+        if (dataset, name, seed) not in known and (dataset != PRIVATE or scenario.suits_sums):
+            found = measure_scenario(dataset, scenario, seed, folder)
+            cells = (" ".join(map(str, found.get(key, ()))) for key in FIGURES)
+            with file.open("a") as output:
+                csv.writer(output, lineterminator="\n").writerow([dataset, name, seed, *cells])
+
+
+def sizes(seeds: int, file: Path = RUNS) -> list[Row]:
+    """Unequal sites and cheats: mean ± standard error, and in brackets the mean without the size allowance."""
+    runs, rows = stored_runs(file), {}
+    for dataset in DATASETS:
+        own: dict[str, list[Row]] = {}
+        for name in SCENARIOS:
+            found = [runs.get((dataset, name, seed)) for seed in range(1, seeds + 1)]
+            own |= {name: found} if all(found) else {}
+        for title, cell in _size_cells(own) if {"equal", "unequal"} <= own.keys() else ():
+            rows.setdefault(title, {"measure": title} | dict.fromkeys(DATASETS, ""))[dataset] = cell
+    if not rows:
+        raise SystemExit(f"{file} has no runs for {seeds} seeds: give --data to measure them")
+    return list(rows.values())
+
+
+def _size_cells(runs: dict[str, list[Row]]) -> Iterator[tuple[str, str]]:
+    def shares(name: str, key: str) -> np.ndarray:
+        return 100 * np.array([pay(run[key]) for run in runs[name]])
+
+    def both(name: str, site: int = LAST) -> np.ndarray:
+        return np.array([shares(name, key)[:, site] for key in ("value", "value_before")])
+
+    for site, size in enumerate(UNEQUAL):
+        yield f"{size} samples: % of the pool", _estimate(*both("unequal", site), digits=1)
+    for name in ("unequal", "unequal, pay by cluster"):
+        if name in runs and runs[name][0]["pay"]:
+            yield f"{name}: % of the sites' pay", " ".join(f"{one:.0f}" for one in shares(name, "pay").mean(axis=0))
+    valued = [name for name in runs if SCENARIOS[name].pay == "shapley"]
+    for name in valued:
+        honest = both("unequal" if SCENARIOS[name].sizes == UNEQUAL else "equal")
+        if SCENARIOS[name].is_dishonest:
+            yield f"{name}: over the honest share", _estimate(*both(name) / honest)
+        elif SCENARIOS[name].data < 1:
+            yield f"{name}: share with all data over this", _estimate(*honest / both(name))
+    errors = [[100 * misdirected(run["value"], run["exact"]) for run in runs[name]] for name in valued]
+    yield "% of the pool misplaced: unequal", _estimate(errors[0])
+    yield "% of the pool misplaced: worst scenario", _estimate(max(errors, key=mean))
+    now, before = (
+        [
+            one <= 0
+            for name in valued
+            for run in runs[name]
+            for one in run[key][: LAST + 1 - SCENARIOS[name].is_dishonest]
+        ]
+        for key in ("value", "value_before")
+    )
+    yield "honest sites without contribution", f"{sum(now)} of {len(now)} ({sum(before)})"
+    if runs["unequal"][0]["lost_to_labels"]:
+        lost = [run["lost_to_labels"][LAST] for run in runs["unequal"]]
+        yield "rounds that the large site lost to the label check, by seed", " ".join(map(str, lost))
+
+
+def _estimate(found: Sequence[float], before: Sequence[float] = (), digits: int = 2) -> str:
+    error = f" ± {np.std(found, ddof=1) / len(found) ** 0.5:.{digits}f}" if len(found) > 1 else ""
+    return f"{np.mean(found):.{digits}f}{error}" + (f" ({np.mean(before):.{digits}f})" if len(before) else "")
+
+
 def spread(found: Sequence[float], pattern: str = "{:.1f}") -> str:
     """Mean, least and most."""
     middle, least, most = (pattern.format(measure_of(found)) for measure_of in (mean, min, max))
     return f"{middle} ({least} to {most})"
 
 
-PARTS: dict[str, Callable[[int], list[Row]]] = {"values": values, "cost": cost, "cheats": cheats}
+PARTS: dict[str, Callable[..., list[Row]]] = {"values": values, "cost": cost, "cheats": cheats, "sizes": sizes}
 
 
 def main() -> None:
@@ -418,14 +513,28 @@ def main() -> None:
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; all by default")
     parser.add_argument("--seeds", type=int, default=3, help="tasks that are learned for each row (default: 3)")
     parser.add_argument("--json", type=Path, help="also write the rows there")
+    parser.add_argument("--data", type=Path, help="sizes: measure the missing runs on this folder's datasets")
+    parser.add_argument("--runs", type=Path, default=RUNS, help="sizes: the file of runs (default: the stored one)")
+    parser.add_argument(
+        "--edition",
+        type=int,
+        choices=(9, LATEST_EDITION),
+        default=LATEST_EDITION,
+        help="values and cheats: 9 has no size allowance",
+    )
     options = parser.parse_args()
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"there is no part {', '.join(sorted(unknown))}: use {', '.join(PARTS)}")
     if options.seeds < 1:
         parser.error(f"--seeds {options.seeds}: at least one task has to be learned")
+    if options.data:
+        add_missing_runs(options.runs, options.data, options.seeds)
+    elif not options.runs.exists():
+        parser.error(f"{options.runs} does not exist: give --data to measure its runs")
+    arguments = {"values": [options.edition], "cheats": [options.edition], "cost": [], "sizes": [options.runs]}
     measured = {}
     for part in options.parts or PARTS:
-        measured[part] = rows = PARTS[part](options.seeds)
+        measured[part] = rows = PARTS[part](options.seeds, *arguments[part])
         table = Table(*rows[0], title=(PARTS[part].__doc__ or "").splitlines()[0])
         for row in rows:
             table.add_row(*map(str, row.values()))

@@ -22,10 +22,12 @@ EPSILON, COLLUDERS = 2.0, 1
 def engine_of(
     schema: Schema, rounds: int = DEFAULT_ROUNDS, *, is_private: bool = True, kind: str = "linear"
 ) -> NewtonEngine:
+    return newton_engine(task_of(schema, rounds, is_private=is_private, kind=kind))
+
+
+def task_of(schema: Schema, rounds: int = DEFAULT_ROUNDS, *, is_private: bool = True, kind: str = "linear") -> SumTask:
     model = f"{kind}/1x1x{schema.features}/{len(schema.class_names)}"
-    return newton_engine(
-        SumTask(method=NEWTON, architecture_id=model, schema=schema.to_bytes(), rounds=rounds, is_private=is_private)
-    )
+    return SumTask(method=NEWTON, architecture_id=model, schema=schema.to_bytes(), rounds=rounds, is_private=is_private)
 
 
 def run_task(
@@ -53,6 +55,18 @@ def run_rounds(
     epsilon: float,
 ) -> Iterator[RoundResult]:
     """The result of each of these rounds."""
+    return (result for _, _, result in played_rounds(engine, sites, noise, seed, numbers, epsilon))
+
+
+def played_rounds(
+    engine: NewtonEngine | ClassMeansEngine,
+    sites: Sequence[Shard],
+    noise: Noise,
+    seed: int,
+    numbers: Sequence[int],
+    epsilon: float,
+) -> Iterator[tuple[RoundStart, list[bytes], RoundResult]]:
+    """The start, the sites' vectors and the result of each of these rounds."""
     result = RoundResult({})
     counting = task_cost(epsilon, MIN_COUNT, is_fixed=True).count
     counts = [noisy_count(unit_count(one.train), counting, f"{seed} {site}".encode()) for site, one in enumerate(sites)]
@@ -63,9 +77,9 @@ def run_rounds(
         if noise == "shared":
             common, honest = max(variances), len(sites) - COLLUDERS
             variances = [variance_share(own, common, honest, relies_on_peers=True) for own in variances]
-        vectors = (
+        vectors = [
             noisy_words(engine.statistic(start, shard), variances[site], f"{seed} {site} {number}".encode()).tobytes()
             for site, shard in enumerate(sites)
-        )
+        ]
         result = engine.advance(start, ring.total(vectors, engine.length))
-        yield result
+        yield start, vectors, result

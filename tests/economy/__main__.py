@@ -37,11 +37,14 @@ def main() -> int:
         combination=arguments.combination,
     )
     seeds = range(1, arguments.seeds + 1)
-    honest = [_play("honest", HONEST, replace(options, seed=seed)) for seed in seeds]
+    honest: dict[Plan, list[Outcome]] = {}
     lines = []
     for name in arguments.names or PLANS:
+        reference = replace(HONEST, has_large_site=PLANS[name].has_large_site)
+        if reference not in honest:
+            honest[reference] = [_play("honest", reference, replace(options, seed=seed)) for seed in seeds]
         cheated = [_play(name, PLANS[name], replace(options, seed=seed)) for seed in seeds]
-        lines.append(compare(name, PLANS[name], cheated, honest))
+        lines.append(compare(name, PLANS[name], cheated, honest[reference]))
     print(json.dumps([asdict(line) for line in lines], indent=2) if arguments.json else markdown(lines))
     return 0
 

@@ -11,7 +11,16 @@ from dataclasses import replace
 import numpy as np
 import trio
 
-from bflnode.consensus.chain.transaction import AggregateBody, Attest, Body, Fault, TaskCancel, TaskJudge, TaskValue
+from bflnode.consensus.chain.transaction import (
+    AggregateBody,
+    Attest,
+    Body,
+    Fault,
+    TaskCancel,
+    TaskJudge,
+    TaskRegister,
+    TaskValue,
+)
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.economy.contribution import coalitions, packed, unpacked
 from bflnode.consensus.economy.valuation import players
@@ -21,6 +30,7 @@ from bflnode.consensus.rounds.duties import (
     Duty,
     FetchAndVote,
     JudgeLosses,
+    Register,
     RevealModel,
     Train,
     UnsealData,
@@ -39,6 +49,8 @@ HARMFUL = 1.0
 """Noise as strong as the weights themselves."""
 
 LONG_STEP = 3.0
+
+FALSE_COUNT = 10
 
 CLAIMED = 200_000
 """Micro-nats that a lying computing centre adds to its own worth in each learning round."""
@@ -120,6 +132,14 @@ async def step_far(account: Account, duty: Train) -> Body:
     return await account.commit(duty, _moved(start, _step(trained, start), LONG_STEP))
 
 
+async def inflate_count(account: Account, duty: Register) -> Body:
+    """Register ten times the true number of samples."""
+    body = await account.honestly(duty)
+    assert isinstance(body, TaskRegister)
+    histogram = tuple(FALSE_COUNT * count for count in body.histogram)
+    return replace(body, samples=sum(histogram), histogram=histogram)
+
+
 async def go_on(account: Account, duty: Train) -> Body:
     """On from where training would begin, in the direction that the common model last took."""
     before, start = account.before(duty), account.start(duty)
@@ -191,6 +211,8 @@ CHEATS: Mapping[str, dict[type[Duty], Answer]] = {
     "harm": {Train: harm},
     "undo": {Train: undo},
     "long-step": {Train: step_far},
+    "false-count": {Register: inflate_count},
+    "false-count-long-step": {Register: inflate_count, Train: step_far},
     "go-on": {Train: go_on},
     "no-key": {UnsealData: never},
     "cancel": {FetchAndVote: cancel},

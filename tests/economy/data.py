@@ -9,7 +9,7 @@ import numpy as np
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.data.partition import subset
-from bflnode.fl.data.samples import LabelledData, Shard, load_shard, save_shard
+from bflnode.fl.data.samples import LabelledData, Shard, concatenated, load_shard, save_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.node.config.home import Home, read_seed
 from bflnode.node.workers.coalition_jobs import open_samples
@@ -17,6 +17,8 @@ from bflnode.storage.blob_store import BlobStore
 
 LEFT = 10
 """Part of its data that a client keeps which trains on little."""
+
+REPEATS = 9
 
 
 def flip_labels(files: Sequence[Path]) -> None:
@@ -35,6 +37,25 @@ def keep_little(files: Sequence[Path]) -> None:
     for file in files:
         shard = load_shard(file)
         save_shard(file, replace(shard, train=subset(shard.train, max(1, len(shard.train) // LEFT), seed=1)))
+
+
+def repeat(files: Sequence[Path]) -> None:
+    """Store each training sample nine times."""
+    for file in files:
+        shard = load_shard(file)
+        save_shard(file, replace(shard, train=concatenated([shard.train] * REPEATS)))
+
+
+def enlarge_last(files: Sequence[Path]) -> None:
+    """Move half of every client's training data to the last one."""
+    *others, last = files
+    large = load_shard(last)
+    for file in others:
+        shard = load_shard(file)
+        kept, given = np.array_split(np.random.default_rng(1).permutation(len(shard.train)), 2)
+        save_shard(file, replace(shard, train=shard.train.take(kept)))
+        large = replace(large, train=concatenated([large.train, shard.train.take(given)]))
+    save_shard(last, large)
 
 
 def use_twice(files: Sequence[Path]) -> None:
@@ -67,6 +88,7 @@ def take_validation_set(files: Sequence[Path]) -> None:
 CHANGES: Mapping[str, Callable[[Sequence[Path]], None]] = {
     "flipped-labels": flip_labels,
     "little-data": keep_little,
+    "repeated-data": repeat,
     "same-data": use_twice,
     "split-data": split,
     "validation-set": take_validation_set,

@@ -31,7 +31,7 @@ from tests.e2e.network import eventually
 from tests.fork_server import fork_launcher, fork_node
 
 from .cheats import CHEATS
-from .data import CHANGES
+from .data import CHANGES, enlarge_last
 
 OPTIONS = TestnetOptions(learning_rate_micro=10_000, control=False, pay="shapley", consensus="race")
 """Of networks in which somebody cheats."""
@@ -50,12 +50,14 @@ class Plan:
             cheats; those with the same change have one owner. Who would cheat as computing centre is named as one.
         requester: what the node does that has ordered the model.
         needs_all: whether a learning round needs all clients.
+        has_large_site: whether the last node gets half of the others' data, before it cheats.
     """
 
     does: str
     clients: tuple[str, ...] = ()
     requester: str = ""
     needs_all: bool = False
+    has_large_site: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +82,8 @@ class Outcome:
         centres: nodes whose turn to value came and that were still trusted with it at the end, the one that was paid
             first; none where nothing was valued.
         excluded: by node, in how many learning rounds its model didn't count.
+        pool: by node, its proportion of the contribution pool; empty if there is none.
+        samples: by node, the count that the chain used in the first round.
     """
 
     incomes: dict[str, Income]
@@ -90,6 +94,8 @@ class Outcome:
     unpaid: float
     centres: tuple[str, ...]
     excluded: dict[str, int]
+    pool: dict[str, float]
+    samples: dict[str, int]
 
 
 def play(directory: Path, plan: Plan, options: TestnetOptions) -> Outcome:
@@ -133,6 +139,8 @@ def _prepare(testnet: Testnet, plan: Plan) -> dict[str, str]:
     text = format_genesis(replace(testnet.homes[0].load_genesis(), tasks=(replace(task, terms=terms),)))
     for home in testnet.homes:
         home.genesis_file.write_text(text, encoding="utf-8")
+    if plan.has_large_site:
+        enlarge_last([home.shard for home in testnet.homes])
     for change in CHANGES.keys() & set(clients.values()):
         CHANGES[change]([testnet.home(name).shard for name, cheat in clients.items() if cheat == change])
     if plan.requester:
@@ -163,6 +171,7 @@ def _outcome(testnet: Testnet, witness: Home, cheats: tuple[str, ...]) -> Outcom
     valuation = VALUATIONS.get(state, task.id)
     centres = valuation.centres if valuation is not None and valuation.losses else ()
     excluded = Counter(client.account for settled in rounds for client in settled.clients if client.cluster < 0)
+    pool = {names[AccountId(key[len(task.id) :])]: worth.amount for key, worth in WORTH.scan(state, task.id)}
     return Outcome(
         incomes={name: Income(models[account] / TOKEN, offices[account] / TOKEN) for account, name in names.items()},
         cheats=cheats,
@@ -172,6 +181,8 @@ def _outcome(testnet: Testnet, witness: Home, cheats: tuple[str, ...]) -> Outcom
         unpaid=1 - (sum(models.values()) + sum(offices.values())) / escrow,
         centres=tuple(names[account] for account in centres),
         excluded={names[account]: count for account, count in excluded.items()},
+        pool={name: amount / (sum(pool.values()) or 1) for name, amount in pool.items()},
+        samples={names[client.account]: client.samples for settled in rounds[:1] for client in settled.clients},
     )
 
 

@@ -11,6 +11,8 @@ COLUMNS = (
     "cheat",
     "income",
     "if honest",
+    "pool, %",
+    "pool if honest, %",
     "in offices",
     "others' income",
     "accuracy, %",
@@ -28,6 +30,8 @@ class Line:
         does: what the cheat does, in words.
         income: what its accounts earned together with their models, where an average other client earned 1.
         honestly: the same of the nodes that had these data in the honest network.
+        pool: its accounts' percentage of the contribution pool.
+        honest_pool: the same in the honest network.
         offices: tokens that its accounts earned as aggregator and computing centre.
         others: what the others earned with their models, where they earned 1 in the honest network.
         accuracy: of the last common model.
@@ -39,6 +43,8 @@ class Line:
     does: str
     income: tuple[float, ...]
     honestly: tuple[float, ...]
+    pool: tuple[float, ...]
+    honest_pool: tuple[float, ...]
     offices: tuple[float, ...]
     others: tuple[float, ...]
     accuracy: tuple[float, ...]
@@ -58,6 +64,8 @@ def compare(name: str, plan: Plan, cheated: Sequence[Outcome], honest: Sequence[
         does=plan.does,
         income=each(lambda outcome, _: relative_income(outcome, outcome.cheats)),
         honestly=each(lambda outcome, without: relative_income(without, outcome.cheats[owners])),
+        pool=each(lambda outcome, _: _pool_percent(outcome, outcome.cheats)),
+        honest_pool=each(lambda outcome, without: _pool_percent(without, outcome.cheats[owners])),
         offices=each(lambda outcome, _: sum(outcome.incomes[node].offices for node in outcome.cheats)),
         others=each(lambda outcome, without: _others(outcome, outcome.cheats) / _others(without, outcome.cheats)),
         accuracy=each(lambda outcome, _: outcome.accuracy),
@@ -71,6 +79,10 @@ def relative_income(outcome: Outcome, nodes: Sequence[str]) -> float:
     return sum(outcome.incomes[node].models for node in nodes) / _others(outcome, nodes)
 
 
+def _pool_percent(outcome: Outcome, nodes: Sequence[str]) -> float:
+    return 100 * sum(outcome.pool.get(node, 0) for node in nodes)
+
+
 def _others(outcome: Outcome, nodes: Sequence[str]) -> float:
     return fmean(income.models for node, income in outcome.incomes.items() if node not in nodes)
 
@@ -79,7 +91,7 @@ def markdown(lines: Sequence[Line]) -> str:
     """A row for each way to cheat: means over the seeds, and the least and the most where they differ."""
     rows = [f"| {' | '.join(COLUMNS)} |", "|---" * len(COLUMNS) + "|"]
     for line in lines:
-        money = (line.income, line.honestly, line.offices, line.others)
+        money = (line.income, line.honestly, line.pool, line.honest_pool, line.offices, line.others)
         cells = [f"{line.name}: {line.does}", *(_spread(values, 2) for values in money)]
         cells += [_spread([100 * value for value in values], 1) for values in (line.accuracy, line.without)]
         rows.append(f"| {' | '.join((*cells, _spread(line.unpaid, 2)))} |")

@@ -126,7 +126,12 @@ def contribution_table(report: Json) -> tuple[Table, str] | None:
     cells = {row[0]: dict(zip(paid.headings, row, strict=True)) for row in paid.rows}
     headings, nodes = node_table(report)
     rows: list[Sequence[object]] = [(*row[:4], *map(cells.get(str(row[0]), {}).get, columns)) for row in nodes]
-    return ((*headings[:4], *columns), rows), " ".join(["Task 0; values in nats, pay in tokens.", *paid.notes])
+    return ((*headings[:4], *columns), rows), " ".join(
+        [
+            "The table is of task 0. Shapley values are in nats. Pay is in tokens, and includes fees for aggregating and evaluating.",
+            *paid.notes,
+        ]
+    )
 
 
 def other_remarks(report: Json) -> list[str]:

@@ -85,6 +85,7 @@ def test_task_reads_as_before(chain, number):
 
     questions = [("task", {"reference": str(number)}), ("reward", {"client": client, "number": "1", **task})]
     questions += [(method, task) for method in ("result", "rounds", "round", "clusters", "rewards", "models", "model")]
+    questions.append(("statement", task))
     for method, parameters in questions:
         assert answer(after, method, **parameters) == answer(before, method, **parameters)
     assert isinstance(answer(after, "result", **task), dict)

@@ -128,7 +128,7 @@ def contribution_table(report: Json) -> tuple[Table, str] | None:
     rows: list[Sequence[object]] = [(*row[:4], *map(cells.get(str(row[0]), {}).get, columns)) for row in nodes]
     return ((*headings[:4], *columns), rows), " ".join(
         [
-            "The table is of task 0. Shapley values are in nats. Pay is in tokens, and includes fees for aggregating and evaluating.",
+            "Task 0, with fees in the total pay.",
             *paid.notes,
         ]
     )

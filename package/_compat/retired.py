@@ -415,6 +415,10 @@ RETIRED = {
     "node.p2p.transport.tunnel": {
         "STATUS_LINE": "_compat.names.node.transport_tunnel",
     },
+    "node.pages.mechanisms": {
+        "MemberRow": "_compat.names.commands.pages_mechanisms",
+        "member_rows": "_compat.names.commands.pages_mechanisms",
+    },
     "node.pages.steward_actions": {
         "POLL_S": "node.operations.sending",
         "VALID_FOR_MS": "node.operations.sending",

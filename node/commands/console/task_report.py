@@ -69,15 +69,19 @@ def render_task(
     *,
     is_full: bool = True,
     statement: Statement | None = None,
+    own: str = "",
 ) -> None:
     """A task with its participants; `names` has the owner's names of accounts, and `query` the lines of its query.
 
-    Without `is_full`, the settings are left out. Warnings, and the facts that consent depends on, are always printed.
+    Without `is_full`, the settings are left out. Warnings are always printed, and so are the facts that consent
+    depends on, until the account `own` has had an update included.
     """
     awaited = ", ".join(named_account(account, names or {}) for account in answer.get("waiting_for", ()))
     label = Labels(names or {})
     expelled = [entry["account"] for entry in answer["participants"] if entry.get("is_expelled")]
     paid = statement if statement and statement["rounds"] else None
+    has_trained = any(one["account"] == own and one.get("included") for one in answer["participants"])
+    may_decide = _needs_consent(answer) and not has_trained
     remarks = [remark if is_full else _GROUP_ADVICE.sub("", remark) for remark in answer.get("remarks", ())]
     facts(
         [
@@ -91,7 +95,7 @@ def render_task(
             *([("model", answer.get("model_label", answer["architecture"]))] if answer["has_model"] else []),
             *(selection_facts(answer["selection"]) if "selection" in answer else ()),
             *query,
-            *(_detailed_facts if is_full else _summary_facts)(answer, label),
+            *(_detailed_facts(answer, label) if is_full else _summary_facts(answer, label, may_decide=may_decide)),
         ]
     )
     participants = sorted(answer["participants"], key=lambda entry: natural_order(label(entry["account"])))
@@ -130,7 +134,7 @@ def _print_statement(answer: learning_types.Task, statement: Statement, label: L
     return len(rows) - len(shown)
 
 
-def _summary_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str, object]]:
+def _summary_facts(answer: learning_types.Task, label: Labels, *, may_decide: bool) -> list[tuple[str, object]]:
     found: list[tuple[str, object]] = [
         ("method", _method_text(answer)),
         *_masking_facts(answer, label),
@@ -145,10 +149,10 @@ def _summary_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str
         found.append(("pay", f"{pay}, {'by contribution' if terms['pay'] == 'shapley' else split}"))
         found += _prospect_facts(answer)
     if answer["privacy"]:
-        guarantee = answer["privacy"] if _needs_consent(answer) else _ILLUSTRATION.sub("", answer["privacy"])
+        guarantee = answer["privacy"] if may_decide else _ILLUSTRATION.sub("", answer["privacy"])
         found.append(("privacy", guarantee))
     kept = answer.get("on_chain")
-    return found + (chain_facts(kept) if kept and (kept["warning"] or _needs_consent(answer)) else [])
+    return found + (chain_facts(kept) if kept and (kept["warning"] or may_decide) else [])
 
 
 def _requester_text(answer: learning_types.Task, label: Labels) -> str:

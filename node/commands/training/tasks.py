@@ -24,6 +24,7 @@ from bflnode.node.commands.console.options import (
     reading_options,
     require_options_after_verb,
     require_terminal,
+    rpc_url,
 )
 from bflnode.node.commands.console.output import emit, notify, reading_bar, table
 from bflnode.node.commands.console.sending import (
@@ -115,8 +116,8 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
     """Show a task's state, pay and participants.
 
     TASK is a task number, name or id prefix. For a task on tables, also shows its query and the rows that it keeps and
-    drops at this site (not with --rpc). While a published task is open, shows what the chain keeps of each site. --full
-    adds all settings, and the pooled metric of each round.
+    drops at this site (not with --rpc). Until this site trains in an open published task, shows what the chain keeps
+    of each site. --full adds all settings, and the pooled metric of each round.
     """
     from bflnode.node.api.errors import METHOD_NOT_FOUND, RpcError
     from bflnode.node.commands.console.task_report import NO_FILE, render_task
@@ -135,6 +136,7 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
         query = local_queries(home, reader, {answer["id"]: ""} if has_query else {}).get(answer["id"])
         warnings: list[str] = []
         is_open = answer["status"] in ("proposed", "registration", "running")
+        own = reader.validator()["account"] if is_open and rpc_url() is None and not as_json else ""
         if is_open and not has_query and may_have_warnings(reader, answer):
             with suppress(CommandError):  # `task pending` and `task approve` report a damaged privacy ledger
                 warnings = local_warnings(home, reader, {answer["id"]: ""}).get(answer["id"], [])
@@ -148,7 +150,9 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
     local: dict[str, object] = {"query": query} if query else {"warnings": warnings} if warnings else {}
     local["statement"] = statement
     emit(
-        {**answer, **local}, as_json, lambda _: render_task(answer, names, lines, is_full=is_full, statement=statement)
+        {**answer, **local},
+        as_json,
+        lambda _: render_task(answer, names, lines, is_full=is_full, statement=statement, own=own),
     )
 
 

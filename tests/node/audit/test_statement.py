@@ -197,6 +197,13 @@ def test_all_views_show_the_same_statement(home, harness):
             assert text in view
 
 
+def test_a_running_task_fits_one_screen_once_the_site_has_consented(tmp_path):
+    harness = running()
+    joined, undecided = (home_of(tmp_path / str(actor), harness, actor).root for actor in (0, 3))
+    assert "pending" in one_screen("task", "show", 1, "--home", joined)
+    assert "on the chain for good" in run("task", "show", 1, "--home", undecided).stdout
+
+
 def test_a_pruned_node_has_the_whole_statement(home, harness):
     whole = statement_at(home)
     with ChainStore.open(home.chain) as store:

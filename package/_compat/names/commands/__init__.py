@@ -1,1 +1,1 @@
-"""Retired definitions of `node.commands`."""
+"""Retired definitions of `node.commands` and the dashboard."""

@@ -109,6 +109,7 @@ from .health_monitor import Watch
 from .member_addresses import keep_member_addresses
 from .member_names import chain_names, founder_names, keep_names
 from .pending_work import PendingWorkList
+from .resting import rest_between_tasks
 from .router import FollowerRouter
 from .standing_advice import advice
 from .unjailing import Unjailer
@@ -386,7 +387,7 @@ class Node:
         else:
             resume_baselines(self.home)
             remove_pending(self.home, *pending_rounds(self.home))
-        self._controls, self._report_problems = controls, tools.report_problems
+        self._controls, self._background, self._report_problems = controls, background, tools.report_problems
         self.scorer = Scorer(self.chain, tools, background, test_set)
         self.final_scorer = FinalScorer(self.chain, replace(tools, context=self._privacy_context), background, controls)
         baselines = None if controls is None else controls.schedule
@@ -485,6 +486,7 @@ class Node:
             nursery.start_soon(self._follow_edition)
             nursery.start_soon(self.watch.run)
             nursery.start_soon(self.trainer.stop_idle_workers)
+            nursery.start_soon(rest_between_tasks, self.chain, self.trainer, self._background, self.pending.is_empty)
             nursery.start_soon(self.trainer.gpus.free_when_idle)
             nursery.start_soon(self.unjailer.run, self.watch.can_vote, lambda: self.agreement.moment.chain_ms)
             if self.configuration.p2p.mdns:

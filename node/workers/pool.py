@@ -2,7 +2,7 @@
 
 Each lane has its own limit, so neither training nor a requester's recipe can occupy the workers that validation needs.
 The processes themselves are shared: a node that does one thing at a time has one.
-A task's frozen weights stay in one recipe process.
+A recipe's jobs prefer the worker in which it has trained, and a task's frozen weights stay in one recipe process.
 """
 
 import math
@@ -40,6 +40,9 @@ WARM_UP_S = 60.0
 
 IDLE_S = 300.0
 """An additional process is stopped after this long without a job, which frees its memory."""
+
+IMPORT_S = 3.0
+"""About the time in which a new recipe process imports torch."""
 
 RELOAD_S = 10.0
 """About the time in which a new recipe process imports its libraries and loads a pretrained model."""
@@ -101,6 +104,9 @@ class TrainerPool(JobRunner):
         stack: ends all processes.
         parallel_jobs: the limit of each lane.
         gpus: shared with the node's other trainers.
+
+    Attributes:
+        needs_warm_up: the process that had imported torch may have been stopped or handed over.
     """
 
     def __init__(
@@ -112,6 +118,7 @@ class TrainerPool(JobRunner):
         gpus: Gpus | None = None,
     ) -> None:
         self.gpus = gpus or Gpus()
+        self.needs_warm_up = False
         self._directory = run_directory
         self._start = start
         self._stack = stack
@@ -150,6 +157,25 @@ class TrainerPool(JobRunner):
                 if member.job is None and trio.current_time() >= member.since_s + IDLE_S:
                     await member.trainer.stop()
 
+    async def stop_if_idle(self, idle_s: float) -> None:
+        """End every process that has had no job for this long, including the first."""
+        self.needs_warm_up = True
+        for member in self._members:
+            await member.trainer.stop_if_idle(idle_s)
+
+    def idle_trainer_of(self, task: bytes) -> Trainer | None:
+        """An idle trainer that still has the process in which a task's recipe has trained."""
+        return next((member.trainer for member in self._trained_in(task) if member.job is None), None)
+
+    def _trained_in(self, task: bytes) -> list[_Member]:
+        return [member for member in self._members if (job := member.trainer.last_training) and _task_of(job) == task]
+
+    def _preferred_member(self, job: Job) -> _Member | None:
+        """The worker that needs no new recipe process for a job on the site's data."""
+        if _LANES.get(type(job)) is not Lane.TRAINING or getattr(job, "recipe", None) is None:
+            return None
+        return min(self._trained_in(_task_of(job)), key=lambda member: member.job is not None, default=None)
+
     def _weights_of(self, job: Job) -> _FrozenWeights:
         task = _task_of(job)
         weights = self._frozen[task] = self._frozen.pop(task, _FrozenWeights())  # the least recently used come first
@@ -163,7 +189,8 @@ class TrainerPool(JobRunner):
         self._jobs += 1
         try:
             async with self._lanes[lane]:
-                member = await self._idle_holder(weights) or await self._idle_member()
+                holder, wait_s = (weights.holder, RELOAD_S) if weights else (self._preferred_member(job), IMPORT_S)
+                member = await self._idle_holder(holder, wait_s) or await self._idle_member()
                 member.job, member.since_s = job, trio.current_time()
                 try:
                     if weights is None:
@@ -176,11 +203,11 @@ class TrainerPool(JobRunner):
         finally:
             self._jobs -= 1
 
-    async def _idle_holder(self, weights: _FrozenWeights | None) -> _Member | None:
-        """The worker with the frozen weights. Loading them again takes longer than most jobs without training."""
-        if weights is None or (holder := weights.holder) is None:
+    async def _idle_holder(self, holder: _Member | None, wait_s: float) -> _Member | None:
+        """The worker with a recipe's process. Starting another takes longer than most jobs without training."""
+        if holder is None:
             return None
-        with trio.move_on_after(RELOAD_S):
+        with trio.move_on_after(wait_s):
             while holder.job is not None and not isinstance(holder.job, TrainJob | CoalitionsJob):
                 await self._released.wait()
         return holder if holder.job is None and holder.has_process else None

@@ -83,3 +83,4 @@ def test_only_the_figures_of_a_deferred_baseline_wait_for_it(tmp_path, monkeypat
             net.close()
         assert all(row["local_only"] > 0.5 for row in results.accuracy().records)
         assert "of round 2" in results.model("a", which="local-only").origin
+        assert len(list(net.directory.rglob("*@baseline.log"))) < 2, "a baseline takes over its task's process"

@@ -7,12 +7,17 @@ import numpy as np
 import pytest
 
 from bflnode.fl.data.manifest import TaskManifest
+from bflnode.fl.data.samples import load_shard
 from bflnode.fl.loaders.datasets import load_digits, save_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.recipes.installation import RecipeConfig
 from bflnode.fl.recipes.learner import describe, stop_processes, trial
-from bflnode.fl.tensors.weights import serialize
+from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.local import measured_round
+from bflnode.fl.train.personal import MovingAverage
 from bflnode.fl.train.settings import TrainingOptions
+from bflnode.fl.train.site_round import SiteRound
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import LookAhead, PersonalFiles, PersonalJob, RecipeRun, TrainJob
 
@@ -126,6 +131,17 @@ def in_two_jobs(job, between=lambda: None):
 def test_a_built_in_network_keeps_every_bit(identifier, changes):
     job = later_round(identifier, map(architecture(identifier).initial_weights, range(3)), **changes)
     assert in_two_jobs(job) == in_one_job(job)
+
+
+def test_the_two_steps_give_the_bits_of_the_undivided_round_that_experiments_run():
+    network, shard = architecture("mlp/1x8x8/10"), load_shard(Path("data.npz"), exact=False)
+    job = later_round(network.id, map(network.initial_weights, range(3)), ahead=None)
+    base, previous = (parse(Path(name).read_bytes(), network.table) for name in ("base", "previous"))
+    site = SiteRound(network, shard.train, TrainingConfig(epochs=1, batch_size=16, seed=5), TRAINING)
+    expected = measured_round(site, base, shard.test, average=MovingAverage(previous, 2))
+    files, _, post, _ = in_one_job(job)
+    assert (files, post) == ([expected.model, expected.personal, expected.average], expected.post)
+    assert not Path("update.trained").exists()
 
 
 def test_a_recipe_with_random_augmentation_keeps_every_bit_also_in_a_new_process(tmp_path):

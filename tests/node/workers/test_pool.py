@@ -1,6 +1,7 @@
 """Scheduling of jobs, in virtual time. `tests/reliability/concurrency.py` uses real processes."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -11,7 +12,7 @@ from bflnode.node.workers.worker_protocol import CoalitionsJob, SumJob, TrainJob
 
 
 class SleepingTrainer:
-    process_id = None
+    process_id = last_training = None
 
     def status(self):
         return TrainerStatus(None, 0.0, "", 0, self.process_id)
@@ -55,3 +56,13 @@ async def test_jobs_wait_only_briefly_or_for_their_own_lane(monkeypatch, autojum
     with trio.move_on_after(2 * pool.IDLE_S):
         await workers.stop_idle_workers()
     assert [trainer.process_id for trainer in trainers] == [1] + [None] * (processes - 1)
+
+
+async def test_a_recipe_returns_to_the_worker_in_which_it_has_trained(monkeypatch, autojump_clock):
+    monkeypatch.setattr(pool, "make_trainer", lambda *_: SleepingTrainer())
+    workers = pool.TrainerPool(Path("run"), None, None, parallel_jobs=2)
+    first, second = workers._members[0], workers._add_member()
+    first.trainer.process_id, second.trainer.process_id = 7, 8
+    job = second.trainer.last_training = TrainJob("", "", "", "", recipe=SimpleNamespace(task=b"task"))
+    await workers.run(job, trio.lowlevel.checkpoint)
+    assert (first.trainer.process_id, second.trainer.process_id) == (7, 1)

@@ -1,14 +1,15 @@
-"""Fingerprints a site's models: each one that it exports, and all that it holds before its datasets change.
+"""Fingerprints a site's models: each one that it exports, and all that it holds before a deletion or new data.
 
 The second step covers the exports of earlier versions, which recorded nothing.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
 from hashlib import sha256
 from pathlib import Path
 
+from bflnode.consensus.codec.types import Hash
 from bflnode.fl.models.model_file import content_fingerprint, read_model
 from bflnode.fl.tensors.fingerprints import Fingerprint
 from bflnode.node.api.errors import METHOD_NOT_FOUND, InspectionError, RpcError
@@ -20,6 +21,8 @@ from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.outputs.model_records import ModelRecord, has_records, save_records
+from bflnode.node.privacy.outputs.pending_baselines import is_baseline_postponed, pending_rounds
+from bflnode.node.privacy.outputs.pending_personalisation import load_pending
 from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.privacy.outputs.task_files import WITH_SITE_RATES, described_kind
 from bflnode.node.queries.reader import open_reader
@@ -83,6 +86,35 @@ def record_held_models(home: Home, reader: Questions | None, context: Context) -
             fitted_ms = now_ms() if is_fitted_on_use(found) else None
             record = ModelRecord.of(model_name(PERSONALISED), task, own, held.public(found), fitted_ms)
             save_records(home, f"{key}.personalised", [record])
+
+
+def remove_own_models(home: Home, tasks: Sequence[str], *, is_dry_run: bool = False) -> dict[Path, int]:
+    """Delete a stopped site's own models of ended tasks, and return each file's size in bytes.
+
+    Their fingerprints stay, so that the node still recognises an exported copy in a task's files.
+
+    Raises:
+        OperationError: a task is open, or has unfinished models. Nothing is deleted then.
+    """
+    from bflnode.node.state.stored_chain import stopped
+
+    with open_reader(home) as reader:
+        context = _privacy_context(reader)
+        keys = {reader.task(reference)["id"]: reference for reference in tasks}
+        for key, reference in keys.items():
+            if (task := context.task(key)) is not None and task.is_open:
+                raise OperationError(f"task {reference} still needs its models: remove them once it has ended")
+            has_baseline_left = pending_rounds(home, key) or is_baseline_postponed(home, key)
+            if has_baseline_left or load_pending(home, Hash(bytes.fromhex(key))):
+                raise OperationError(f"task {reference} has unfinished models: start the node, and let it finish them")
+        if not is_dry_run:
+            record_held_models(home, reader, context)
+    with stopped(home), disk_errors(home.own_models, "removing a task's own models"):
+        sizes = {path: path.stat().st_size for _, key, path in HeldModels(home, None, context).stored if key in keys}
+        if not is_dry_run:
+            for path in sizes:
+                path.unlink()
+    return sizes
 
 
 def is_fitted_on_use(found: Model) -> bool:

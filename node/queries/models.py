@@ -461,7 +461,7 @@ def _cautions(used: UsedData, files: SiteFiles, found: Model) -> list[str]:
         return []
     if used.precedes_withdrawal:
         return [_deleted_model_caution(used), *_cluster_cautions(part)]
-    return ["This site's personalised model is missing: restore data/own/ from a backup."]
+    return ["This site's personalised model is missing or was pruned: restore data/own/ from a backup."]
 
 
 def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
@@ -474,7 +474,7 @@ def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
         return "a withdrawal has deleted the baseline"
     rounds = Journal(home.rounds).entries(task=task.id)
     if any("control" in entry.metrics for entry in rounds):
-        return "the baseline's file is missing; restore data/own/ from a backup"
+        return "the baseline's file is missing or was pruned; restore data/own/ from a backup"
     if not rounds:
         return "this home has no record of a baseline in the task, as after a restore"
     if task.status is TaskStatus.CANCELLED:

@@ -136,15 +136,28 @@ def chain_import(file: Path, home: "Home", as_json: bool) -> None:
     )
 
 
-@click.command("prune", epilog=examples("bflnode chain prune --keep-rounds 10 --dry-run", "bflnode chain prune"))
+@click.command(
+    "prune",
+    epilog=examples(
+        "bflnode chain prune --keep-rounds 10 --dry-run", "bflnode chain prune", "bflnode chain prune --own-models 3"
+    ),
+)
 @click.option(
     "--keep-rounds",
     type=click.IntRange(1),
     help="Number of settled learning rounds to keep; default: the setting storage.keep_rounds.",
 )
+@click.option(
+    "--own-models",
+    "tasks",
+    metavar="TASK",
+    multiple=True,
+    help="Also remove this site's personalised and local-only models of an ended task, given by number, name or id; "
+    "repeatable. No peer has them, so export or back up those that you need.",
+)
 @click.option("--dry-run", is_flag=True, help="Show how much would be removed, without removing anything.")
 @local_options
-def chain_prune(keep_rounds: int | None, dry_run: bool, home: "Home", as_json: bool) -> None:
+def chain_prune(keep_rounds: int | None, tasks: tuple[str, ...], dry_run: bool, home: "Home", as_json: bool) -> None:
     """Remove old models and journal entries from a stopped node.
 
     Blocks (see storage.keep_blocks) and state are kept, as are pinned files and the files needed by the current
@@ -161,6 +174,11 @@ def chain_prune(keep_rounds: int | None, dry_run: bool, home: "Home", as_json: b
     from bflnode.storage.blob_store import BlobStore
     from bflnode.storage.errors import MissingError
 
+    own: dict[Path, int] = {}
+    if tasks:
+        from bflnode.node.operations.site_models import remove_own_models
+
+        own = remove_own_models(home, tasks, is_dry_run=dry_run)
     pruned = Pruned((), 0, 0, {})
     with stopped(home), suppress(MissingError):  # a node that never ran has nothing to remove
         rounds = load_configuration(home).storage.keep_rounds if keep_rounds is None else keep_rounds
@@ -174,13 +192,18 @@ def chain_prune(keep_rounds: int | None, dry_run: bool, home: "Home", as_json: b
         "size_bytes": pruned.size_bytes,
         "journal_entries": pruned.entries,
         "kept_from": pruned.kept_from,
+        "own_models": [path.name for path in own],
+        "own_size_bytes": sum(own.values()),
     }
     verb = "would remove" if dry_run else "removed"
     text = (
         f"{verb} {len(pruned.blobs)} models and sample files, {size_text(pruned.size_bytes)}, and {pruned.entries} "
         "journal entries"
     )
-    _say(answer, as_json, text if rounds else "nothing to remove: storage.keep_rounds is 0, which keeps everything")
+    parts = [text] if rounds else []
+    if tasks:
+        parts.append(f"{verb} {len(own)} of this site's own models, {size_text(sum(own.values()))}")
+    _say(answer, as_json, "; ".join(parts) or "nothing to remove: storage.keep_rounds is 0, which keeps everything")
 
 
 @click.command("rollback", epilog=examples("bflnode chain rollback", "bflnode chain rollback --to 1200 --yes --json"))

@@ -25,6 +25,7 @@ from bflnode.node.duties import final_scoring, personalisation
 from bflnode.node.operations.local_models import own_data
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.label_warnings import record_check
+from bflnode.node.privacy.outputs.model_records import has_records
 from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import encoded
@@ -288,6 +289,19 @@ def test_one_changed_bit_is_refused_and_reported_by_doctor(home, kind):
     assert predict("--no-memory")["applied"]["kind"] == "shared"
     stored.path.unlink()
     assert predict()["applied"]["kind"] != kind
+
+
+def test_own_models_are_pruned_only_on_request_and_their_fingerprints_stay(home):
+    files = {one.path for kind in ("personalised", "local-only") for one in stored_models(home, kind)}
+    keys = [f"{path.name}.{path.stat().st_mtime_ns}" for path in files]
+    assert read("chain", "prune")["own_models"] == []
+    assert run("chain", "prune", "--own-models", 0, "--own-models", "unknown").exit_code == 1
+    dry = read("chain", "prune", "--own-models", 0, "--dry-run")
+    assert dry["own_size_bytes"] == sum(path.stat().st_size for path in files)
+    assert "removed 2 of this site's own models" in run("chain", "prune", "--own-models", 0).stdout
+    assert not any(map(Path.exists, files))
+    assert all(has_records(home, key) for key in keys)
+    assert "was pruned" in predict()["cautions"][0]
 
 
 async def test_an_early_backup_is_named_and_scored_again_for_the_owner_only(home):

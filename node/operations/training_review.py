@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterator
 
 from bflnode.consensus.chain.edition import Rules
-from bflnode.consensus.chain.specification import Combination, TaskSpecification
+from bflnode.consensus.chain.specification import PERMILLE, STRATEGY_RULES, Combination, TaskSpecification
 from bflnode.consensus.chain.terms import Terms, takes_size_allowance, terms_in_force
 from bflnode.consensus.codec.record_json import RecordJsonError, parse_record
 from bflnode.fl.train.clipping import variances
@@ -48,6 +48,14 @@ def _first_version_warnings(draft: Draft, rules: Rules) -> Iterator[str]:
         )
 
 
+def _has_clusters_with_one_model(draft: Draft) -> bool:
+    """Whether clusters were asked for, but the task's default of `shared` gives them all the global model."""
+    settings, specification = draft.settings, draft.body.specification
+    if settings is None or settings.shared is not None or (settings.clusters or 1) == 1:
+        return False
+    return STRATEGY_RULES[specification.rule].mixes_global_model and specification.shared_permille == PERMILLE
+
+
 def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
     """Warnings about a draft that is published under these rules."""
     if draft.settings is not None and (warning := lost_steps_warning(draft.settings, rules)):
@@ -67,6 +75,11 @@ def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
         yield (
             "Warning: before edition 10, a late site, a site with one class or an outage can change the groups and "
             "ruin the result. If you expect any of these, set clusters = 1, or see `bflnode chain upgrade status`."
+        )
+    if _has_clusters_with_one_model(draft):
+        yield (
+            "Warning: all clusters get the same model, because this kind of task defaults to shared = 1. For a model "
+            'per cluster, set rule = "paa" and similarity = "updates".'
         )
     if takes_size_allowance(draft.body.terms) and not rules.has_size_allowance:
         yield (

@@ -71,3 +71,14 @@ def test_the_printed_command_changes_only_what_it_names(case, tmp_path, monkeypa
 def test_a_chain_without_stable_groups_warns(edition, more, warns):
     notes = training_notes(drafted(IMAGES | more, rules_of(edition)), rules_of(edition))
     assert any("before edition 10" in note for note in notes) is warns
+
+
+@pytest.mark.parametrize("kind", [{"epsilon": 2}, {"combination": "median"}])
+def test_clusters_that_would_all_get_one_model_warn_until_the_advice_is_followed(kind):
+    def warns(settings):
+        return "get the same model" in " ".join(training_notes(drafted(IMAGES | settings, rules_of(10)), rules_of(10)))
+
+    two = kind | {"clusters": 2}
+    assert warns(two)
+    advised = two | {"rule": "paa", "similarity": "updates"}
+    assert not any(map(warns, [kind, {"clusters": 2}, two | {"shared": 1}, advised]))

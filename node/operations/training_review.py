@@ -48,12 +48,16 @@ def _first_version_warnings(draft: Draft, rules: Rules) -> Iterator[str]:
         )
 
 
-def _has_clusters_with_one_model(draft: Draft) -> bool:
-    """Whether clusters were asked for, but the task's default of `shared` gives them all the global model."""
+def equal_clusters_warning(draft: Draft) -> str:
+    """Empty unless clusters were asked for, and the task's default of `shared` gives them all the global model."""
     settings, specification = draft.settings, draft.body.specification
-    if settings is None or settings.shared is not None or (settings.clusters or 1) == 1:
-        return False
-    return STRATEGY_RULES[specification.rule].mixes_global_model and specification.shared_permille == PERMILLE
+    is_one_model = STRATEGY_RULES[specification.rule].mixes_global_model and specification.shared_permille == PERMILLE
+    if not is_one_model or settings is None or settings.shared is not None or (settings.clusters or 1) == 1:
+        return ""
+    return (
+        "Warning: all clusters get the same model, because this kind of task defaults to shared = 1. For a model per "
+        'cluster, set rule = "paa" and similarity = "updates".'
+    )
 
 
 def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
@@ -76,11 +80,8 @@ def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
             "Warning: before edition 10, a late site, a site with one class or an outage can change the groups and "
             "ruin the result. If you expect any of these, set clusters = 1, or see `bflnode chain upgrade status`."
         )
-    if _has_clusters_with_one_model(draft):
-        yield (
-            "Warning: all clusters get the same model, because this kind of task defaults to shared = 1. For a model "
-            'per cluster, set rule = "paa" and similarity = "updates".'
-        )
+    if warning := equal_clusters_warning(draft):
+        yield warning
     if takes_size_allowance(draft.body.terms) and not rules.has_size_allowance:
         yield (
             "Warning: before edition 10, Shapley pay clips every update at the median norm, so a large site can earn "

@@ -44,6 +44,7 @@ from bflnode.node.founding.sites import (
     stated_settings,
 )
 from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.operations.training_review import equal_clusters_warning
 from bflnode.node.operations.waiting import Notify
 from bflnode.node.privacy.outputs.repeated_rows import mark_repeats_across
 from bflnode.node.privacy.owner.setup import give_named_consents
@@ -202,6 +203,8 @@ def found_testnet(
         _log.warning("%s", warning)
     make_faulty(homes, options.faulty)
     log_notes(homes[0])
+    if warning := equal_clusters_warning(agreement.task):
+        _log.warning("%s", warning)
     for note in allowance_notes(homes[0]) if validation else ():
         _log.warning("%s", note)
     made = homes[0].load_genesis()

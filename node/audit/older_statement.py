@@ -5,7 +5,7 @@ from collections import defaultdict
 from bflnode.consensus.chain.task import Exclusion
 from bflnode.node.api.learning_types import Task
 from bflnode.node.api.methods import Questions
-from bflnode.node.reports.statement import SiteStatement, Statement
+from bflnode.node.reports.statement import SiteStatement, Statement, participant_status
 
 from .statement import INCLUDED, KeyTotals, loss_reason, pay_sums, pool_notes, site_row
 
@@ -67,7 +67,9 @@ def _sites(node: Questions, task: Task, keys: defaultdict[str, KeyTotals], round
     for account in sorted(accounts):
         status = "no_client"
         if entry := entries.get(account):
-            status = "expelled" if entry.get("is_expelled") else "left" if entry["is_leaving"] else "active"
+            status = participant_status(
+                entry["misses"], is_leaving=entry["is_leaving"], is_expelled=entry.get("is_expelled", False)
+            )
         own = node.reward(client=account, task=task["id"])["worth"] if valued else None
         pay, fee = (own["amount"] or 0, own["centre_income"]) if own else (0, 0)
         site = site_row(account, status, [keys[account]], rounds, contribution_pay=pay, evaluation_fee=fee)

@@ -17,7 +17,7 @@ from bflnode.consensus.store.membership import current_key, is_removed, lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules, participant_key, settled_key
 from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
 from bflnode.consensus.store.tree import StateReader
-from bflnode.node.reports.statement import SiteStatement, Statement
+from bflnode.node.reports.statement import SiteStatement, Statement, participant_status
 from bflnode.node.task_profile import profile_of
 
 ROUNDS_PER_REQUEST = 500
@@ -194,9 +194,8 @@ def _site(
     entries = [entry for key in keys if (entry := PARTICIPANTS.get(state, participant_key(task.id, key)))]
     status = "no_client"
     if entries:
-        status = "left" if entries[-1].is_leaving else "active"
-        if task.terms is not None and is_expelled(entries[-1]):
-            status = "expelled"
+        is_barred = task.terms is not None and is_expelled(entries[-1])
+        status = participant_status(entries[-1].misses, is_leaving=entries[-1].is_leaving, is_expelled=is_barred)
     sums, valuation = [totals.keys[key] for key in keys if key in totals.keys], VALUATIONS.get(state, task.id)
     shares = [share for key in keys if (share := WORTH.get(state, task.id + key))]
     fee = valuation.centre_income if valuation and valuation.centres and valuation.centres[0] in keys else 0

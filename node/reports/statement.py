@@ -31,7 +31,7 @@ class SiteStatement(TypedDict):
     account: str
     former_accounts: list[str]
     status: str
-    """One of active, left, expelled, removed (from the network), and no_client (it only earned fees)."""
+    """One of the results of `participant_status`, removed (from the network), or no_client (it only earned fees)."""
     samples: int | None
     """As in its last settled round, or else as registered; None if the chain has no count."""
     capped_from: int | None
@@ -74,6 +74,15 @@ class Statement(TypedDict):
     reserved: int
     """The part of the escrow that is paid once contributions are evaluated."""
     notes: list[str]
+
+
+def participant_status(misses: int, *, is_leaving: bool, is_expelled: bool) -> str:
+    """One of active, expelled, dropped (for missed rounds), and left."""
+    from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING
+
+    if not is_leaving:
+        return "active"
+    return "expelled" if is_expelled else "dropped" if misses == MISSES_BEFORE_LEAVING else "left"
 
 
 def sorted_sites(statement: Statement, label: Label) -> list[SiteStatement]:
@@ -177,6 +186,8 @@ def _notes(statement: Statement, label: Label) -> Iterator[str]:
             yield f"{name} was removed from the network: its balance and any later pay went to the admission pool."
         elif site["status"] == "left" and statement["status"] in ("registration", "running"):
             yield f"{name} has left the task."
+        elif site["status"] == "dropped" and statement["status"] in ("registration", "running"):
+            yield f"{name} was dropped for missed rounds, and rejoins when its node is back."
     yield from statement["notes"]
 
 

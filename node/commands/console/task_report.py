@@ -13,7 +13,7 @@ from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_labels import named_account
 from bflnode.node.formatting import duration, moment, natural_order, plain_tokens, task_label
 from bflnode.node.operations.quote import BY_CLUSTERS, PARTS, Plan, plan_text
-from bflnode.node.reports.statement import Statement, deposit_text, sorted_sites, statement_table
+from bflnode.node.reports.statement import Statement, deposit_text, participant_status, sorted_sites, statement_table
 
 from .measures import class_list
 from .members import Labels
@@ -196,7 +196,9 @@ def _print_participants(
                 entry["reputation"],
                 *(entry["standing"] for _ in rating),
                 entry["misses"],
-                "expelled" if entry.get("is_expelled") else "left" if entry["is_leaving"] else "active",
+                participant_status(
+                    entry["misses"], is_leaving=entry["is_leaving"], is_expelled=entry.get("is_expelled", False)
+                ),
                 *(f"{entry['epsilon']:.2f}" for _ in heading),
             )
             for entry in shown

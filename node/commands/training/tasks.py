@@ -483,7 +483,7 @@ def task_leave(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
         if not (_takes_part(found, own["account"]) or _still_counts(found, own["account"])):
             raise CommandError(f"this node does not take part in task {found['name']}")
         answer = send(reader, home, TaskLeave(_id(found)), own, wait=wait)
-    emit_sent(answer, as_json)
+    emit_sent(answer, as_json, f"this node leaves task {found['name']} after the current round")
 
 
 task.add_command(task_result)

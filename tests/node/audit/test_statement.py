@@ -171,6 +171,14 @@ def test_an_expelled_site_has_a_reason_for_every_round(tmp_path):
     assert (own["status"], own["lost_rounds"]) == ("expelled", {"oversized": 3, "expelled": 1})
 
 
+def test_a_site_that_missed_three_rounds_is_dropped(tmp_path):
+    harness = ordered(TERMS, FOUR, rounds=5)
+    for _ in range(3):
+        harness.play_round(range(3))
+    shown = run("task", "show", 1, "--full", "--home", home_of(tmp_path / "home", harness).root).stdout
+    assert re.search(r"3 +dropped .* 3 missed .* was dropped for missed rounds", shown, re.DOTALL)
+
+
 @pytest.fixture(scope="module")
 def harness():
     """An evaluated task, which a large site joined late."""

@@ -26,6 +26,7 @@ from bflnode.fl.models.task_model import manifest_bytes, task_model
 from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.recipes.state import baseline_state, is_current, renew_state
 from bflnode.fl.support.devices import cpu_fallback
+from bflnode.node.api.site_model_types import LOCAL_ONLY
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.privacy.context import TaskView
@@ -36,11 +37,10 @@ from bflnode.node.privacy.outputs.pending_baselines import (
     PendingRound,
     add_pending,
     pending_rounds,
-    postpone_baseline,
     remove_pending,
-    resume_baselines,
 )
 from bflnode.node.privacy.outputs.personal_models import keep_baseline
+from bflnode.node.privacy.outputs.postponement import postpone, resume
 from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import baseline_training, task_profile
 from bflnode.node.tasks.task_file import DEFAULTS
@@ -112,7 +112,6 @@ class Controls:
         self._current: tuple[Hash, trio.CancelScope] | None = None
         self._holds_large_model = False
         self._with_files = {path.name.partition(".")[0] for path in tools.journal.directory.glob("control-*")}
-        resume_baselines(self._store.home)
         for task, rounds in Counter(one.slot.task for one in pending_rounds(self._store.home)).items():
             self.schedule.set_rounds_left(task, rounds)
 
@@ -144,7 +143,7 @@ class Controls:
 
     def _schedule(self, task: TaskView) -> None:
         if self._postponed.pop(task.id, None):
-            resume_baselines(self._store.home, task.key)
+            resume(self._store.home, task.id, LOCAL_ONLY)
         self.schedule.set_rounds_left(task.id, len(pending_rounds(self._store.home, task.key)), task)
         self._noted.set()
         self._noted = trio.Event()
@@ -277,7 +276,7 @@ class Controls:
             if await trio.to_thread.run_sync(self._is_repairable, task, error):
                 if self._retries.postpone(task.id, work, error):
                     _log.warning("%s is postponed: %s", work, error)
-                postpone_baseline(home, task.key)
+                postpone(home, task.id, LOCAL_ONLY)
                 self._postponed[task.id] = task
                 return False
             problem = f"{work}: {error_line(error)}"

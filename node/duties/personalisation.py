@@ -25,6 +25,7 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.task_model import manifest_bytes
+from bflnode.node.api.site_model_types import PERSONALISED
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import recipe_input
 from bflnode.node.privacy.context import TaskView
@@ -39,11 +40,11 @@ from bflnode.node.privacy.outputs.pending_personalisation import (
     load_pending,
     pending_file,
     postpone_pending,
-    resume_pending,
     store_pending,
     tasks_with_pending_files,
 )
 from bflnode.node.privacy.outputs.personal_models import discard_averages, keep_personal_model
+from bflnode.node.privacy.outputs.postponement import resume
 from bflnode.node.task_profile import site_training
 from bflnode.node.workers.job_files import remove_results, repeat_result
 from bflnode.node.workers.trainer import JOB_TASK, TrainerError
@@ -90,7 +91,6 @@ class Personaliser(Work):
             for task in tasks_with_pending_files(self._store.home):
                 if (pending := load_pending(self._store.home, task)) is not None:
                     self._rounds[task] = pending.number
-                    resume_pending(self._store.home, task)
 
     @property
     def problem(self) -> str:
@@ -234,7 +234,7 @@ class Personaliser(Work):
         result = None
         if pending.needs_job:
             job = await self._job(task, slot, pending, files)
-            await trio.to_thread.run_sync(resume_pending, self._store.home, task.id)
+            await trio.to_thread.run_sync(resume, self._store.home, task.id, PERSONALISED)
             result = await (self._tools.trainer.run(job) if task.id in self._retries else self._run(job))
         continued = str(self._store.home.own_models / pending.previous_name) if pending.previous_name else ""
 

@@ -28,8 +28,9 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.datasets.rebuilt_home import load_origin
 from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
 from bflnode.node.privacy.outputs.final_scores import is_update_withdrawn
-from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending, is_postponed
+from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
 from bflnode.node.privacy.outputs.personal_models import latest_model, personal_memory
+from bflnode.node.privacy.outputs.postponement import is_postponed
 from bflnode.node.privacy.outputs.repeated_rows import comparison_without_verdict, has_repeated_rows
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.task_history import recent_tasks
@@ -92,7 +93,7 @@ class Scorer:
         """The evaluation of a task's last settled round, unless the journal has it, or none will come."""
         if not _is_evaluated(task) or self._unscored(task, settled_rounds(self._chain.tree, task)) is None:
             return []
-        is_due_again = task.id in self._provisional and not is_postponed(self._gate.store.home, task.id)
+        is_due_again = task.id in self._provisional and not is_postponed(self._gate.store.home, task.id, PERSONALISED)
         if is_due_again or any(one.id == task.id for one, _, _ in self._pending()):
             return [work_item(ROUND_SCORES)]
         cause = self._given_up.get(task.id)
@@ -113,11 +114,11 @@ class Scorer:
     async def catch_up(self) -> bool:
         """Fetch and evaluate what is new; False if something has to be tried again."""
         is_complete, home = True, self._gate.store.home
-        for key in [key for key in self._provisional if not is_postponed(home, key)]:
+        for key in [key for key in self._provisional if not is_postponed(home, key, PERSONALISED)]:
             self._provisional.remove(key)
             self._done.pop(key, None)
         for task, last, model in list(self._pending()):
-            if is_postponed(home, task.id):
+            if is_postponed(home, task.id, PERSONALISED):
                 self._provisional.add(task.id)
             if awaited_pending(home, task.id) is not None:  # the comparison needs the personalised model
                 is_complete = False

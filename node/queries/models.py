@@ -49,8 +49,8 @@ from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
 from bflnode.node.privacy.outputs.final_scores import SiteFiles, SiteTask, load_scores, site_files
 from bflnode.node.privacy.outputs.label_warnings import label_warning
 from bflnode.node.privacy.outputs.lost_records import unscored_reason
-from bflnode.node.privacy.outputs.pending_baselines import is_baseline_postponed
 from bflnode.node.privacy.outputs.personal_models import personal_memory
+from bflnode.node.privacy.outputs.postponement import is_postponed
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.results import result_cautions
 from bflnode.node.state.served_task import has_stopped_training, was_cancelled
@@ -468,7 +468,7 @@ def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
     """Why a scored task has no local-only model, although no round of its baseline is left."""
     if not load_configuration(home).training.control:
         return "`training.control` is off"
-    if is_baseline_postponed(home, task.id.hex()):
+    if is_postponed(home, task.id, LOCAL_ONLY):
         return POSTPONED_BASELINE
     if used.precedes_withdrawal:
         return "a withdrawal has deleted the baseline"

@@ -78,8 +78,9 @@ from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.p2p.transport.tunnel import usable_proxy
 from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.datasets.withdrawal_checks import discard_drafted_samples
-from bflnode.node.privacy.outputs.pending_baselines import pending_rounds, remove_pending, resume_baselines
+from bflnode.node.privacy.outputs.pending_baselines import pending_rounds, remove_pending
 from bflnode.node.privacy.outputs.personal_models import migrate_site_models
+from bflnode.node.privacy.outputs.postponement import resume_all
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.participation import awaited_sites
@@ -377,6 +378,7 @@ class Node:
             update_scale=training.update_scale,
             time_ms=lambda: self.agreement.moment.chain_ms,
         )
+        resume_all(self.home)
         controls, background, test_set = None, None, None
         if training.enabled and training.control:
             starter = worker_starter(training.threads, CONTROL_NICENESS)
@@ -385,7 +387,6 @@ class Node:
             own_tools, gpus = replace(tools, context=self._privacy_context), self.trainer.gpus
             controls = Controls(own_tools, background, test_set, lambda: gpus.has_one_card)
         else:
-            resume_baselines(self.home)
             remove_pending(self.home, *pending_rounds(self.home))
         self._controls, self._background, self._report_problems = controls, background, tools.report_problems
         self.scorer = Scorer(self.chain, tools, background, test_set)

@@ -6,12 +6,14 @@ from bflnode.consensus.chain.task import Task
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.node.api.pending.work import BASELINE, PERSONALISATION, ROUNDS, WorkItem, work_item
 from bflnode.node.api.site_model_text import POSTPONED_WORK
+from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
 from bflnode.node.config.home import Home
 from bflnode.node.duties.baseline_schedule import BaselineSchedule
 from bflnode.node.duties.final_scoring import FinalScorer
 from bflnode.node.duties.scoring import Scorer
-from bflnode.node.privacy.outputs.pending_baselines import is_baseline_postponed, pending_rounds
-from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending, is_postponed, load_pending
+from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
+from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending, load_pending
+from bflnode.node.privacy.outputs.postponement import is_postponed
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.served_task import has_stopped_training
 from bflnode.node.state.task_history import recent_tasks
@@ -59,10 +61,10 @@ class PendingWorkList:
         pending = load_pending(self.home, task.id)
         if pending is None or not (pending.number < task.round or has_stopped_training(task)):
             return []
-        return [work_item(PERSONALISATION, POSTPONED_WORK if is_postponed(self.home, task.id) else "")]
+        return [work_item(PERSONALISATION, POSTPONED_WORK if is_postponed(self.home, task.id, PERSONALISED) else "")]
 
     def _baseline(self, task: Task) -> list[WorkItem]:
-        if is_baseline_postponed(self.home, task.id.hex()):
+        if is_postponed(self.home, task.id, LOCAL_ONLY):
             return [work_item(BASELINE, POSTPONED_WORK)]
         rounds = len(pending_rounds(self.home, task.id.hex()))
         return [work_item(BASELINE, rounds=rounds)] if rounds else []

@@ -35,9 +35,10 @@ from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
-from .pending_baselines import is_baseline_postponed, pending_rounds
-from .pending_personalisation import is_postponed, load_pending
+from .pending_baselines import pending_rounds
+from .pending_personalisation import load_pending
 from .personal_models import StoredModel, copy_model, latest_model, stored_models
+from .postponement import is_postponed
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,13 +145,13 @@ def site_files(store: DatasetStore, part: SiteTask) -> SiteFiles:
         with suppress(DatasetError):
             version = store.recipe_version(dataset)
     rounds_left = len(pending_rounds(store.home, key))
-    postponed: tuple[str, ...] = (LOCAL_ONLY,) if is_baseline_postponed(store.home, key) else ()
+    postponed: tuple[str, ...] = (LOCAL_ONLY,) if is_postponed(store.home, part.task.id, LOCAL_ONLY) else ()
     local = None if rounds_left or postponed else latest_model(store.home, LOCAL_ONLY, key)
     pending = load_pending(store.home, part.task.id)  # first, because the model is stored before this is removed
     personal = latest_model(store.home, PERSONALISED, key)
     is_withdrawn = personal is None and is_update_withdrawn(store, part.task, part.last, part.commitment)
     is_personalising = pending is not None and (pending.number <= part.round or has_stopped_training(part.task))
-    if is_personalising and is_postponed(store.home, part.task.id):
+    if is_personalising and is_postponed(store.home, part.task.id, PERSONALISED):
         is_personalising, postponed = False, (PERSONALISED, *postponed)
     return SiteFiles(part, dataset, version, personal, local, rounds_left, is_withdrawn, is_personalising, postponed)
 

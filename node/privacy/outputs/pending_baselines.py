@@ -1,7 +1,6 @@
 """The rounds of local-only baselines that a site has yet to train. The list outlives a restart and a withdrawal.
 
 data/rounds/baselines/TASK.ROUND.ATTEMPT.BASE   an empty file for each; BASE is the model that the site received
-data/rounds/baselines/TASK.postponed            present after a failure until the next try
 """
 
 import re
@@ -10,8 +9,11 @@ from pathlib import Path
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.node.api.site_model_types import LOCAL_ONLY
 from bflnode.node.config.home import Home
 from bflnode.storage.errors import disk_errors
+
+from .postponement import is_postponed
 
 _NAME = re.compile(r"(?P<task>[0-9a-f]{64})\.(?P<round>[0-9]{1,9})\.(?P<attempt>[0-9]{1,3})\.(?P<base>[0-9a-f]{64})")
 
@@ -27,14 +29,14 @@ class PendingRound:
 def pending_rounds(home: Home, task: str = "") -> list[PendingRound]:
     """The pending rounds of one task or of all, in the order of training. A postponed baseline has none."""
     with disk_errors(_folder(home), "listing the pending baselines"):
-        names = {path.name: _NAME.fullmatch(path.name) for path in _folder(home).glob(f"{task}*")}
+        names = [_NAME.fullmatch(path.name) for path in _folder(home).glob(f"{task}*")]
     found = [
         PendingRound(
             Slot(Hash(bytes.fromhex(name["task"])), int(name["round"]), int(name["attempt"])),
             BlobId(bytes.fromhex(name["base"])),
         )
-        for name in filter(None, names.values())
-        if f"{name['task']}.postponed" not in names
+        for name in filter(None, names)
+        if not is_postponed(home, bytes.fromhex(name["task"]), LOCAL_ONLY)
     ]
     return sorted(found, key=lambda one: (one.slot.number, one.slot.attempt))
 
@@ -51,24 +53,6 @@ def remove_pending(home: Home, *rounds: PendingRound) -> None:
     with disk_errors(_folder(home), "removing a round of the baseline"):
         for pending in rounds:
             _path(home, pending).unlink(missing_ok=True)
-
-
-def is_baseline_postponed(home: Home, task: str) -> bool:
-    """Whether a task's baseline has failed, and waits for another try."""
-    return (_folder(home) / f"{task}.postponed").exists()
-
-
-def postpone_baseline(home: Home, task: str) -> None:
-    """Hide a task's rounds from `pending_rounds`, so that nobody waits for them."""
-    with disk_errors(_folder(home), "postponing a baseline"):
-        (_folder(home) / f"{task}.postponed").touch()
-
-
-def resume_baselines(home: Home, task: str = "") -> None:
-    """Undo `postpone_baseline` for one task or for all."""
-    with disk_errors(_folder(home), "resuming a baseline"):
-        for path in _folder(home).glob(f"{task}*.postponed"):
-            path.unlink(missing_ok=True)
 
 
 def _folder(home: Home) -> Path:

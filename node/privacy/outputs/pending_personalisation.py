@@ -6,7 +6,6 @@ data/own/TASK.pending-base       the round's base model
 data/own/TASK.pending-earlier    the previous round's base model, for momentum
 data/own/TASK.pending-previous   the moving average so far
 data/own/TASK.pending-new-*      the results, until they are stored
-data/own/TASK.pending-postponed  present after a failure until the next try; empty, so that a full disk has room for it
 
 The inputs are hard links, so they take no time or space. A withdrawal deletes them with the task's other local models.
 """
@@ -31,8 +30,9 @@ from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
 from .personal_models import latest_model
+from .postponement import is_postponed, postpone, resume
 
-PendingFile = Literal["trained", "base", "earlier", "previous", "new-model", "new-average", "postponed"]
+PendingFile = Literal["trained", "base", "earlier", "previous", "new-model", "new-average"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,14 +90,9 @@ def load_pending(home: Home, task: Hash) -> PendingPersonalisation | None:
     return None
 
 
-def is_postponed(home: Home, task: Hash) -> bool:
-    """Whether a task's pending round has failed, and waits for another try."""
-    return pending_file(home, task, "postponed").exists()
-
-
 def awaited_pending(home: Home, task: Hash) -> PendingPersonalisation | None:
     """`load_pending` for callers that would wait for the round: None while it is postponed."""
-    return None if is_postponed(home, task) else load_pending(home, task)
+    return None if is_postponed(home, task, PERSONALISED) else load_pending(home, task)
 
 
 def postpone_pending(store: DatasetStore, task: Hash) -> None:
@@ -106,13 +101,7 @@ def postpone_pending(store: DatasetStore, task: Hash) -> None:
     remove_results([pending_file(home, task, "new-model"), pending_file(home, task, "new-average")])
     with store.ledger.locked(), disk_errors(home.own_models, "postponing a personalisation"):
         if _record_path(home, task).exists():
-            pending_file(home, task, "postponed").touch(KEY_MODE)
-
-
-def resume_pending(home: Home, task: Hash) -> None:
-    """Undo `postpone_pending`."""
-    with disk_errors(home.own_models, "resuming a personalisation"):
-        pending_file(home, task, "postponed").unlink(missing_ok=True)
+            postpone(home, task, PERSONALISED)
 
 
 def tasks_with_pending_files(home: Home) -> list[Hash]:
@@ -151,6 +140,7 @@ def discard_pending(home: Home, task: Hash) -> None:
     with disk_errors(home.own_models, "removing a pending personalisation"):
         for path in (_record_path(home, task), *home.own_models.glob(f"{task.hex()}.pending*")):
             path.unlink(missing_ok=True)
+    resume(home, task, PERSONALISED)
 
 
 def _record_path(home: Home, task: Hash) -> Path:

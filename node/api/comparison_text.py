@@ -135,7 +135,16 @@ def verdict_text(found: Verdict, site: str = "This site") -> str:
         return f"{text}. {_OBSTACLES[found['obstacle']]}"
     if found["outcome"] == "cannot tell":
         return f"{text}. These could only show a difference above {_amount(found, margin)}{_unit(found)}."
-    return f"{text}. The federated model's lead is {lead_text(found)} (95 % confidence interval)."
+    text += f". The federated model's lead is {lead_text(found)} (95 % confidence interval)."
+    return f"{text} {steps_text(found)}".rstrip()
+
+
+def steps_text(found: Verdict, baseline_name: str = "The baseline") -> str:
+    """The caution for a verdict of `worse` against a baseline that has trained longer; otherwise empty."""
+    task, alone = found.get("task_steps", 0), found.get("baseline_steps", 0)
+    if found["outcome"] != "worse" or alone <= task:
+        return ""
+    return f"{baseline_name} took {alone:,} steps and the task {task:,}: the task may only be too short."
 
 
 def brief_verdict(found: Verdict) -> str:

@@ -69,6 +69,10 @@ class Verdict(TypedDict):
     obstacle: Literal["", "few samples", "no losses", "repeated rows"]
     """Why no test was possible: fewer than 20 samples or persons, no losses per sample, or test rows with copies in
     the training data."""
+    task_steps: NotRequired[int]
+    """This site's optimiser steps in the task. Absent for tables, private tasks and a recipe's own loop."""
+    baseline_steps: NotRequired[int]
+    """With `task_steps`: those of the local-only model, whose first round is longer."""
 
 
 class AgainstAlone(TypedDict):

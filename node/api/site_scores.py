@@ -5,6 +5,7 @@ from statistics import fmean
 
 from bflnode.fl.data.class_rates import EQUAL
 
+from .comparison_text import steps_text
 from .site_model_text import POSTPONED_PERSONALISATION, next_step_text, shown_step
 from .site_model_types import GLOBAL, PERSONALISED, ModelScore, NextStep, SiteModels
 
@@ -54,6 +55,12 @@ def site_warnings(sites: Mapping[str, SiteModels]) -> list[str]:
         for warning in (*postponed, *site["warnings"]):
             named.setdefault(warning, []).append(name)
     return [f"Warning from {', '.join(names)}: {warning}" for warning, names in named.items()]
+
+
+def steps_cautions(sites: Mapping[str, SiteModels]) -> list[str]:
+    """Each site's `steps_text`, for a table that shows only the outcomes."""
+    verdicts = {name: found for name, site in sites.items() if (found := site.get("verdict"))}
+    return [text for name, found in verdicts.items() if (text := steps_text(found, f"{name}'s baseline"))]
 
 
 def common_next_step(sites: Mapping[str, SiteModels], *, in_python: bool = False) -> str:

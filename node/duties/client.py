@@ -45,6 +45,7 @@ from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.held import ensure_folder, own_model_path
 from bflnode.node.privacy.outputs.personal_models import discard_averages, discard_averages_before, latest_average
+from bflnode.node.privacy.outputs.step_counts import record_steps
 from bflnode.node.privacy.owner.enrolment import register_by_node, registered_dataset
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.model_sources import may_have_trained
@@ -376,6 +377,7 @@ class ClientWork(Work):
         training = await complete_training(tools, duty, job, plan)
         result = await tools.trainer.run(training.job)
         self._log_training(slot, result)
+        record_steps(self._gate.store.home, slot, "task", result.steps)
         measured = _journal_fields(result, reports_metrics=training.reports_metrics)
         if job.personal is None:
             return training.plan, measured

@@ -42,6 +42,7 @@ from bflnode.node.privacy.outputs.label_warnings import record_check, remedy_tex
 from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
 from bflnode.node.privacy.outputs.personal_models import RESTORE_ADVICE, DamagedModelError, copy_model
 from bflnode.node.privacy.outputs.repeated_rows import has_repeated_rows, scores_without_verdict
+from bflnode.node.privacy.outputs.step_counts import with_steps
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.results import best_model, description_files
 from bflnode.node.state.served_task import has_stopped_training
@@ -253,7 +254,8 @@ class FinalScorer:
             if scores.label_finding:
                 await trio.to_thread.run_sync(self._warn_of_labels, files, scores.label_finding)
             is_kept = await trio.to_thread.run_sync(keep_scores, self._store, files, outcome, scores, fitted)
-            if is_kept and (verdict := final_verdict(scores, files.default, is_table=is_of_table(task.terms))):
+            verdict = final_verdict(scores, files.default, is_table=is_of_table(task.terms))
+            if is_kept and (verdict := with_steps(verdict, self._store.home, task.id)):
                 _log.info("task %d: %s", task.number, verdict_text(verdict))
             return is_kept
         finally:

@@ -41,6 +41,7 @@ from bflnode.node.privacy.outputs.pending_baselines import (
 )
 from bflnode.node.privacy.outputs.personal_models import keep_baseline
 from bflnode.node.privacy.outputs.postponement import postpone, resume
+from bflnode.node.privacy.outputs.step_counts import record_steps
 from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import baseline_training, task_profile
 from bflnode.node.tasks.task_file import DEFAULTS
@@ -327,6 +328,9 @@ class Controls:
         if not is_of_table(trained.terms) and not is_superseded:
             measured = Path(job.output_path if job.personal is None else job.personal.model_path)
             await trio.to_thread.run_sync(keep_baseline, self._store, slot, measured)
+        if not is_of_table(trained.terms):  # a table's verdict is against a model that is fitted anew
+            is_new = self._previous_model(slot) is None
+            record_steps(self._store.home, slot, "new-baseline" if is_new else "baseline", trained_alone.steps)
         if (reported := tools.journal.entry(slot).reported) is not None:
             reported = {**reported, "control": dict(trained_alone.post_metrics)}
         tools.journal.update(

@@ -51,6 +51,7 @@ from bflnode.node.privacy.outputs.label_warnings import label_warning
 from bflnode.node.privacy.outputs.lost_records import unscored_reason
 from bflnode.node.privacy.outputs.personal_models import personal_memory
 from bflnode.node.privacy.outputs.postponement import is_postponed
+from bflnode.node.privacy.outputs.step_counts import with_steps
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.results import result_cautions
 from bflnode.node.state.served_task import has_stopped_training, was_cancelled
@@ -304,6 +305,7 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
     has_new_split = part.commitment is not None and used.may_have_new_split(is_table=bool(found["schema"]))
     best = scores.best if scores.best and not has_new_split else files.default  # an overfitted model would win
     can_predict = not scores.models or _can_predict(store.home, task)
+    verdict = None if has_new_split else final_verdict(scores, files.default, is_table=is_of_table(task.terms))
     site: SiteModels = {
         "status": "none" if stored is None else stored.outcome,
         "scores": [_score_json(one, files, can_predict) for one in scores.models],
@@ -317,7 +319,7 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         "dataset": files.dataset,
         "has_new_split": has_new_split,
         "prefers_boosting": scores.prefers_boosting or (scores.is_boosted and best == LOCAL_ONLY),
-        "verdict": None if has_new_split else final_verdict(scores, files.default, is_table=is_of_table(task.terms)),
+        "verdict": with_steps(verdict, store.home, task.id),
     }
     if task.terms is not None and has_group_models(task.terms) and part.has_trained and any(part.result):
         site["has_group_model"] = part.received != part.result

@@ -20,7 +20,7 @@ from bflnode.node.api.pending.older_nodes import lacks_baseline, last_entry
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
 from bflnode.node.api.pending.work import FEDERATED_WORK
 from bflnode.node.api.selection_types import BEST
-from bflnode.node.api.site_scores import awaits_baseline, common_next_step, site_warnings
+from bflnode.node.api.site_scores import awaits_baseline, common_next_step, site_warnings, steps_cautions
 from bflnode.node.api.task_names import namesakes_of
 from bflnode.node.config.account_names import known_names, with_names
 from bflnode.node.config.home import Home, expanded
@@ -103,7 +103,9 @@ class TrainingTask(PublishedTask):
         for remark in task.get("remarks", ()):
             self._report(printable(with_names(remark, known_names(self._home))))
         sites = self._reconnecting(partial(final_scores, self._sites, self.id), deadline)
-        for warning in filter(None, (*site_warnings(sites), common_next_step(sites, in_python=True))):
+        for warning in filter(
+            None, (*site_warnings(sites), *steps_cautions(sites), common_next_step(sites, in_python=True))
+        ):
             self._report(printable(warning))
         scores = final_text(sites, len(self._sites.homes)) or self._score_text(task["round"])
         if any(map(awaits_baseline, sites.values())):

@@ -238,6 +238,19 @@ def check_validation_set(content: bytes, model: TaskModel) -> None:
         validation_arrays(content)
 
 
+@dataclass(slots=True)
+class _StepCounter:
+    """Reports a job's optimiser steps. `steps` are those of its first training, without any fine-tuning after it."""
+
+    report: Report
+    steps: int = 0
+
+    def __call__(self, done: int, steps: int, remark: str = "") -> None:
+        if done == steps and not self.steps:
+            self.steps = steps
+        self.report(done / steps, f"step {done} of {steps}{remark}")
+
+
 @dataclass(frozen=True, slots=True)
 class BuiltInLearner:
     """Runs a built-in network with torch."""
@@ -255,6 +268,7 @@ class BuiltInLearner:
             return _train_and_personalise(self, job, report, threads)
         config = _built_in_config(job, threads)
         losses: list[float] = []
+        counter = _StepCounter(report)
 
         def report_epoch(epoch: int, epochs: int, loss: float) -> None:
             losses.append(loss)
@@ -262,7 +276,7 @@ class BuiltInLearner:
                 report_steps(epoch, epochs)
 
         def report_steps(done: int, steps: int) -> None:
-            report(done / steps, f"step {done} of {steps}" + (f", loss {losses[-1]:.4f}" if losses else ""))
+            counter(done, steps, f", loss {losses[-1]:.4f}" if losses else "")
 
         chosen, shard = self.model, load_shard(Path(job.shard_path), exact=False)
         if shard.train.targets is not None:
@@ -300,6 +314,7 @@ class BuiltInLearner:
             received_metrics=tuple(metrics_of(trained.received).items()),
             post_metrics=tuple(metrics_of(trained.post).items()),
             needs_personal_job=job.defers_personalisation,
+            steps=counter.steps if job.noise is None else 0,
         )
 
     def personalise(self, job: PersonalJob, average: Tensors, threads: int) -> EvaluateResult:
@@ -496,6 +511,7 @@ class ModuleLearner(ExternalLearner):
                 write_trained_parts(job, self.model, [*paths.values(), *copies], wanted)
 
         report(0.0, f"loading {self.model.label}")
+        counter = _StepCounter(report)
         found = request_round(
             self._learner,
             models,
@@ -504,7 +520,7 @@ class ModuleLearner(ExternalLearner):
             job.site_training,
             share=job.share,
             store=store,
-            on_steps=lambda done, steps: report(done / steps, f"step {done} of {steps}"),
+            on_steps=counter,
             deferral=None if files is None else Deferral(["trained", *paths], returns_generators=job.is_repeatable),
         )
         return TrainResult(
@@ -521,6 +537,7 @@ class ModuleLearner(ExternalLearner):
             warnings=logged_alerts(Path(self.run.installation.log)),
             needs_personal_job=files is not None and has_classes,
             generators=found.generators,
+            steps=counter.steps,
         )
 
     def personalise(self, job: PersonalJob, average: Tensors, threads: int) -> EvaluateResult:

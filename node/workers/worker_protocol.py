@@ -214,6 +214,7 @@ class TrainResult:
         needs_personal_job: the job has deferred its personalisation, and has no scores after training.
         generators: the states of a recipe's global random generators after such a training. Empty unless the job
             `is_repeatable`: a secret state must not leave the recipe's process.
+        steps: the optimiser steps of the training; 0 with noise, and for a recipe's own loop.
     """
 
     received_accuracy: float
@@ -229,6 +230,7 @@ class TrainResult:
     warnings: tuple[str, ...] = ()
     needs_personal_job: bool = False
     generators: str = field(default="", repr=False)
+    steps: int = 0
 
 
 @dataclass(frozen=True, slots=True)

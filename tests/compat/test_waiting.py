@@ -7,6 +7,7 @@ import pytest
 from bflnode.node.config.home import Home
 from bflnode.node.duties import baseline_schedule
 from bflnode.node.testnets import processes
+from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE
 from bflnode.studies import connect
 from tests.compat.released import FORMAT_9, has
 from tests.compat.shared_releases import preloaded_release
@@ -55,10 +56,11 @@ async def test_an_old_client_gets_its_baseline_from_a_new_node(old, home, tmp_pa
         assert float(await as_owner(node, lambda: old.python(program, home.root))) > 0.3
 
 
-def test_a_new_client_gets_its_baseline_from_an_old_node(old, home, tmp_path):
+def test_a_new_client_gets_its_baseline_from_an_old_node(old, home, tmp_path, launch):
     (program := tmp_path / "busy_node.py").write_text(BUSY_NODE)
-    said = []
-    with subprocess.Popen([old.interpreter, program, "start", "--home", home.root], env=old.environment):
+    said, launcher = [], launch(home.root.parent, old).wait()
+    environment = {**old.environment, LAUNCHER_VARIABLE: str(launcher.client.socket_path)}
+    with subprocess.Popen([old.interpreter, program, "start", "--home", home.root], env=environment):
         try:
             eventually("the node answers", home.address_file.exists)
             results = connect(home.root, report=said.append).training(0).wait(DEADLINE_S)

@@ -16,6 +16,7 @@ from bflnode.node.api.site_scores import (
     scored_metrics,
     scores_by_model,
     site_warnings,
+    steps_cautions,
 )
 from bflnode.node.commands.console.output import paragraph, printable, table
 
@@ -32,7 +33,7 @@ def print_final_models(sites: Mapping[str, SiteModels], directory: str, *, with_
             paragraph(f"{printable(name)} stopped before it had scored its final models: start it again.")
         elif site["status"] == "failed":
             paragraph(f"{printable(name)} could not score its final models: see `bflnode testnet logs`.")
-    for warning in site_warnings(sites):
+    for warning in (*steps_cautions(sites), *site_warnings(sites)):
         paragraph(printable(warning))
     if with_step and (step := common_next_step(sites)):
         paragraph(step)

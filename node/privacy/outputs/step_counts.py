@@ -10,6 +10,7 @@ from typing import Literal
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import Hash
+from bflnode.node.api.site_model_types import Verdict
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.held import ensure_folder
 from bflnode.storage.errors import disk_errors
@@ -28,18 +29,24 @@ def record_steps(home: Home, slot: Slot, training: Training, steps: int) -> None
             file.write(f"{training} {slot.number} {steps}\n".encode())
 
 
-def total_steps(home: Home, task: Hash) -> tuple[int, int] | None:
-    """The steps of the task and of its baseline; None if the record is incomplete, as after an update or a restore."""
+def with_steps(verdict: Verdict | None, home: Home, task: Hash) -> Verdict | None:
+    """A verdict with the steps of both its models, unless the record is incomplete, as after an update or a restore."""
+    if verdict is None:
+        return None
     path = home.rounds / "steps" / task.hex()
     with disk_errors(path, "reading a task's steps"):
         lines = _LINE.findall(path.read_text("ascii", "replace")) if path.exists() else []
     federated: dict[str, int] = {}
     alone: dict[str, int] = {}
     for training, number, steps in lines:
+        if not verdict.get("is_final") and int(number) > (verdict["round"] or 0):
+            continue
         if training == "task":
             federated[number] = int(steps)
         elif training == "new-baseline":
             alone = {number: int(steps)}
         elif alone:
             alone[number] = int(steps)
-    return (sum(federated.values()), sum(alone.values())) if alone and alone.keys() <= federated.keys() else None
+    if not (alone and alone.keys() <= federated.keys()):
+        return verdict
+    return {**verdict, "task_steps": sum(federated.values()), "baseline_steps": sum(alone.values())}

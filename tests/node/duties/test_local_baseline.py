@@ -1,5 +1,6 @@
 """Training alone as a control: measured beside the protocol, never in its way."""
 
+import math
 import os
 import re
 import shutil
@@ -17,8 +18,12 @@ from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.store.tables import all_tasks
+from bflnode.fl.data.samples import load_shard
+from bflnode.fl.train.settings import MLP_WARM_UP_STEPS
 from bflnode.node import wait_notices
+from bflnode.node.api.comparison_text import verdict_text
 from bflnode.node.api.pending import wait
+from bflnode.node.api.site_scores import steps_cautions
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
 from bflnode.node.duties import baseline_schedule, failures, local_baseline
@@ -35,7 +40,7 @@ from bflnode.node.workers.worker_start import set_idle_priority
 from tests.node.command_line import read, run
 from tests.node.duties.test_final_scoring import scored
 from tests.node.networks import eventually
-from tests.node.nodes import DEADLINE_S, by_command, opened, running, small_network, until_done
+from tests.node.nodes import DEADLINE_S, by_command, opened, running, small_network, until_done, until_scored
 
 
 def trained(node: Node, number: int, base: BlobId | None = None) -> Trained:
@@ -53,13 +58,9 @@ def controls_of(node: Node) -> Controls:
 async def test_each_round_has_the_control_and_the_global_accuracy_beside_its_own(tmp_path: Path) -> None:
     net = small_network(tmp_path, rounds=2, control=True)
     async with running(net.homes) as nodes:
-        await until_done(nodes)
+        await until_scored(nodes)
         entries = nodes[0].journal.entries
-
-        def is_measured() -> bool:
-            return [entry.number for entry in entries() if entry.control_accuracy is not None] == [1, 2]
-
-        await eventually(is_measured)
+        assert [entry.number for entry in entries()] == [1, 2]
         for entry in entries():
             accuracies = (entry.received_accuracy, entry.post_accuracy, entry.control_accuracy, entry.global_accuracy)
             assert all(accuracy is not None and 0.0 <= accuracy <= 1.0 for accuracy in accuracies)
@@ -82,7 +83,7 @@ async def test_a_baseline_that_is_deferred_restarted_and_postponed_equals_a_prom
     late = Home(shutil.copytree(prompt.root.parent, tmp_path / "late") / prompt.root.name)
     async with running([prompt]) as [node]:
         await until_done([node])
-        await scored(node)
+        verdict = (await scored(node))["verdict"]
         accuracies = [entry.control_accuracy for entry in node.journal.entries()]
 
     measure = Controls._measure
@@ -129,6 +130,16 @@ async def test_a_baseline_that_is_deferred_restarted_and_postponed_equals_a_prom
         assert "local-only" in {score["kind"] for score in (await scored(node))["scores"]}
         assert [entry.control_accuracy for entry in node.journal.entries()] == accuracies
     assert local_model(late) == local_model(prompt)
+    task = prompt.load_genesis().tasks[0]
+    batches = math.ceil(len(load_shard(prompt.shard).train) / task.specification.batch_size)
+    steps = batches * max(task.specification.epochs, math.ceil(task.terms.min_steps / batches))
+    expected = 3 * steps, batches * math.ceil(MLP_WARM_UP_STEPS / batches) + 2 * steps
+    for found in (verdict, read("model", "list", "--scores", "--home", late.root)["verdict"]):
+        assert (found["task_steps"], found["baseline_steps"]) == expected
+    caution = f"took {expected[1]:,} steps and the task {expected[0]}: the task may only be too short."
+    changes = {"outcome": "worse"}, {"outcome": "better"}, {"outcome": "worse", "task_steps": expected[1]}
+    assert [verdict_text(verdict | one).endswith("too short.") for one in changes] == [True, False, False]
+    assert steps_cautions({"a": {"verdict": verdict | changes[0]}}) == [f"a's baseline {caution}"]
     assert [*late.rounds.glob("control-*"), *pending_rounds(late)] == []
 
 

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from bflnode.studies import start_testnet
-from tests.node.command_line import run
+from tests.node.command_line import read, run
 from tests.node.duties.test_own_models import write_recipe
 from tests.node.studies.test_delivery import patients
 
@@ -82,5 +82,7 @@ def test_only_the_figures_of_a_deferred_baseline_wait_for_it(tmp_path, monkeypat
         if is_closed_first:
             net.close()
         assert all(row["local_only"] > 0.5 for row in results.accuracy().records)
+        verdict = read("model", "list", "--scores", "--home", net.home.root)["verdict"]
+        assert verdict["baseline_steps"] >= verdict["task_steps"] > 0
         assert "of round 2" in results.model("a", which="local-only").origin
         assert len(list(net.directory.rglob("*@baseline.log"))) < 2, "a baseline takes over its task's process"

@@ -60,6 +60,7 @@ from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, pu
 from bflnode.node.privacy.outputs.final_scores import site_task
 from bflnode.node.privacy.outputs.lost_records import lost_approval, lost_approval_text, removed_keys
 from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
+from bflnode.node.privacy.outputs.step_counts import with_steps
 from bflnode.node.reports.statement import Statement
 from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
@@ -819,7 +820,8 @@ class Inspector:
             found["site"] = with_next_step(found["site"], finished)
         elif found["site"]["verdict"] is None:
             entries = self._sources.journal.entries(task=task.id)
-            found["site"]["verdict"] = running_verdict(entries, is_table=bool(found["schema"]))
+            verdict = running_verdict(entries, is_table=bool(found["schema"]))
+            found["site"]["verdict"] = with_steps(verdict, home, task.id)
         return found
 
     def _model_by_id(self, prefix: str, task: str) -> tuple[Task, learning_types.ModelLine]:

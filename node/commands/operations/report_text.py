@@ -12,7 +12,7 @@ from bflnode.consensus.codec.types import TOKEN
 from bflnode.node.api.comparison_text import METRICS, main_metrics, metric_text
 from bflnode.node.api.named_metrics import has_baseline_metrics, metric_names, stage_values
 from bflnode.node.api.selection_types import selection_facts
-from bflnode.node.api.site_scores import common_next_step, site_warnings
+from bflnode.node.api.site_scores import common_next_step, site_warnings, steps_cautions
 from bflnode.node.commands.console.analysis_text import show_analysis
 from bflnode.node.commands.console.comparison import print_sites
 from bflnode.node.commands.console.measures import MEASURES, baseline, measures
@@ -81,7 +81,8 @@ def _print_trial(report: dict[str, Any]) -> None:
         headings, rows = (*headings, "tokens"), [(*row, paid.get(row[0], "")) for row in rows]
     table(headings, rows)
     absences = trial.absence_lines(report)
-    limits = trial.noise_text(report), trial.few_samples_text(report), trial.local_only_text(report)
+    steps = steps_cautions(report["models"])[:1]  # the full report has every site's
+    limits = *steps, trial.noise_text(report), trial.few_samples_text(report), trial.local_only_text(report)
     screening = (_screening_text(line, options) for line in report["screening"])
     for text in filter(None, (*absences, *limits, *screening, *chain["remarks"], *site_warnings(report["models"]))):
         paragraph(text)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from bflnode.node.api.comparison_text import score, verdict_text, worth
+from bflnode.node.api.comparison_text import score, steps_text, verdict_text, worth
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.named_metrics import (
     TRAINING,
@@ -142,7 +142,8 @@ def _render_summary(
         paragraph(f"task {titles[other]}: {score(rows, verdicts.get(other)) or 'no test metrics'}")
     compared = [entry for entry in own if entry.get("comparison")]
     rounds = list({entry["number"]: entry for entry in compared or own}.values())  # the last attempt of each
-    shown = _evenly_spaced(rounds, SHOWN_TABLE_ROUNDS if compared else SHOWN_ROUNDS)
+    caution_lines = 2 if task in verdicts and steps_text(verdicts[task]) else 0
+    shown = _evenly_spaced(rounds, SHOWN_TABLE_ROUNDS if compared else SHOWN_ROUNDS - caution_lines)
     paragraph(f"task {titles[task]}, {len(shown)} of {len(rounds)} measured rounds (--full shows everything)")
     if compared:
         print_rounds(shown)

@@ -82,7 +82,7 @@ async def train(folder):
         async with running([home, Home(folder / "net" / "west")]) as nodes:
             await until_done(nodes)
             await scored(nodes[0])
-            await eventually(lambda: any(entry.comparison for entry in nodes[0].journal.entries()))  # a separate job
+            assert nodes[0].journal.entries()[-1].comparison
             await eventually(lambda: len(stored_models(home, "personalised")) == 1)
 
 

@@ -22,7 +22,7 @@ from tests.fl.recipes.tiny import tiny_recipe
 from tests.node.command_line import read
 from tests.node.duties.test_recipes import never_reveal
 from tests.node.networks import eventually
-from tests.node.nodes import by_command, learning_round, running, small_network, until_done
+from tests.node.nodes import by_command, learning_round, running, small_network, until_done, until_scored
 from tests.node.tasks.site_data import COLOURS, write_images
 
 pytestmark = pytest.mark.slow
@@ -118,13 +118,12 @@ async def test_a_recipe_with_its_own_loop_gets_a_baseline_with_a_separate_state(
         RecipeStore(home).add(folder, ["shard"])
     async with running(homes) as nodes:
         await until_done(nodes)
-        task = await publish(nodes[0], tmp_path, "rounds = 1")
+        await publish(nodes[0], tmp_path, "rounds = 1")
         await until_done(nodes)
-        await eventually(lambda: "control" in nodes[0].journal.entries(task=task)[-1].metrics)
+        await until_scored(nodes[:1])
         metrics = json.loads((await by_command(nodes[0], "status", "--json")).stdout)["accuracy"]["metrics"]
         assert metrics["control"] == metrics["post"] != metrics["received"]  # both start from the initial model
         assert "local only" in (await by_command(nodes[0], "status")).output
-        await eventually((homes[0].own_models / f"{task.hex()}.scores").exists)
     place = ("--task", "own", "--home", homes[0].root)
     scores = {one["kind"]: one for one in read("model", "list", "--scores", *place)["scores"]}
     assert scores["local-only"]["metrics"] == metrics["control"]

@@ -249,7 +249,7 @@ async def test_an_export_that_waits_for_the_baseline_shows_its_steps(tmp_path, m
         await eventually(node.baseline_job)
         waited = await by_command(node, "model", "get", "--which", "local-only", "-o", tmp_path / "local")
     assert re.search(
-        r"baseline of this node \(1 round left\)\n(.*\n)+local-only baseline; this node: training", waited.stderr
+        r"baseline of this node \(1 round left\)\n(.*\n)+.*local-only baseline; this node: training", waited.stderr
     )
 
 

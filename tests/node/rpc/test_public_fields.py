@@ -14,6 +14,7 @@ from bflnode.node.rpc.access import WRITES
 LISTED = Path(__file__).with_name("public_fields.txt")
 
 OWNER_ONLY = {("Model", "site"), ("Health", "duties"), ("JournalEntry", "comparison")}
+OWNER_ONLY |= {("Verdict", "task_steps"), ("Verdict", "baseline_steps")}
 
 ANSWERS = {
     name: get_type_hints(method)["return"]

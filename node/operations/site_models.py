@@ -21,9 +21,10 @@ from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.outputs.model_records import ModelRecord, has_records, save_records
-from bflnode.node.privacy.outputs.pending_baselines import is_baseline_postponed, pending_rounds
+from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
 from bflnode.node.privacy.outputs.pending_personalisation import load_pending
 from bflnode.node.privacy.outputs.personal_models import stored_models
+from bflnode.node.privacy.outputs.postponement import is_postponed
 from bflnode.node.privacy.outputs.task_files import WITH_SITE_RATES, described_kind
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.privacy_ledger import bound_dataset
@@ -104,7 +105,7 @@ def remove_own_models(home: Home, tasks: Sequence[str], *, is_dry_run: bool = Fa
         for key, reference in keys.items():
             if (task := context.task(key)) is not None and task.is_open:
                 raise OperationError(f"task {reference} still needs its models: remove them once it has ended")
-            has_baseline_left = pending_rounds(home, key) or is_baseline_postponed(home, key)
+            has_baseline_left = pending_rounds(home, key) or is_postponed(home, bytes.fromhex(key), LOCAL_ONLY)
             if has_baseline_left or load_pending(home, Hash(bytes.fromhex(key))):
                 raise OperationError(f"task {reference} has unfinished models: start the node, and let it finish them")
         if not is_dry_run:

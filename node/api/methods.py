@@ -58,7 +58,7 @@ from .learning_types import (
     Timeline,
 )
 from .member_types import Members
-from .pending.work import PendingWork
+from .wait_types import PendingWork
 
 
 class Questions(Protocol):

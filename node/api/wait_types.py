@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable
-from typing import TypedDict
+from typing import Literal, TypedDict
 
 from bflnode.node.formatting import duration, listed, size_text
 
@@ -133,6 +133,30 @@ class TaskProgress(TypedDict):
     received_bytes: int
     sent_bytes: int
     jobs: list[JobProgress]
+
+
+Kind = Literal["personalisation", "rounds", "round_scores", "final_scores", "baseline"]
+
+
+class WorkItem(TypedDict):
+    """One kind of unfinished work."""
+
+    kind: Kind
+    rounds: int
+    """The rounds that a baseline has left to train; 0 for other kinds, and while it is postponed."""
+    problem: str
+    """Why waiting is of no use, with the next step; empty while the work goes on."""
+
+
+class PendingWork(TypedDict):
+    """A task's unfinished work at one site."""
+
+    items: list[WorkItem]
+    """In the order in which the node expects to finish them."""
+    is_working: bool
+    """Whether the node is doing any of it, or something that has to come first."""
+    progress: TaskProgress | None
+    """The node's present phase in this task."""
 
 
 def phase_text(progress: TaskProgress, node: str = "this node") -> str:

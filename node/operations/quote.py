@@ -63,6 +63,7 @@ class Plan(learning_types.Publishing):
     """Warnings about the task's kind of model."""
     spent: NotRequired[dict[str, chain_types.PrivacyTold]]
     """The candidates' privacy loss by the chain. Their limits and policies are not public."""
+    has_schema: NotRequired[bool]
     unprotected_files: NotRequired[list[str]]
     """Files that are published as they are, outside the privacy guarantee."""
     obstacle: str
@@ -73,7 +74,10 @@ def plan_text(plan: Plan) -> str:
     """The text of a dry run, for terminals and notebooks."""
     fewest, expected, most = plan["participants"]
     model = plan.get("model_label", plan["architecture"])
-    classes = class_list(plan["class_names"]) or "unnamed: participants cannot tell whether their data fits"
+    unnamed = (
+        "as in the schema" if plan.get("has_schema") else "unnamed: participants cannot tell whether their data fits"
+    )
+    classes = class_list(plan["class_names"]) or unnamed
     division = BY_CLUSTERS if plan.get("has_clusters", True) else IN_EQUAL_SHARES
     lines = fact_lines(
         [
@@ -127,7 +131,7 @@ def _footprint_facts(plan: Plan) -> list[tuple[str, object]]:
 
 
 def _part(plan: Plan, amount: int) -> str:
-    return f"{100 * amount // max(1, plan['escrow'])} %"
+    return f"{100 * amount / max(1, plan['escrow']):.0f} %"
 
 
 def _name(plan: Plan, account: str) -> str:

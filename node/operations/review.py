@@ -191,6 +191,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         "name": specification.name,
         "architecture": specification.architecture,
         "class_names": list(manifest.class_names or terms.class_names),
+        "has_schema": any(terms.schema),
         "model_label": order.model.label,
         "notes": list(_notes(reader, order)),
         "method": profile.label,

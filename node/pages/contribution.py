@@ -136,7 +136,7 @@ def _contribution(entry: WorthRound) -> float | None:
 def _note(entry: WorthRound) -> str:
     if not entry["counts"]:
         return "not counted"
-    return "" if entry["included"] else "model not aggregated"
+    return "" if entry["included"] else "no update included"
 
 
 def _tick_step(minimum: float) -> int:

@@ -133,7 +133,8 @@ def legend_text(statement: Statement) -> str:
         return "Fees are earned by aggregating. This task's pay does not depend on samples or contribution."
     return (
         "Round pay follows reputation. The Shapley value approximates a site's contribution to lowering the validation "
-        "loss, in nats. Fees are earned by aggregating and by evaluating contributions."
+        "loss, in nats. Only rounds with a clear gain count, often the early ones. Fees are earned by aggregating and "
+        "by evaluating contributions."
     )
 
 

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 _ANNOUNCED = "bflnode.announced-tasks"
 """The key in click's context of the references that were announced, since a command may open several readers."""
 
-_ROUND_COMMANDS = ("round", "rounds", "reward show", "reward explain", "task show")
+_ROUND_COMMANDS = ("reward statement", "round", "rounds", "reward show", "reward explain", "task show")
 """The commands from which a user expects the latest rounds, also those of a cancelled task."""
 
 
@@ -41,6 +41,6 @@ def _announce_cancelled_task(reader: "Reader") -> None:
     tasks = sorted(reader.tasks(), key=lambda task: task["number"])
     is_passed_over = any(task["status"] != "cancelled" for task in tasks) and tasks[-1]["status"] == "cancelled"
     if is_passed_over and tasks[-1]["round"] > 1:
-        click.echo(
-            f"? showing an earlier task, because the newest (task {tasks[-1]['number']}) was cancelled", err=True
-        )
+        number = tasks[-1]["number"]
+        note = f"showing an earlier task, because the newest (task {number}) was cancelled: see --task {number}"
+        click.echo(f"? {note}", err=True)

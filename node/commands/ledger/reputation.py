@@ -20,7 +20,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 SHOWN = {
     "good": "good: contributed to at least half of the results",
     "bad": "bad: broke more commitments than it kept, counting oversized updates",
-    "nothing": "neutral: contributed too rarely, or not at all",
+    "nothing": "neutral: took part too rarely, or had no positive Shapley value",
     None: "did not take part",
 }
 """What a task has shown of an account."""

@@ -166,6 +166,7 @@ def _render_worth(
             ["client of other rounds", "contribution (nats)", "Shapley pay"],
             [(label(one["account"]), _nats(one["worth"]), plain_tokens(one["worth_income"])) for one in others],
         )
+    paragraph("Contribution and Shapley pay are for the whole task.")
 
 
 def _nats(micronats: int | None) -> str | None:

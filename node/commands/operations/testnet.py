@@ -257,7 +257,8 @@ def up(directory: Path, name: str | None, **values: Any) -> None:
             ("  stop it", f"bflnode testnet down {quoted}"),
         ]
     )
-    _show_end(loaded, found[0])
+    if name is None:  # a single node that has just started may not have caught up
+        _show_end(loaded, found[0])
 
 
 def _wanted_data(values: Mapping[str, Any]) -> "TestnetOptions | None":

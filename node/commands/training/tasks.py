@@ -218,6 +218,7 @@ def task_publish(
     round. A task on tables defaults to the dictionary of this node's table, or else the network's.
 
     Validators must accept the task. This node serves the task's files until they have them; then it may go offline.
+    With Shapley pay, it must run again when training ends, to open the validation set.
 
     If the file names a recipe's folder, this command runs that code to build the initial model, also with --dry-run.
     """
@@ -376,6 +377,8 @@ def _render_published(answer: dict[str, Any], *, is_approving: bool = False) -> 
         )
     else:
         click.echo("validators have accepted the task and have its files: this node may go offline")
+        if found["pay"] == "shapley":
+            click.echo("it must run again when training ends, to open the validation set; otherwise nothing is valued")
         own = with_home("sites with manual approval, also your own, must approve it: see `bflnode task pending`")
         click.echo("other sites with manual approval must approve it" if is_approving else own)
         click.echo(with_home(f"get the result with `bflnode task result {short(found['id'])}`"))

@@ -31,7 +31,7 @@ MIXED = [evaluated(1, 300_000, 100_000), skipped(2, counts=True), evaluated(3, -
 def test_rows_show_the_mean_gain_and_merge_skipped_rounds() -> None:
     assert contribution_rows(MIXED) == [
         ("1", "0.2000", "0.3000", "0.1000", ""),
-        ("2", "-", "-", "-", "model not aggregated"),
+        ("2", "-", "-", "-", "no update included"),
         ("3", "-0.1000", "0.0000", "-0.2000", ""),
         ("4-5", "-", "-", "-", "not counted"),
     ]

@@ -42,5 +42,5 @@ def _announce_cancelled_task(reader: "Reader") -> None:
     is_passed_over = any(task["status"] != "cancelled" for task in tasks) and tasks[-1]["status"] == "cancelled"
     if is_passed_over and tasks[-1]["round"] > 1:
         number = tasks[-1]["number"]
-        note = f"showing an earlier task, because the newest (task {number}) was cancelled: see --task {number}"
+        note = f"showing an earlier task, because the newest (task {number}) was cancelled: name it to see it"
         click.echo(f"? {note}", err=True)

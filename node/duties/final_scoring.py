@@ -68,9 +68,6 @@ _log = logging.getLogger(__name__)
 WATCH_S = 2.0
 """Between two looks at the datasets and models of an idle home, which commands may change."""
 
-BASELINE_ROUND_S = 30.0
-"""How long scoring waits for a baseline's round in the task's recipe process, before it starts another process."""
-
 WATCHED_TASKS = 4
 """The latest ended tasks, which are checked again whenever a model is stored: a slow site may finish after the end."""
 
@@ -165,7 +162,6 @@ class FinalScorer:
                 self._done_early.discard(task.id)  # its last personalised model is still to come
             elif self._controls is not None and self._controls.is_busy(task.id):
                 is_complete &= await self._score_early(task, self._controls)
-                await self._controls.take_over_process(task.id)
             elif task.id not in self._done:
                 is_complete &= await self._score_finally(task)
         return is_complete
@@ -317,9 +313,6 @@ class FinalScorer:
         timeout_s = specification.deadlines.commit_ms / 1000
         run = replace(run, round=files.part.round, timeout_s=timeout_s, rounds=specification.rounds)
         job = replace(job, recipe=run, device=tools.device)
-        has_moved = self._controls is not None and self._controls.has_process_of(run.installation)
-        if has_moved and (task.id in self._done_early or not has_backlog or await self._baseline_pauses()):
-            return await self._run(job, in_background=True)
         if files.local is not None and profile_of(task).trains_module and task.id in self._done_early:
             run = replace(run, installation=baseline_installation(run.installation))  # only its process is left
             return await self._run(replace(job, recipe=run), in_background=True)
@@ -330,11 +323,6 @@ class FinalScorer:
         run = replace(run, installation=baseline_installation(run.installation))
         alone = await self._run(replace(job, candidates=(local,), recipe=run), in_background=True)
         return _with_baseline(scores, alone)
-
-    async def _baseline_pauses(self) -> bool:
-        """Wait for the end of the baseline's round, unless an open task leaves it only idle CPU time."""
-        background = None if self._tasks.open else self._background
-        return background is not None and await background.becomes_idle(BASELINE_ROUND_S)
 
     async def _run(self, job: SiteScoreJob, *, in_background: bool) -> SiteScores:
         trainer = self._background if in_background and self._background else self._tools.trainer

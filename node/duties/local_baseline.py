@@ -22,9 +22,9 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.models.task_model import manifest_bytes, task_model
+from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.fl.recipes.installation import Installation
-from bflnode.fl.recipes.state import baseline_state, is_current, renew_state
+from bflnode.fl.recipes.state import baseline_state
 from bflnode.fl.support.devices import cpu_fallback
 from bflnode.node.api.site_model_types import LOCAL_ONLY
 from bflnode.node.config.home import HomeError
@@ -46,7 +46,6 @@ from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import baseline_training, task_profile
 from bflnode.node.tasks.task_file import DEFAULTS
 from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.pool import TrainerPool
 from bflnode.node.workers.trainer import JOB_TASK, JobError, Trainer, TrainerError, TrainerStatus
 from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, TrainJob, TrainResult
 from bflnode.node.workers.worker_start import set_idle_priority
@@ -154,31 +153,6 @@ class Controls:
         if not self.is_busy(task) and task not in self._postponed and _prefix(task) in self._with_files:
             self._with_files.remove(_prefix(task))
             remove_results(self._tools.journal.directory.glob(f"{_prefix(task)}.*.*.*"))
-
-    async def take_over_process(self, task: Hash) -> None:
-        """Give the baseline of an ended and personalised task that task's recipe process, unless its own has trained.
-
-        The whole worker moves to the background trainer, so the baseline gives way to later tasks as usual.
-        """
-        pool, status = self._tools.trainer, self._trainer.status()
-        if not isinstance(pool, TrainerPool) or self._tools.context().open_tasks or len(self.schedule) > 1:
-            return
-        is_loading = self.running_job() is not None and status.fraction == 0
-        if self._trainer.last_training or (status.job and not is_loading) or not self.schedule.may_train(task):
-            return
-        donor = pool.idle_trainer_of(task)
-        if donor is None or (job := donor.last_training) is None or not _can_share_process(job):
-            return
-        if self._current is not None:
-            self._current[1].cancel()
-        if await self._trainer.take_worker(donor):
-            pool.needs_warm_up = True
-            _log.info("task %s: the baseline trains in the task's recipe process", task.hex()[:12])
-
-    def has_process_of(self, installation: Installation) -> bool:
-        """Whether the background trainer has taken over the process of a task's installation."""
-        run = job.recipe if (job := self._trainer.last_training) else None
-        return run is not None and replace(run.installation, state=installation.state) == installation
 
     async def run(self) -> None:
         """Measure rounds until cancelled."""
@@ -402,33 +376,16 @@ class Controls:
         run = await approved_recipe(tools, slot.task, model, binding.dataset)
         assert run is not None, "the task's model has a recipe"
         run = replace(run, round=slot.number, timeout_s=RECIPE_TIMEOUT_S, rounds=specification.rounds)
+        run = replace(run, installation=baseline_installation(run.installation))
         data = await trio.to_thread.run_sync(recipe_input, Path(job.shard_path))
         if not task_profile(specification, trained.terms).trains_module:  # an own loop has only its own techniques
             job = replace(job, training=None, personal=None)
-        installation = baseline_installation(run.installation)
-        if self.has_process_of(run.installation):
-            installation = replace(installation, log=run.installation.log)
-            await trio.to_thread.run_sync(_prepare_state, installation)
-        run = replace(run, installation=installation)
         return replace(job, manifest=manifest_bytes(model), recipe=run, shard_path=str(data))
 
 
 def _prefix(task: Hash) -> str:
     """The start of the names of a baseline's working files. A withdrawal finds them by it."""
     return f"control-{task.hex()[:16]}"
-
-
-def _can_share_process(job: TrainJob) -> bool:
-    """A sandbox mounts only the task's state folder, and an own `train` or `load_data` may keep state in memory."""
-    module, run = task_model(job.architecture_id, job.manifest).manifest.module, job.recipe
-    return run is not None and run.installation.sandbox is None and module is not None and not module.loads_data
-
-
-def _prepare_state(installation: Installation) -> None:
-    """A call that had to create the state folder would first stop the process."""
-    Path(installation.state).mkdir(mode=0o700, parents=True, exist_ok=True)
-    if not is_current(installation):
-        renew_state(installation)
 
 
 def baseline_installation(task: Installation) -> Installation:

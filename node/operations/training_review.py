@@ -56,7 +56,8 @@ def equal_clusters_warning(draft: Draft) -> str:
         return ""
     return (
         "Warning: all clusters get the same model, because this kind of task defaults to shared = 1. For a model per "
-        'cluster, set rule = "paa" and similarity = "updates".'
+        'cluster, set rule = "paa" and similarity = "updates". Such clusters can change in any round, so check the '
+        "last one with `bflnode round`."
     )
 
 

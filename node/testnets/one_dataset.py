@@ -35,8 +35,9 @@ from bflnode.node.tasks.inputs import drafted_intensity
 from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings
 
 from .folder import SampleCounts, Testnet, TestnetOptions, require_unused, save_testnet
+from .holdout.persons import read_with_persons, with_declared_units
+from .holdout.validation import hold_out, needs_hold_out
 from .models import refuse_code_on_one_table
-from .persons import read_with_persons, with_declared_units
 from .sites import (
     checked_before_reading,
     found_testnet,
@@ -47,7 +48,6 @@ from .sites import (
     with_recipe_start,
     write_network_file,
 )
-from .validation import hold_out, needs_hold_out
 
 _log = logging.getLogger(__name__)
 

@@ -56,7 +56,7 @@ from .checks import Check, CommonChain, StoppedNode, check_analysis
 from .earnings import earnings_of
 from .faulty_nodes import ScreeningLine, faulty_names, screening_lines
 from .folder import SampleCounts, Testnet, load_testnet
-from .validation import validation_remarks
+from .holdout.validation import validation_remarks
 
 
 @dataclass(frozen=True, slots=True)

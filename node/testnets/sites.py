@@ -71,10 +71,10 @@ from .folder import (
     settings_to_look_at,
     warn_of_memory,
 )
+from .holdout.persons import read_with_persons, with_declared_units
+from .holdout.validation import allowance_notes, hold_out, needs_hold_out, store_validation, with_named_validation
 from .models import approve_recipe, fetch_if_missing, log_notes, require_approval, start_with_dataset
-from .persons import read_with_persons, with_declared_units
 from .task import flag_spelling, option_values
-from .validation import allowance_notes, hold_out, needs_hold_out, store_validation, with_named_validation
 
 _log = logging.getLogger(__name__)
 

@@ -106,7 +106,7 @@ class TrainerPool(JobRunner):
         gpus: shared with the node's other trainers.
 
     Attributes:
-        needs_warm_up: the process that had imported torch may have been stopped or handed over.
+        needs_warm_up: the process that had imported torch may have been stopped.
     """
 
     def __init__(
@@ -162,10 +162,6 @@ class TrainerPool(JobRunner):
         self.needs_warm_up = True
         for member in self._members:
             await member.trainer.stop_if_idle(idle_s)
-
-    def idle_trainer_of(self, task: bytes) -> Trainer | None:
-        """An idle trainer that still has the process in which a task's recipe has trained."""
-        return next((member.trainer for member in self._trained_in(task) if member.job is None), None)
 
     def _trained_in(self, task: bytes) -> list[_Member]:
         return [member for member in self._members if (job := member.trainer.last_training) and _task_of(job) == task]

@@ -177,7 +177,6 @@ class _LiveWorker:
     process: WorkerProcess
     stream: trio.SocketStream
     reader: FrameReader[WorkerMessage]
-    log_path: Path
     log_start: int
     gpu_used_s: float = math.inf
     recipes: dict[str, bytes] = field(default_factory=dict)
@@ -296,25 +295,6 @@ class Trainer(JobRunner):
         if (worker := self._worker) is None or (job := worker.last_training) is None:
             return None
         return job if job.recipe and job.recipe.installation.log in worker.recipes else None
-
-    async def take_worker(self, donor: "Trainer") -> bool:
-        """Replace the worker by another trainer's, with its recipe processes; False if that has none, or is busy."""
-        async with self._turn:
-            if donor._turn.locked() or donor._worker is None:
-                return False
-            replaced, self._worker, donor._worker = self._worker, donor._worker, None
-            self._assign(donor._gpu)
-            donor._assign(None)
-            if replaced is not None:
-                await _end(replaced)
-        return True
-
-    async def becomes_idle(self, within_s: float) -> bool:
-        """Wait for the end of the queued jobs; False if they take longer."""
-        with trio.move_on_after(within_s) as waiting:
-            await self._turn.acquire()
-            self._turn.release()
-        return not waiting.cancelled_caught
 
     async def stop_if_idle(self, idle_s: float) -> None:
         """End the worker if it has had no job for this long."""
@@ -470,7 +450,7 @@ class Trainer(JobRunner):
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(watch_exit)
                     stream, reader = await self._accept(process.pid)
-                    worker = _LiveWorker(process, stream, reader, self._log_path, log_start)
+                    worker = _LiveWorker(process, stream, reader, log_start)
                     nursery.cancel_scope.cancel()
             is_started = worker is not None
         finally:
@@ -480,7 +460,7 @@ class Trainer(JobRunner):
                     await process.wait()
         if worker is None:
             how = ended[0] if ended else f"it didn't connect within {START_DEADLINE_S} s"
-            raise TrainerError(f"the trainer process didn't start ({how}).{_log_tail(self._log_path, log_start)}")
+            raise TrainerError(f"the trainer process didn't start ({how}).{self._log_tail(log_start)}")
         _log.info("trainer process %d started", process.pid)
         return worker
 
@@ -517,16 +497,15 @@ class Trainer(JobRunner):
             how = await worker.process.wait()
             raise TrainerError(
                 f"the trainer process {worker.process.pid} ended during {type(job).__name__} ({how}). "
-                f"The next job starts another.{_log_tail(worker.log_path, worker.log_start)}"
+                f"The next job starts another.{self._log_tail(worker.log_start)}"
             )
         raise TrainerError(
             f"the trainer process {worker.process.pid} hangs: it survives SIGKILL for {KILL_DEADLINE_S} s"
         )
 
-
-def _log_tail(path: Path, start: int) -> str:
-    lines = _last_lines(path, start)
-    return f" Its log {path} ends with:\n" + "\n".join(lines) if lines else f" Its log: {path}"
+    def _log_tail(self, start: int) -> str:
+        lines = _last_lines(self._log_path, start)
+        return f" Its log {self._log_path} ends with:\n" + "\n".join(lines) if lines else f" Its log: {self._log_path}"
 
 
 def _recipe_of(job: Job) -> RecipeRun | None:

@@ -102,7 +102,6 @@ def _answer(
 
         settings = {name: request["config"][name] for name in ("batch_size", "loader_workers", "precision")}
         config = _config(request)
-        os.environ["RECIPE_STATE"] = request["state"]  # a baseline may take over its task's process
         if _gpu_test == "failed":  # as in `devices.cpu_fallback`
             settings["precision"] = "float32"
         loading = Batching(**settings, start_worker=lambda _: reseed_generators(sys.modules["recipe"]))

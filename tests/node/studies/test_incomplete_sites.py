@@ -85,4 +85,3 @@ def test_only_the_figures_of_a_deferred_baseline_wait_for_it(tmp_path, monkeypat
         verdict = read("model", "list", "--scores", "--home", net.home.root)["verdict"]
         assert verdict["baseline_steps"] >= verdict["task_steps"] > 0
         assert "of round 2" in results.model("a", which="local-only").origin
-        assert len(list(net.directory.rglob("*@baseline.log"))) < 2, "a baseline takes over its task's process"

@@ -21,10 +21,9 @@ from bflnode.node.founding.network_file import Agreement, TrialValidation, provi
 from bflnode.node.privacy.datasets.published_samples import save_sample_record
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, samples_for, seal_validation
+from bflnode.node.testnets.folder import Testnet
+from bflnode.node.testnets.models import founding_model
 from bflnode.storage.blob_store import BlobStore
-
-from .folder import Testnet
-from .models import founding_model
 
 _log = logging.getLogger(__name__)
 

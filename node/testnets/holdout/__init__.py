@@ -1,0 +1,1 @@
+"""Holds out samples of a trial by person, as its validation set."""

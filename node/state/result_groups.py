@@ -149,11 +149,17 @@ def _advice(task: Task, number: int, is_last: bool) -> str:
 
 
 def last_group_cautions(state: StateReader, task: Task, names: Mapping[str, str], advice: str = "") -> list[str]:
-    """`group_cautions` for a task's latest result."""
-    number = last_successful_round(state, task) if has_group_models(task.terms) else 0
+    """`group_cautions` for a task's latest result; for a table's clusters, what their scores mean."""
+    has_clustered_table = task.terms is not None and task.terms.schema != NO_BLOB and task.specification.clusters > 1
+    number = last_successful_round(state, task) if has_group_models(task.terms) or has_clustered_table else 0
     if not number or (settled := SETTLED.get(state, settled_key(task.id, number))) is None:
         return []
     groups = result_groups(state, task, settled, names)
+    if groups and not has_group_models(task.terms):
+        return [
+            f"After round {number}, {_groups_text(groups)}. In the scores of a round, a site's global model is its "
+            "cluster's. The task's single result (`--which global`) can be much worse."
+        ]
     return group_cautions(task, number, groups, is_last=True, advice=advice) + kept_result_cautions(state, settled)
 
 

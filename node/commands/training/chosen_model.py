@@ -65,9 +65,8 @@ def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learnin
             _mention_best(reader, found)
     path_of(found)
     if choice["number"].isdigit() and found.get("round", 0) != int(choice["number"]):
-        click.echo(
-            f"? this model is not from round {choice['number']}: use --round with --cluster or --client", err=True
-        )
+        why = "use --round with --cluster or --client" if choice["cluster"] is None else "its group missed that round"
+        click.echo(f"? this model is not from round {choice['number']}: {why}", err=True)
     if found.get("is_initial"):  # nodes of version 0.1 don't say
         click.echo(f"? task {printable(found['task_name'])} {UNTRAINED}", err=True)
     found["cautions"] = [*found.get("cautions", ()), *recipe_cautions(home, found, found["task"])]

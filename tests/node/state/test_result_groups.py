@@ -7,9 +7,11 @@ import pytest
 from bflnode.consensus.chain.specification import Rule, Similarity
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.store.archive import archived_tasks
+from bflnode.consensus.store.tables import TASKS
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.commands.proofs.proof_report import proven_facts
 from bflnode.node.queries.reader import open_reader
+from bflnode.node.state.result_groups import last_group_cautions
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.old_tasks import archive_all, push_out
 from tests.consensus.rounds.test_selection import ACCURACY, commit, report, reveal
@@ -181,3 +183,12 @@ def test_a_site_whose_group_missed_the_best_round_gets_the_model_that_it_kept(tm
     with open_reader(named_home(tmp_path, harness, 4)) as reader:
         found = reader.result("order", "best")
     assert (found["id"], found["round"], found["groups"][-1]["model"]) == (kept, 3, kept)
+
+
+def test_a_table_with_clusters_says_which_model_its_scores_belong_to():
+    harness = trained((0, 0, 1, 1), terms=TERMS)
+    task = TASKS.get(harness.tree, harness.task_id)
+    assert last_group_cautions(harness.tree, task, {}) == []
+    [caution] = last_group_cautions(harness.tree, replace(task, terms=replace(task.terms, schema=b"s" * 32)), {})
+    assert "2 groups of sites" in caution
+    assert "global model is its cluster's" in caution

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from bflnode.node.api.errors import QuestionError, UnreachableError
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
-from bflnode.node.api.pending.work import BASELINE, FINAL_SCORES
+from bflnode.node.api.pending.work import BASELINE, FINAL_SCORES, Kind
 from bflnode.node.api.wait_types import phase_text
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import printable
@@ -34,6 +34,7 @@ def wait_for_baselines(
 ) -> None:
     """Return when each of the named sites has trained and scored its baseline, or will not; `warn` is told why not."""
     sources = {name: HomeWork(home) for name, home in homes.items()}
-    left = wait_for_work(sources, task, (BASELINE, FINAL_SCORES) if with_scores else (BASELINE,), notify)
+    kinds: list[Kind] = [BASELINE, FINAL_SCORES] if with_scores else [BASELINE]
+    left = wait_for_work(sources, task, kinds, notify)
     for name, item in left.items():
         warn(unfinished_text(name, item))

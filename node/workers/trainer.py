@@ -294,7 +294,7 @@ class Trainer(JobRunner):
         """The worker's last finished training of a recipe, unless that recipe's process has been stopped."""
         if (worker := self._worker) is None or (job := worker.last_training) is None:
             return None
-        return job if job.recipe and job.recipe.installation.log in worker.recipes else None
+        return job if (run := _recipe_of(job)) and run.installation.log in worker.recipes else None
 
     async def stop_if_idle(self, idle_s: float) -> None:
         """End the worker if it has had no job for this long."""

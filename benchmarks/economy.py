@@ -9,11 +9,11 @@ and a table. `cost` measures the time, and `cheats` compares rewards. Together t
 
 `sizes` reports the pay of five sites of unequal size, and of cheats on the size allowance; see `economy_runs`. It reads
 the stored runs. With `--data`, the folder of `prepare_data SOURCES FOLDER groups banking77 large`, it first adds the
-missing ones, so a new `--runs` file measures everything again, in about 15 CPU minutes.
+missing ones, so a new `--runs` file measures everything again, in about 20 CPU minutes.
 
 Results that stored/summaries lacks: evaluating one round of 64 clients on 200 samples takes one core 0.2 s
-for an MLP, 1.8 s for a small CNN, and 43 s for ResNet-18. Under `paa`, a client without data was credited with 0.79 of
-an honest client's contribution.
+for an MLP, 1.8 s for a small CNN, and 43 s for ResNet-18. Under `paa`, a client without data was credited with 1.06
+times an honest client's contribution (0.70 to 1.29 over three seeds).
 """
 
 import argparse
@@ -473,7 +473,9 @@ def _size_cells(runs: dict[str, list[Row]]) -> Iterator[tuple[str, str]]:
         honest = both("unequal" if SCENARIOS[name].sizes == UNEQUAL else "equal")
         if SCENARIOS[name].is_dishonest:
             yield f"{name}: over the honest share", _estimate(*both(name) / honest)
-        elif SCENARIOS[name].data < 1:
+        if SCENARIOS[name].shuffled or not SCENARIOS[name].scale:
+            yield f"{name}: % of the pool", _estimate(*both(name), digits=1)
+        if SCENARIOS[name].data < 1:
             yield f"{name}: share with all data over this", _estimate(*honest / both(name))
     errors = [[100 * misdirected(run["value"], run["exact"]) for run in runs[name]] for name in valued]
     yield "% of the pool misplaced: unequal", _estimate(errors[0])

@@ -24,7 +24,7 @@ def announce_task(reader: "Reader") -> str:
     parameter = next((one for one in context.command.params if one.metavar in ("TASK", "[TASK]")), None)
     reference = context.params.get(parameter.name or "") if parameter else None
     if not reference and context.command_path.endswith(tuple(f" {name}" for name in _ROUND_COMMANDS)):
-        _announce_cancelled_task(reader)
+        _announce_cancelled_task(reader, "--task " if isinstance(parameter, click.Option) else "")
     if parameter is None or not isinstance(reference, str) or (shared := shared_name(reader, reference)) is None:
         return ""
     if reference not in (announced := context.meta.setdefault(_ANNOUNCED, set())):
@@ -36,11 +36,11 @@ def announce_task(reader: "Reader") -> str:
     return shared.advice(usage) if command[0] == "model" or command == ["task", "result"] else ""
 
 
-def _announce_cancelled_task(reader: "Reader") -> None:
+def _announce_cancelled_task(reader: "Reader", option: str) -> None:
     """Without a reference, every other task is preferred to a cancelled one."""
     tasks = sorted(reader.tasks(), key=lambda task: task["number"])
     is_passed_over = any(task["status"] != "cancelled" for task in tasks) and tasks[-1]["status"] == "cancelled"
     if is_passed_over and tasks[-1]["round"] > 1:
         number = tasks[-1]["number"]
-        note = f"showing an earlier task, because the newest (task {number}) was cancelled: name it to see it"
+        note = f"showing an earlier task, because the newest (task {number}) was cancelled: add `{option}{number}`"
         click.echo(f"? {note}", err=True)

@@ -93,7 +93,10 @@ def _render_statement(answer: "Statement", label: Labels) -> None:
         paragraph(note)
     if answer["rounds"]:
         paragraph(f"Pay is in tokens. {legend_text(answer)}")
-        paragraph(f"`bflnode reward show latest --task {answer['number']}` shows one round.")
+        task = f"--task {answer['number']}"
+        paragraph(
+            f"`bflnode reward show latest {task}` shows one round, and `bflnode reward explain {task}` one site's pay."
+        )
 
 
 def _render_rewards(answer: "learning_types.Rewards", label: Labels, task: str) -> None:

@@ -400,7 +400,7 @@ def task_cancel(reference: str, wait: bool, home: "Home", as_json: bool) -> None
         answer = cancel_task(reader, home, reference, wait_s=wait_seconds(wait))
     emit_sent(answer, as_json)
     if not as_json:
-        click.echo("unspent rewards are refunded once the current round ends; the fee is not", err=True)
+        click.echo("unspent rewards are refunded once the current round ends; the publishing price is not", err=True)
 
 
 @task.command("register", epilog=examples("bflnode task register", "bflnode task register digits --data photos --json"))

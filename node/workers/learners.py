@@ -39,6 +39,7 @@ from bflnode.fl.tensors.weights import Tensors, parse, serialize, tensor_views
 from bflnode.fl.train.clipping import bounded
 from bflnode.fl.train.interpolation import continued_average
 from bflnode.node.wait_notices import long_step
+from bflnode.storage.errors import disk_errors
 
 from .job_files import (
     combined_model,
@@ -171,19 +172,22 @@ def _train_and_personalise(learner: Learner, job: TrainJob, report: Report, thre
     assert files is not None, "the job has a personalised model"
     if not job.site_training.personalises:
         raise ValueError("the job names the files of a personalised model, but its training makes none")
+    output = f"{job.output_path}.new"  # the output may replace the base model, which personalisation still reads
     try:
-        first = replace(job, personal=PersonalFiles(trained, ""), defers_personalisation=True)
+        first = replace(job, output_path=output, personal=PersonalFiles(trained, ""), defers_personalisation=True)
         result = learner.train(first, report, threads)
-        if not result.needs_personal_job:
+        if result.needs_personal_job:
+            settings = {field.name: getattr(job, field.name, None) for field in fields(PersonalJob)}
+            settings |= {"trained_path": trained, "training": job.site_training, "generators": result.generators}
+            post = run_personalisation(PersonalJob(**cast(Any, settings)), threads)
+            result = replace(result, post=post.evaluation, post_accuracy=post.accuracy, post_metrics=post.metrics)
+        else:
             for path in filter(None, (files.model_path, files.average_path)):
                 repeat_result(Path(trained), Path(path))
-            return result
-        settings = {field.name: getattr(job, field.name, None) for field in fields(PersonalJob)}
-        settings |= {"trained_path": trained, "training": job.site_training, "generators": result.generators}
-        post = run_personalisation(PersonalJob(**cast(Any, settings)), threads)
+        with disk_errors(Path(job.output_path), "writing the result of a job"):
+            Path(output).replace(job.output_path)
     finally:
-        remove_results([Path(trained)])
-    result = replace(result, post=post.evaluation, post_accuracy=post.accuracy, post_metrics=post.metrics)
+        remove_results([Path(trained), Path(output)])
     return replace(result, seconds=monotonic() - started_s, needs_personal_job=False, generators="")
 
 

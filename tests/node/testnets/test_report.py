@@ -301,6 +301,8 @@ def test_the_launchers_entry_writes_the_same_report(finished: testnet_homes.Test
         "accuracies",
         "groups",
         "samples",
+        "statements",
+        "names",
     }
 
 

@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterator
 
 from bflnode.consensus.chain.edition import Rules
-from bflnode.consensus.chain.specification import PERMILLE, STRATEGY_RULES, Combination, TaskSpecification
+from bflnode.consensus.chain.specification import Combination, TaskSpecification
 from bflnode.consensus.chain.terms import Terms, takes_size_allowance, terms_in_force
 from bflnode.consensus.codec.record_json import RecordJsonError, parse_record
 from bflnode.fl.train.clipping import variances
@@ -13,6 +13,7 @@ from bflnode.node.task_profile import profile_of, site_training, training_text
 from bflnode.node.tasks.assembly import lost_steps_warning
 from bflnode.node.tasks.builder import has_group_models
 from bflnode.node.tasks.publish import Draft
+from bflnode.node.tasks.sizing import clusters_share_model
 
 _BY_DISTANCE = (Combination.KRUM, Combination.MULTI_KRUM, Combination.NORM_CLIPPING)
 
@@ -50,8 +51,7 @@ def _first_version_warnings(draft: Draft, rules: Rules) -> Iterator[str]:
 
 def equal_clusters_warning(draft: Draft) -> str:
     """Empty unless clusters were asked for, and the task's default of `shared` gives them all the global model."""
-    settings, specification = draft.settings, draft.body.specification
-    is_one_model = STRATEGY_RULES[specification.rule].mixes_global_model and specification.shared_permille == PERMILLE
+    settings, is_one_model = draft.settings, clusters_share_model(draft.body.specification)
     if not is_one_model or settings is None or settings.shared is not None or (settings.clusters or 1) == 1:
         return ""
     return (

@@ -141,9 +141,13 @@ def footprint(specification: TaskSpecification, terms: Terms | None, clients: in
     return Footprint(download_bytes, disk_bytes, stored)
 
 
+def clusters_share_model(specification: TaskSpecification) -> bool:
+    """Whether aggregation gives every cluster the global model."""
+    return STRATEGY_RULES[specification.rule].mixes_global_model and specification.shared_permille == PERMILLE
+
+
 def _distinct_outputs(specification: TaskSpecification, terms: Terms | None, clients: int) -> int:
     clusters = min(specification.clusters, clients)
-    is_one_model = STRATEGY_RULES[specification.rule].mixes_global_model and specification.shared_permille == PERMILLE
-    if clusters == 1 or is_one_model or not task_profile(specification, terms).has_clusters:
+    if clusters == 1 or clusters_share_model(specification) or not task_profile(specification, terms).has_clusters:
         return 1
     return clusters + (terms is not None)

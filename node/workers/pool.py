@@ -163,14 +163,13 @@ class TrainerPool(JobRunner):
         for member in self._members:
             await member.trainer.stop_if_idle(idle_s)
 
-    def _trained_in(self, task: bytes) -> list[_Member]:
-        return [member for member in self._members if (job := member.trainer.last_training) and _task_of(job) == task]
-
     def _preferred_member(self, job: Job) -> _Member | None:
         """The worker that needs no new recipe process for a job on the site's data."""
         if _LANES.get(type(job)) is not Lane.TRAINING or getattr(job, "recipe", None) is None:
             return None
-        return min(self._trained_in(_task_of(job)), key=lambda member: member.job is not None, default=None)
+        task = _task_of(job)
+        trained = (one for one in self._members if (last := one.trainer.last_training) and _task_of(last) == task)
+        return min(trained, key=lambda member: member.job is not None, default=None)
 
     def _weights_of(self, job: Job) -> _FrozenWeights:
         task = _task_of(job)

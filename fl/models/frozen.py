@@ -16,15 +16,20 @@ class FrozenMismatchError(OwnModelError):
 
 def frozen_fingerprint(model: nn.Module, exchanged: Collection[str]) -> tuple[int, ...]:
     """The fingerprint of the parameters and persistent buffers that are not exchanged; empty if there are none."""
+    return fingerprint((name, _dense_real(one.detach())) for name, one in frozen_tensors(model, exchanged).items())
+
+
+def frozen_tensors(model: nn.Module, exchanged: Collection[str]) -> dict[str, torch.Tensor]:
+    """The tensors that `frozen_fingerprint` covers."""
     state = model.state_dict(keep_vars=True)
     local = {id(one) for one in state.values()} - {id(state[name]) for name in exchanged}
     tensors = (*model.named_parameters(), *model.named_buffers())
-    return fingerprint((name, _dense_real(tensor.detach())) for name, tensor in tensors if id(tensor) in local)
+    return {name: tensor for name, tensor in tensors if id(tensor) in local}
 
 
-def require_same_frozen(built: Sequence[int], expected: Sequence[int]) -> None:
-    """Raise `FrozenMismatchError` unless two fingerprints agree up to rounding."""
-    if not is_same_fingerprint(built, expected):
+def require_same_frozen(built: Sequence[int], expected: Sequence[int], rounded_tensors: int = 0) -> None:
+    """Raise `FrozenMismatchError` unless `is_same_fingerprint`."""
+    if not is_same_fingerprint(built, expected, rounded_tensors):
         raise FrozenMismatchError(OTHER_FROZEN_WEIGHTS)
 
 

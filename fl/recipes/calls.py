@@ -97,6 +97,7 @@ class Request:
     With a `function` and its `arguments`, `action` only names the call in the log; see `own_model.run_on_module`.
     Lazy `tensors` are computed while they are sent. With `is_piecewise`, the response's arrays are `PiecewiseArray`s,
     which the caller's `parse` must read to their end. `on_steps` follows bflnode's own training loop.
+    A result `is_verified` if other nodes recompute it, which needs the base model in the requester's precision.
     """
 
     action: str
@@ -109,6 +110,7 @@ class Request:
     arguments: Mapping[str, object] = field(default_factory=dict)
     is_piecewise: bool = False
     on_steps: OnSteps | None = None
+    is_verified: bool = False
 
 
 def piecewise(tensors: AnyArrays) -> AnyArrays:
@@ -233,6 +235,7 @@ def _exchange(
         "action": request.action,
         "is_optional": request.is_optional,
         "is_pooled": request.is_pooled,
+        "is_verified": request.is_verified,
         "reports_steps": request.on_steps is not None,
         "function": request.function,
         "arguments": dict(request.arguments),

@@ -109,7 +109,7 @@ class RecipeLearner:
                     return math.inf
                 raise
 
-        request = Request("evaluate", data, config, tensors)
+        request = Request("evaluate", data, config, tensors, is_verified=True)
         if self.spec.module is not None:
             request = replace(request, function=f"{OWN_SITE}:validation_loss", arguments={"worst": worst})
         return call(self.installation, request, parse)

@@ -222,7 +222,8 @@ def prototype(
             return np.asarray(arrays["embeddings"].mean(axis=0, dtype=np.float64))
 
     sent = bundled({"model": tensors, "probe": {"inputs": inputs if inputs.dtype == np.int64 else as_float(inputs)}})
-    return call(learner.installation, Request("embed", None, config, sent, function=f"{OWN_SITE}:embed"), parse)
+    request = Request("embed", None, config, sent, function=f"{OWN_SITE}:embed", is_verified=True)
+    return call(learner.installation, request, parse)
 
 
 def _measured(report: object) -> Measured:

@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.models.frozen import require_same_frozen
+from bflnode.fl.models.frozen import frozen_tensors, require_same_frozen
 from bflnode.fl.models.own_batches import Arguments, call_model
 from bflnode.fl.models.own_head import logits_of
 from bflnode.fl.models.own_hooks import with_needed_gradients
@@ -38,7 +38,7 @@ class LoadedOwnModel(LoadedModel):
     """`classifier` is an instance of the recipe's class, with all its tensors."""
 
     def __init__(self, network: OwnNetwork, spec: ModuleSpec, weights: bytes, identifier: str) -> None:
-        require_same_frozen(network.frozen, spec.frozen)
+        require_same_frozen(network.frozen, spec.frozen, len(frozen_tensors(network.template, network.names)))
         super().__init__(network, weights, spec.predicted_classes, identifier)
         self.classifier = cast(Any, self.classifier).model
         self.input_shape = cast(Any, spec.input_shape)

@@ -26,12 +26,16 @@ UNIT = 1e-4
 TOLERANCE = 5
 """In units. A change of 1 % throughout one tensor moves a sum by about 35; float32's last bit by about 0.0004."""
 
+HALF_PRECISION_UNITS = 40
+"""bfloat16's largest relative rounding error, 2^-8, in units. Rounding a tensor moves a sum with a standard deviation
+of 6 to 8 units; float16 moves it an eighth as far."""
+
 CHUNK_VALUES = 2**18
 """Converted at once, so that a large tensor needs little extra memory. The signs depend on this."""
 
 OTHER_FROZEN_WEIGHTS = (
     "build_model gives other frozen weights here than at the task's requester. Compare the base model's revision or "
-    "file hashes, the dtype in which it is loaded, and the library versions: install the requester's pretrained "
+    "file hashes, any quantisation, and the library versions: install the requester's pretrained "
     "weights, or publish a recipe that loads them from its folder"
 )
 
@@ -42,9 +46,13 @@ def fingerprint(tensors: Iterable[tuple[str, Any]]) -> tuple[int, ...]:
     return tuple(round(math.fsum(column) / UNIT) for column in zip(*sketches, strict=True))
 
 
-def is_same_fingerprint(built: Sequence[int], expected: Sequence[int]) -> bool:
-    """Whether two fingerprints agree up to rounding."""
-    return len(built) == len(expected) and bool(np.allclose(built, expected, rtol=0, atol=TOLERANCE))
+def is_same_fingerprint(built: Sequence[int], expected: Sequence[int], rounded_tensors: int = 0) -> bool:
+    """Whether two fingerprints agree, if either side may hold `rounded_tensors` of its tensors in half precision.
+
+    The signs make the tensors' rounding errors independent, so their sum grows with the square root of their number.
+    """
+    tolerance = TOLERANCE + HALF_PRECISION_UNITS * math.sqrt(rounded_tensors)
+    return len(built) == len(expected) and bool(np.allclose(built, expected, rtol=0, atol=tolerance))
 
 
 def _sketch(name: str, values: Any) -> NDArray[np.float64]:

@@ -121,7 +121,7 @@ def _native_answer(
     recipe: NativeRecipe, request: dict[str, Any], tensors: OwnedArrays
 ) -> tuple[dict[str, Any], Arrays]:
     """A recipe.py whose task describes its torch module answers more requests than an app."""
-    recipe.task_module = request.get("module")
+    recipe.task_module, recipe.is_verified = request.get("module"), request.get("is_verified", False)
     data = request["data"] and Path(request["data"])
     if request.get("function"):
         if not request["function"].partition(":")[0].endswith(_LOOP_MODULES):

@@ -159,7 +159,12 @@ def _parameter_names(parameters: Sequence[Any]) -> list[str]:
 
 
 def base_fingerprint(model: Any, weights: Mapping[str, Any]) -> tuple[int, ...]:
-    """The fingerprint of a module's frozen parameters that are not among `weights`; empty if there are none.
+    """The fingerprint of `base_parameters`; empty if there are none."""
+    return sketch.fingerprint(base_parameters(model, weights).items())
+
+
+def base_parameters(model: Any, weights: Mapping[str, Any]) -> dict[str, Any]:
+    """A module's frozen parameters that are not among `weights`.
 
     Buffers and trainable parameters may differ between sites. Quantised parameters are left out, because devices round
     them differently: the embeddings and norms beside them identify a base model too.
@@ -168,18 +173,29 @@ def base_fingerprint(model: Any, weights: Mapping[str, Any]) -> tuple[int, ...]:
     sent = [*weights.values(), *(state[name] for name in weights if name in state)]
     places = {(one.data_ptr(), one.numel()) for one in sent if hasattr(one, "data_ptr") and is_dense(one)}
     frozen = ((name, one) for name, one in model.named_parameters() if not one.requires_grad and is_dense(one))
-    return sketch.fingerprint((name, one) for name, one in frozen if (one.data_ptr(), one.numel()) not in places)
+    return {name: one for name, one in frozen if (one.data_ptr(), one.numel()) not in places}
 
 
 def is_same_base(built: Sequence[int], expected: Sequence[int]) -> bool:
-    """Whether two results of `base_fingerprint` agree up to rounding."""
+    """Whether two results of `base_fingerprint` agree up to float32's rounding."""
     return sketch.is_same_fingerprint(built, expected)
 
 
-def require_same_base(built: Sequence[int], expected: Sequence[int]) -> None:
-    """Raise `Failure` unless `is_same_base`."""
-    if not is_same_base(built, expected):
+def require_same_base(built: Sequence[int], expected: Sequence[int], rounded_tensors: int = 0) -> None:
+    """Raise `Failure` unless `sketch.is_same_fingerprint`."""
+    if not sketch.is_same_fingerprint(built, expected, rounded_tensors):
         raise Failure(Fault.FROZEN, sketch.OTHER_FROZEN_WEIGHTS)
+
+
+def require_same_precision(built: Sequence[int], expected: Sequence[int]) -> None:
+    """Raise `Failure` unless `is_same_base`. A node with a rounded base would dispute other nodes' correct results."""
+    if not is_same_base(built, expected):
+        raise Failure(
+            Fault.FROZEN,
+            "The frozen weights differ slightly from the requester's, as in another dtype. That suits training, but "
+            "all nodes must get the same prototypes and validation losses: load the base model in the requester's "
+            "dtype.",
+        )
 
 
 def is_dense(value: Any) -> bool:

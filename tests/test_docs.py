@@ -28,6 +28,7 @@ COLUMNS = 100
 """Most of a line of prose."""
 
 MAX_README_WORDS = 1_100
+MAX_TUTORIAL_WORDS = 1_000
 
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 RECORD_LINK = re.compile(r"\[ADR (\d+)\]\((?:[\w./]*adr/)?(\d+)-")
@@ -209,6 +210,11 @@ def test_a_wrong_command_line_is_noticed(text: str, fault: str | None) -> None:
 
 def test_readme_stays_under_its_word_limit() -> None:
     assert len((ROOT / "README.md").read_text(encoding="utf-8").split()) <= MAX_README_WORDS
+
+
+@pytest.mark.parametrize("page", sorted((DOCS / "tutorials").glob("*.md")), ids=_name)
+def test_tutorial_stays_under_its_word_limit(page: Path) -> None:
+    assert len(page.read_text(encoding="utf-8").split()) <= MAX_TUTORIAL_WORDS
 
 
 def test_index_lists_every_page() -> None:

@@ -206,6 +206,9 @@ def choose_clusters(
 ) -> tuple[tuple[int, ...], ClusterHistory]:
     """Cluster the sites of a round. Cached, because one aggregation is checked, proposed, applied and settled.
 
+    `history.is_scale_free` holds in tasks with group models, the default. The fixed gaps of `_groups` serve the other
+    tasks, such as those with shrinkage or from before edition 9.
+
     Args:
         history: of the task's earlier rounds.
         accounts: the sites with an accepted update.

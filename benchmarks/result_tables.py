@@ -306,7 +306,7 @@ def rivals(*parts: str, folder: Path = TABLES) -> str:
         best = max((method for method in RIVALS if method != "local"), key=served.__getitem__)
         scores = (f"{served['default']:.1f}", f"{served[best]:.1f} {RIVALS[best]}", f"{served['local']:.1f}")
         rows.append((case.title, *scores, case.lead("served"), case.lead("result")))
-    return table(("accuracy, %", "default", "best rival", "alone", "lead", "lead of the result"), rows)
+    return table(("accuracy, %", "default", "best rival", "alone", "lead", "lead of the global model"), rows)
 
 
 def baseline_rates(*parts: str, folder: Path = TABLES) -> str:

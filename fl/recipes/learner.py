@@ -60,7 +60,7 @@ class RecipeLearner:
 
         def parse(response: dict[str, Any], trained: Arrays) -> tuple[Tensors, Metrics]:
             require_like(trained, piecewise(tensors), Fault.TENSORS)
-            return finite_tensors(trained), _metrics(response, needs_loss=False)
+            return finite_tensors(trained), _defined(_reported_metrics(response))
 
         return call(self.installation, Request("train", data, config, tensors), parse)
 
@@ -70,12 +70,9 @@ class RecipeLearner:
         return call(self.installation, request, lambda response, _: _metrics(response, needs_loss=True))
 
     def measure(self, tensors: Tensors, data: Path, config: RecipeConfig, *, is_optional: bool = True) -> Metrics:
-        """Like `evaluate`, with any metrics. If it is optional, there are none where the recipe does not evaluate.
-
-        Names such as `eval_loss`, which Hugging Face's `Trainer` returns, also count as `loss` and `accuracy`.
-        """
+        """Like `evaluate`, with any metrics. If it is optional, there are none where the recipe does not evaluate."""
         request = Request("evaluate", data, config, tensors, is_optional)
-        return call(self.installation, request, lambda response, _: with_standard_names(defined_metrics(response)))
+        return call(self.installation, request, lambda response, _: defined_metrics(response))
 
     def score(self, tensors: Tensors, data: Path, config: RecipeConfig) -> tuple[Metrics, int]:
         """`measure`, with the number of test samples; that is 0 if neither the recipe nor its owner tells.
@@ -236,6 +233,21 @@ def defined_metrics(response: dict[str, Any]) -> Metrics:
 
 
 def _metrics(response: dict[str, Any], *, needs_loss: bool) -> Metrics:
+    """Every caller's test metrics. Names such as a `Trainer`'s `eval_loss` also count as `loss` and `accuracy`."""
+    metrics = with_standard_names(_reported_metrics(response))
+    if needs_loss and "loss" not in metrics:
+        raise Failure(Fault.METRICS, f"Evaluation must report 'loss', but reported {sorted(metrics)}.")
+    if needs_loss and not math.isfinite(metrics["loss"]):
+        raise Failure(Fault.NOT_FINITE, f"The metric loss is {metrics['loss']}.")
+    return _defined(metrics)
+
+
+def _defined(metrics: Metrics) -> Metrics:
+    """A sound model can have undefined metrics in every round, such as the AUC at a site with one class."""
+    return {name: value for name, value in metrics.items() if math.isfinite(value)}
+
+
+def _reported_metrics(response: dict[str, Any]) -> Metrics:
     metrics = response.get("metrics")
     if not isinstance(metrics, dict) or len(metrics) > MAX_METRICS:
         raise Failure(Fault.METRICS, f"Return a dict of at most {MAX_METRICS} numbers.")
@@ -244,10 +256,6 @@ def _metrics(response: dict[str, Any], *, needs_loss: bool) -> Metrics:
             raise Failure(Fault.METRICS, f"The name {name!r} is not 1 to {MAX_METRIC_NAME} printable characters.")
         if not isinstance(value, float) or (name == "loss" and not math.isfinite(value)):
             raise Failure(Fault.NOT_FINITE, f"The metric {name} is {value}.")
-    # A sound model can have undefined metrics in every round, such as the AUC at a site with one class.
-    metrics = {name: value for name, value in metrics.items() if math.isfinite(value)}
-    if needs_loss and "loss" not in metrics:
-        raise Failure(Fault.METRICS, f"Evaluation must report 'loss', but reported {sorted(metrics)}.")
-    if not 0 <= metrics.get("accuracy", 0) <= 1:
+    if not 0 <= _defined(metrics).get("accuracy", 0) <= 1:
         raise Failure(Fault.METRICS, f"The accuracy is {metrics['accuracy']}: report a proportion from 0 to 1.")
     return metrics

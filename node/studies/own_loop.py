@@ -9,7 +9,6 @@ from bflnode.fl.recipes import RecipeConfig, RecipeError
 from bflnode.fl.recipes.declaration import logged_warnings
 from bflnode.fl.recipes.learner import recipe_learner
 from bflnode.fl.recipes.own_loop import LoopTrial, try_loop
-from bflnode.fl.recipes.runner.apps import with_standard_names
 from bflnode.fl.recipes.trial_steps import trial_device
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.config.home import Home
@@ -64,7 +63,7 @@ def require_usable(trial: LoopTrial, settings: TaskSettings, given: Collection[s
             raise SettingsError(f"`{setting}` needs the test metric {metric}, which is not reported: {_EVALUATE}")
     if not metrics:
         report(f"Warning: the sites will have no test scores, and serve their personalised models: {_EVALUATE}.")
-    elif with_standard_names(metrics).keys().isdisjoint({"loss", "accuracy"}):
+    elif metrics.keys().isdisjoint({"loss", "accuracy"}):
         report("Warning: `evaluate` returns neither `loss` nor `accuracy`, by which each site would choose its model.")
 
 

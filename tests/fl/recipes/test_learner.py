@@ -176,12 +176,18 @@ def test_an_undefined_metric_is_left_out(tmp_path, digits_file):
     assert list(learner.evaluate(ZEROS, digits_file, FIRST)) == ["loss", "error_rate"]
 
 
-def test_a_sites_scores_take_the_names_of_a_trainer_and_validation_does_not(tmp_path, digits_file):
+def test_every_evaluation_takes_the_names_of_a_trainer(tmp_path, digits_file):
     learner = learner_in(tmp_path, in_evaluate="metrics = {'eval_loss': 2.0, 'eval_accuracy': 0.5}")
     found = learner.measure(ZEROS, digits_file, FIRST)
     assert found == {"eval_loss": 2.0, "eval_accuracy": 0.5, "loss": 2.0, "accuracy": 0.5}
-    with pytest.raises(RecipeError):  # all versions must agree on a validation loss
-        learner.evaluate(ZEROS, digits_file, FIRST)
+    call = ZEROS, digits_file, FIRST
+    assert learner.evaluate(*call) == learner.score(*call)[0] == found
+    assert learner.loss(*call) == 2
+
+
+def test_a_trainers_loss_may_overflow_like_any_other(tmp_path, digits_file):
+    learner = learner_in(tmp_path, in_evaluate="metrics = {'eval_loss': np.nan}")
+    assert (learner.measure(ZEROS, digits_file, FIRST), learner.loss(ZEROS, digits_file, FIRST)) == ({}, np.inf)
 
 
 def test_a_recipe_that_skips_evaluation_gets_no_model_until_it_evaluates(tmp_path, digits_file, monkeypatch):

@@ -102,8 +102,8 @@ class Scored:
     def of(cls, outputs: Outputs, test: LabelledData) -> Self:
         """Score a model's outputs. The result holds no view of the dataset's file."""
         evaluation, units = evaluate_outputs(outputs, test), None if test.units is None else test.units.copy()
-        metrics = metrics_of(evaluation)
-        measured = Measured(metrics, len(test), sample_losses(outputs, test), units=units)
+        metrics, labels = metrics_of(evaluation), test.labels.copy() if test.classes == 2 else None
+        measured = Measured(metrics, len(test), sample_losses(outputs, test), units=units, binary_labels=labels)
         return cls(evaluation, Score(_calibration(outputs, test), **metrics), measured)
 
 

@@ -27,6 +27,7 @@ class Assessment:
         test_classes: the labels that occur in a classifier's test split.
         log_losses: a classifier's, one per sample.
         hits: whether a classifier predicted each sample correctly.
+        binary_labels: each sample's label, if the model has two classes.
     """
 
     metrics: Metrics
@@ -37,14 +38,15 @@ class Assessment:
     test_classes: frozenset[int] = frozenset()
     log_losses: NDArray[np.float64] | None = None
     hits: NDArray[np.bool_] | None = None
+    binary_labels: Labels | None = None
 
     @property
     def measured(self) -> Measured:
         """The input of `compare_with_alone`."""
         if self.errors is None or len(self.errors.losses) != self.samples:
-            return Measured(self.metrics)
+            return Measured(self.metrics, self.samples, units=self.units, has_own_metrics=True)
         losses = self.errors.losses if self.log_losses is None else self.log_losses
-        return Measured(self.metrics, self.samples, losses, self.hits, self.units)
+        return Measured(self.metrics, self.samples, losses, self.hits, self.units, self.binary_labels)
 
     @classmethod
     def of(cls, outputs: Outputs, dataset: Shard) -> Self:
@@ -63,7 +65,8 @@ class Assessment:
         is_useless = is_uninformative(logits, labels, np.log(rates.values).tolist())
         tested = frozenset(np.unique(labels).tolist())
         losses, hits = log_losses(logits, labels), logits.argmax(axis=1) == labels
-        return cls(metrics, len(labels), Errors.of(logits, labels), units, is_useless, tested, losses, hits)
+        binary = labels if logits.shape[1] == 2 else None
+        return cls(metrics, len(labels), Errors.of(logits, labels), units, is_useless, tested, losses, hits, binary)
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,9 @@ from .intervals import CONFIDENT
 from .metrics import metrics_of
 
 MIN_UNITS = 20
-"""With fewer test samples or persons, the standard error of a difference is itself too uncertain."""
+"""With fewer test samples or persons, the standard error of a difference is itself too uncertain.
+
+The rarer of two classes needs as many: its samples carry most of the variance of a difference in loss."""
 
 MIN_STANDARD_ERRORS = 0.84
 """The lead that changes the served model: a one-sided test at the 20 % level. Keeping a worse model costs more than a
@@ -30,9 +32,10 @@ NEGLIGIBLE = 0.01
 Outcome = Literal["better", "worse", "cannot tell"]
 """The federated model's result against the local-only one, by a two-sided test at the 5 % level."""
 
-Obstacle = Literal["", "few samples", "no losses", "repeated rows"]
+Obstacle = Literal["", "few samples", "no losses", "repeated rows", "rare class"]
 """Why no test was possible: fewer than `MIN_UNITS` samples or persons, only the metrics of the whole split, or test
-rows with copies in the training data."""
+rows with copies in the training data. With a `rare class`, the test still chooses the served model, but its interval
+is too narrow for `better` or `worse`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,10 +44,12 @@ class Measured:
 
     Attributes:
         metrics: of all these samples.
-        samples: their number; 0 if it is unknown, or if the metrics are a recipe's own and may mean anything.
+        samples: their number; 0 if it is unknown.
         losses: one per sample: the log loss, the squared error, or a recipe's own loss.
         hits: for a classifier, whether each sample was predicted correctly.
         units: each sample's person, if persons have several samples.
+        binary_labels: each sample's label, if the model has two classes.
+        has_own_metrics: the metrics are a recipe's own, so an `accuracy` need not be a proportion of the samples.
     """
 
     metrics: Mapping[str, float]
@@ -52,13 +57,16 @@ class Measured:
     losses: NDArray[np.float64] | None = field(default=None, repr=False)
     hits: NDArray[np.bool_] | None = field(default=None, repr=False)
     units: NDArray[Any] | None = field(default=None, repr=False)
+    binary_labels: NDArray[Any] | None = field(default=None, repr=False)
+    has_own_metrics: bool = False
 
     @classmethod
     def of(cls, outputs: NDArray[np.float64], data: LabelledData) -> Self:
         """From finite logits (samples, classes), or the predicted values (samples, 1) of a numeric target."""
         hits = outputs.argmax(axis=1) == data.labels if data.targets is None else None
         metrics = metrics_of(evaluate_outputs(outputs, data))
-        return cls(metrics, len(data), sample_losses(outputs, data), hits, data.units)
+        labels = data.labels if data.classes == 2 else None
+        return cls(metrics, len(data), sample_losses(outputs, data), hits, data.units, labels)
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +81,7 @@ class Verdict:
         alone: the local-only model's value.
         samples: the number of samples behind both values; 0 if it is unknown.
         difference: the federated model's lead in the metric's units, so positive is good for every metric.
-        margin: half the width of the difference's 95 % confidence interval; None with an `obstacle`.
+        margin: half the width of the difference's 95 % confidence interval; None if no test was possible.
         is_cross_validated: the samples include the training rows, each predicted by a fit without it.
     """
 
@@ -118,10 +126,27 @@ def compare_with_alone(
             differences. The global weights have learnt from the training rows, so `better` needs the test split alone.
     """
     if all_rows is not None:
-        found = compare_with_alone(*all_rows, model=model, round_number=round_number, is_table=is_table)
+        found = _paired_test(*all_rows, model, round_number, is_table=is_table)
         if found is not None and found.outcome != "better":
-            return replace(found, is_cross_validated=True)
-    has_accuracy = not is_table and federated.samples > 0 and (federated.losses is None or federated.hits is not None)
+            return _checked_for_rare_class(replace(found, is_cross_validated=True), all_rows[0])
+    found = _paired_test(federated, alone, model, round_number, is_table=is_table)
+    return None if found is None else _checked_for_rare_class(found, federated)
+
+
+def _checked_for_rare_class(found: Verdict, rows: Measured) -> Verdict:
+    """Withdraw an outcome by loss that rests on too few persons of one class. `favours_local` does not change."""
+    if found.obstacle or found.metric != "loss" or rows.binary_labels is None:
+        return found
+    persons = np.arange(rows.samples) if rows.units is None else rows.units
+    rarer = min(len(np.unique(persons[rows.binary_labels == label])) for label in (0, 1))
+    return found if rarer >= MIN_UNITS else replace(found, outcome="cannot tell", obstacle="rare class")
+
+
+def _paired_test(
+    federated: Measured, alone: Measured, model: str, round_number: int | None, *, is_table: bool
+) -> Verdict | None:
+    is_counted = federated.samples > 0 and not federated.has_own_metrics
+    has_accuracy = not is_table and is_counted and (federated.losses is None or federated.hits is not None)
     names = ("rmse", "loss") if is_table else ("accuracy", "loss") if has_accuracy else ("loss", "accuracy")
     if (metric := next((name for name in names if name in federated.metrics and name in alone.metrics), None)) is None:
         return None
@@ -152,6 +177,9 @@ def standard_error(gains: NDArray[np.float64], units: NDArray[Any] | None = None
 
 
 def _standard_error_of(metric: str, federated: Measured, alone: Measured) -> float | Obstacle:
+    if federated.has_own_metrics:
+        count = federated.samples if federated.units is None else len(np.unique(federated.units))
+        return "few samples" if 0 < count < MIN_UNITS else "no losses"
     if metric == "accuracy" and federated.samples:
         error = standard_error(_accuracy_gains(federated, alone), federated.units)
         # One more disagreement keeps a few unanimous samples from looking certain (Agresti and Min 2005).

@@ -145,7 +145,10 @@ def on_all_rows(
         loss = float(losses.mean())
         metrics = {"loss": loss} if train.targets is None else {"rmse": sqrt(loss), "loss": loss}
         persons = None if units is None or test.units is None else np.concatenate([test.units, units])
-        return Measured(metrics, len(losses), losses, units=persons)
+        labels = test.binary_labels
+        if labels is not None:
+            labels = np.concatenate([labels, *(held.labels for _, held in folds)])
+        return Measured(metrics, len(losses), losses, units=persons, binary_labels=labels)
 
     return extended(tested[0], validation_losses(fit_federated, folds)), extended(tested[1], alone)
 

@@ -20,7 +20,7 @@ from bflnode.fl.models.own_scores import as_logits, ends_in_probabilities, score
 from bflnode.fl.tensors.bundles import unbundled
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.own_data import evaluation_batches
-from bflnode.fl.train.own_site import OwnSite, Response, evaluate_model
+from bflnode.fl.train.own_site import OwnSite, Response, evaluate_model, own_loss_pass
 from bflnode.fl.train.prior import WithPrior, folded_tensors, with_prior
 
 from .constant_prediction import is_no_better_than_constant
@@ -58,10 +58,21 @@ def assess(site: OwnSite, tensors: Tensors, *, counts: Sequence[int]) -> Respons
         if site.network.head is None:
             losses = _sample_losses(site, tensors)
             verdict = {"is_uninformative": _is_uninformative(site, tensors, losses)}
-            return evaluate_model(site, tensors)[0] | verdict, arrays | {"losses": losses}
+            return evaluate_model(site, tensors)[0] | verdict, arrays | {"losses": losses} | _binary_labels(
+                site, tensors
+            )
         module = _module(site, tensors, counts).to(site.config.device)
         arrays |= {"logits": forward_in_batches(module, module, test.inputs), "labels": test.labels}
         return {"metrics": _own_metrics(site, module) if site.has_evaluate else {}}, arrays
+
+
+def _binary_labels(site: OwnSite, tensors: Tensors) -> dict[str, Any]:
+    """The test labels, if a model with its own loss has two classes."""
+    if (scores := site.network.scores) is None or scores.classes != 2:
+        return {}
+    module = site.network.with_tensors(tensors).to(site.config.device)
+    scored = own_loss_pass(module, site.data("test"), scores).scored if module.has_test_loss else None
+    return {} if scored is None else {"binary_labels": scored[1]}
 
 
 def _is_uninformative(site: OwnSite, tensors: Tensors, losses: Any) -> bool:

@@ -22,6 +22,7 @@ BASELINES = {
 
 _OBSTACLES = {
     "few samples": "No test is possible with fewer than 20 samples or persons.",
+    "rare class": "A verdict needs at least 20 samples or persons of the rarer class.",
     "no losses": "No test was possible, because only the totals of the whole test split were recorded.",
     "repeated rows": (
         "Test rows have copies in the training data, so both scores can be too good. Remove the repeated rows, and "
@@ -131,7 +132,7 @@ def verdict_text(found: Verdict, site: str = "This site") -> str:
     text = f"{headline}{_when(found)}: the {found['model']} model has {federated}, the local-only model {alone}"
     if samples := found["samples"]:
         text += f", on {samples} {'rows with cross-validation' if found['is_cross_validated'] else 'test samples'}"
-    if (margin := found["margin"]) is None:
+    if (margin := found["margin"]) is None or found["obstacle"]:
         return f"{text}. {_OBSTACLES[found['obstacle']]}"
     if found["outcome"] == "cannot tell":
         return f"{text}. These could only show a difference above {_amount(found, margin)}{_unit(found)}."
@@ -151,6 +152,8 @@ def brief_verdict(found: Verdict) -> str:
     """For a table's cell or a line of the log, such as `better, +13.8 ± 7.0 points`."""
     if is_withheld(found):
         return verdict_label(found)
+    if found["obstacle"] == "rare class":
+        return f"{verdict_label(found)}, rare class"
     return f"{verdict_label(found)}, {'no test' if found['margin'] is None else lead_text(found)}"
 
 
@@ -161,7 +164,7 @@ def verdict_label(found: Verdict) -> str:
 
 def lead_text(found: Verdict) -> str:
     """The federated model's lead with its interval, such as `+13.8 ± 7.0 points` or `-0.021 ± 0.013 in loss`."""
-    interval = "" if found["margin"] is None else f" ± {_amount(found, found['margin'])}"
+    interval = "" if found["margin"] is None or found["obstacle"] else f" ± {_amount(found, found['margin'])}"
     return (
         f"{'-' if found['difference'] < 0 else '+'}{_amount(found, abs(found['difference']))}{interval}{_unit(found)}"
     )

@@ -30,7 +30,7 @@ NEW_SPLIT_WARNING = (
 )
 
 UNSCORED_WARNING = (
-    "This site's models are not scored yet. Once they are, the site may switch to a clearly better model, which "
+    "This site's models are not scored yet. Once they are, the site may switch to a model that scores higher, which "
     "changes this result: repeat this once `bflnode model list` has the scores, or choose a model with --which."
 )
 
@@ -95,7 +95,7 @@ def choice_text(site: SiteModels) -> str:
     """Why the best model is not the default one."""
     found = site.get("verdict") if site["best"] == LOCAL_ONLY else None
     rival_kind = site["default"] if found is None else found["model"]
-    leads = f"The {model_name(site['best'])} leads the {model_name(rival_kind)}"
+    leads = f"The {model_name(site['best'])} scores higher than the {model_name(rival_kind)}"
     if found is not None and found["margin"] is not None:
         return f"{leads} in a paired test at the 20 % level, which is enough to serve it."
     if site.get("prefers_boosting") and site["best"] == LOCAL_ONLY:  # the choice of release 0.7

@@ -66,9 +66,10 @@ class Verdict(TypedDict):
     margin: float | None
     """Half the width of the difference's 95 % confidence interval; None if no test was possible."""
     outcome: Literal["better", "worse", "cannot tell"]
-    obstacle: Literal["", "few samples", "no losses", "repeated rows"]
+    obstacle: Literal["", "few samples", "no losses", "repeated rows", "rare class"]
     """Why no test was possible: fewer than 20 samples or persons, no losses per sample, or test rows with copies in
-    the training data."""
+    the training data. `rare class`: one of two classes has fewer than 20 persons, so `margin` can be too small, and
+    only chooses the served model."""
     task_steps: NotRequired[int]
     """This site's optimiser steps in the task. Absent for tables, private tasks and a recipe's own loop."""
     baseline_steps: NotRequired[int]
@@ -114,7 +115,7 @@ class SiteModels(TypedDict):
     has_group_model: NotRequired[bool]
     """The site's shared model is that of its group, and the global model is another one."""
     default: str
-    """The kind of model that is served unless another is clearly better."""
+    """The kind of model that is served unless another scores higher."""
     best: str
     served: str
     """`best` for a task from edition 7 on, otherwise `default`."""

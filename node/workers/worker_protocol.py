@@ -662,7 +662,7 @@ class SiteScoreJob:
     """Score a site's models on its test data, and choose one.
 
     Attributes:
-        default: the kind that is chosen unless another is clearly better.
+        default: the kind that is chosen unless another scores higher.
         baseline_path: if given, the local-only model is first fitted into this file.
         boosts_small_sites: as in `TaskProfile`.
         checks_labels: whether the site's labels are tested against the global model of a built-in classifier.

@@ -152,7 +152,7 @@ def model_predict(
     INPUT is a table, an image, a folder or archive of images, or an .npz file whose array `inputs` has the shape
     (samples, channels, height, width). For a text model it is a sentence, a table, or a .txt file with one text per
     line. By default this uses the personalised model; after a task of edition 7 or later, the global or local-only
-    model instead if that is clearly better on the site's test data.
+    model instead if that scores higher on the site's test data.
 
     A table needs no target column, and is read with the column mapping of this node's dataset, or of the --model file.
     Each prediction lists the features that support it most: "pain 4 (x3.1)" means that the odds of the class are 3.1

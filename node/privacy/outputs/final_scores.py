@@ -119,7 +119,7 @@ class SiteFiles:
 
     @property
     def default(self) -> str:
-        """The kind of model that the site predicts with unless another is clearly better."""
+        """The kind of model that the site predicts with unless another scores higher."""
         profile = profile_of(self.part.task)
         if profile.personalisation is Personalisation.NONE:
             return GLOBAL if self.part.received == self.part.result else SHARED

@@ -48,6 +48,11 @@ def test_the_baseline_is_better_only_if_it_beats_both_other_models(outputs, bett
     assert (found.better_alone, found.is_significant) == (better, is_significant)
 
 
+def test_a_round_has_no_verdict_on_a_rare_class():
+    rare = replace(TEST, labels=(np.arange(1000) < 19).astype(np.int64))
+    assert compare(rare, CONSTANT, None, TRUE).verdict.obstacle == "rare class"
+
+
 def test_many_rows_of_few_persons_prove_nothing():
     few = replace(TEST, units=np.arange(1000, dtype=np.uint64) % np.uint64(5))
     assert not compare(few, CONSTANT, None, TRUE).is_significant

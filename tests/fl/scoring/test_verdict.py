@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 from scipy.stats import sem
 
+from bflnode.fl.scoring.site_scores import Assessment
 from bflnode.fl.scoring.verdict import Measured, compare_with_alone
 
 
@@ -98,3 +99,35 @@ def test_whole_splits_choose_the_served_model_but_prove_nothing(loss, favours_lo
     assert (found.metric, found.outcome, found.obstacle) == ("loss", "cannot tell", "no losses")
     assert found.favours_local == favours_local
     assert judge(Measured({"bleu": 1.0}), Measured({"bleu": 2.0}), is_table=False) is None
+
+
+def with_labels(models, labels, **more):
+    return tuple(replace(one, binary_labels=labels, **more) for one in models)
+
+
+@pytest.mark.parametrize("standard_errors", [-9, -1, 9])
+@pytest.mark.parametrize(("events", "is_rare"), [(0, True), (19, True), (20, False), (80, False), (81, True)])
+def test_a_rare_class_withdraws_the_outcome_and_keeps_the_served_model(standard_errors, events, is_rare):
+    plain = judge(*pair(standard_errors))
+    found = judge(*with_labels(pair(standard_errors), np.arange(100) < events))
+    assert found == (replace(plain, outcome="cannot tell", obstacle="rare class") if is_rare else plain)
+    assert found.favours_local == plain.favours_local
+
+
+def test_the_rarer_class_is_counted_in_persons_and_not_for_an_accuracy():
+    rows = np.arange(100)
+    assert judge(*with_labels(pair(-9), rows < 57, units=rows // 3)).obstacle == "rare class"
+    assert judge(*with_labels(map(by_hits, (rows > 30, rows > 0)), rows < 3), is_table=False).outcome == "worse"
+
+
+def test_a_rare_class_does_not_let_training_rows_speak_for_the_federated_model():
+    rare = np.arange(100) < 5
+    assert judge(*with_labels(pair(-1), rare), all_rows=with_labels(pair(9), rare)).favours_local
+
+
+@pytest.mark.parametrize("names", [("loss", "accuracy"), ("accuracy",)])
+@pytest.mark.parametrize(("samples", "obstacle"), [(19, "few samples"), (20, "no losses"), (0, "no losses")])
+def test_an_own_evaluate_needs_20_samples_to_change_the_served_model(names, samples, obstacle):
+    models = {"loss": 2.0, "accuracy": 0.1}, {"loss": 1.0, "accuracy": 0.9}
+    found = judge(*(Assessment({name: one[name] for name in names}, samples).measured for one in models), False)
+    assert (found.metric, found.obstacle, found.favours_local) == (names[0], obstacle, obstacle == "no losses")

@@ -45,3 +45,8 @@ def test_a_classifier_must_beat_the_class_rates(tmp_path, sign, expected):
 )
 def test_there_is_no_verdict_without_evidence(tmp_path, data, loss):
     assert is_uninformative(Task(tmp_path, lambda: line(0.5, 9.0), data, loss=loss)) is False
+
+
+def test_an_own_loss_on_two_classes_gives_the_verdict_its_labels(tmp_path):
+    task = Task(tmp_path, lambda: nn.Linear(4, 2), (X, Y), loss=functional.cross_entropy)
+    assert task.call("serving.own_calls:assess", task.weights, counts=())[1]["binary_labels"].tolist() == Y.tolist()

@@ -13,6 +13,8 @@ from bflnode.fl.scoring.label_check import MIN_SAMPLES, LabelCheck
 from bflnode.fl.serving import baseline
 from bflnode.fl.sums.local import local_only
 from bflnode.fl.tensors.weights import serialize, table_of
+from bflnode.node.api.comparison_text import brief_verdict, verdict_text
+from bflnode.node.state.verdicts import final_verdict
 from bflnode.node.workers.scoring_jobs import run_label_check, run_site_scores
 from bflnode.node.workers.worker_protocol import Candidate, JointModel, LabelJob, RecipeRun, SiteScoreJob
 from tests.fl.recipes.tiny import tiny_spec
@@ -73,6 +75,19 @@ def test_the_local_model_is_compared_with_the_global_one_where_that_is_better_th
     assert (found.best, found.verdict.model, found.verdict.outcome) == ("global", "global", "better")
 
 
+def test_a_site_with_few_events_is_told_why_it_has_no_verdict(tmp_path):
+    rows = rows_of(400, 0, interacts=False)
+    chosen = rows.take(np.concatenate([np.flatnonzero(rows.labels == 0)[:100], np.flatnonzero(rows.labels)[:10]]))
+    train, test = (chosen.take(np.arange(first, 110, 2)) for first in (0, 1))
+
+    found = scores_of(tmp_path, train, test)
+
+    assert (found.verdict.samples, found.verdict.is_cross_validated) == (110, True)
+    shown = final_verdict(found, "personalised", is_table=True)
+    assert verdict_text(shown).endswith("A verdict needs at least 20 samples or persons of the rarer class.")
+    assert brief_verdict(shown) == "cannot tell, rare class"
+
+
 TOKENS_RECIPE = """
 import numpy as np
 
@@ -87,7 +102,7 @@ def train(model, data, config):
 
 def evaluate(model, data, config):
     assert len(data) == 100, "the split was cut"
-    return {"loss": model["weight"].item()}
+    return {"eval_loss": model["weight"].item()}
 """
 
 

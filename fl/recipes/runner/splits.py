@@ -7,7 +7,6 @@ generators are therefore saved, and continue after a restart and in an experimen
 import hashlib
 import json
 import os
-import pkgutil
 import random
 import sys
 from collections import deque
@@ -36,6 +35,9 @@ MAX_OBJECTS = 20_000
 
 MAX_DEPTH = 3
 """Levels of containers that are compared: enough for a loader with a list of (input, label)."""
+
+COMMIT_DIGITS = 40
+"""Of a git commit, which names a hub dataset's version in the cache. The hash of a local dataset has 16 or 64."""
 
 _loaded: "WeakKeyDictionary[Split, list[Any]]" = WeakKeyDictionary()
 """The own generators of each split in this process."""
@@ -134,11 +136,15 @@ def _move_dataset_cache(folder: Path, datasets: Any) -> None:
     if "datasets.arrow_dataset" not in sys.modules:  # the recipe's own module of that name
         return
     folder.mkdir(exist_ok=True)
-    local = {"downloads", *(one.name for one in pkgutil.iter_modules(datasets.packaged_modules.__path__))}
-    with suppress(OSError):  # datasets from the hub stay available offline
-        for cached in Path(datasets.config.HF_DATASETS_CACHE).absolute().iterdir():
-            if cached.is_dir() and cached.name not in local:
-                (folder / cached.name).symlink_to(cached)
+    # Downloaded versions of hub datasets stay available offline: [OWNER___]NAME/CONFIG/VERSION/COMMIT. A link to NAME
+    # would also receive the rows of a local folder of that name.
+    cache = Path(datasets.config.HF_DATASETS_CACHE).absolute()
+    with suppress(OSError):
+        for cached in {*cache.glob("*___*/*/*/*/"), *cache.glob("*/*/*/" + "[0-9a-f]" * COMMIT_DIGITS)}:
+            link = folder / cached.relative_to(cache)
+            if cached.is_dir() and not link.is_relative_to(folder / "downloads"):
+                link.parent.mkdir(parents=True, exist_ok=True)
+                link.symlink_to(cached)
     datasets.config.HF_DATASETS_CACHE = folder
     datasets.config.DOWNLOADED_DATASETS_PATH = folder / "downloads"
     datasets.config.EXTRACTED_DATASETS_PATH = folder / "downloads" / "extracted"

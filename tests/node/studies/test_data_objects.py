@@ -125,15 +125,20 @@ def load_data(path, split):
     def lines():
         yield from ({"text": line} for line in (path / "notes.txt").read_text().split())
     saved = datasets.load_from_disk(path / "saved").map(lambda row: {"text": row["text"].upper()})
-    assert (datasets.config.HF_DATASETS_CACHE / "stanfordnlp___imdb" / "rows.arrow").exists()
+    assert len(datasets.load_dataset(str(path / "reviews"), split="train")) == 1
+    for name in ("stanfordnlp___imdb", "reviews"):
+        assert (datasets.config.HF_DATASETS_CACHE / name / "default/0.0.0" / ("a" * 40) / "rows.arrow").exists()
     return datasets.concatenate_datasets([datasets.Dataset.from_generator(lines), saved])
 """
 
 
 @pytest.mark.slow
 def test_the_caches_of_load_data_end_with_its_process(tmp_path, monkeypatch):
-    data = write_files(tmp_path / "data", {"notes.txt": "first second"})
-    write_files(tmp_path, {"huggingface/datasets/stanfordnlp___imdb/rows.arrow": "", "temporary/empty": ""})
+    data = write_files(tmp_path / "data", {"notes.txt": "first second", "reviews/train.txt": "fourth"})
+    hub = [
+        f"huggingface/datasets/{one}/default/0.0.0/{'a' * 40}/rows.arrow" for one in ("stanfordnlp___imdb", "reviews")
+    ]
+    write_files(tmp_path, dict.fromkeys([*hub, "temporary/empty"], ""))
     monkeypatch.setenv("TMPDIR", str(tmp_path / "temporary"))
     monkeypatch.setattr("tempfile.tempdir", os.environ["TMPDIR"])
     Dataset.from_dict({"text": ["third"]}).save_to_disk(data / "saved")
@@ -146,7 +151,8 @@ def test_the_caches_of_load_data_end_with_its_process(tmp_path, monkeypatch):
         stop_processes()
 
     assert (files_with(tmp_path, "second"), files_with(tmp_path, "THIRD")) == (["notes.txt"], [])
-    assert (tmp_path / "huggingface/datasets/stanfordnlp___imdb/rows.arrow").exists()
+    assert files_with(tmp_path, "fourth") == ["train.txt"]
+    assert all((tmp_path / file).exists() for file in hub)
 
 
 @pytest.mark.parametrize("function", ["train", "evaluate"])

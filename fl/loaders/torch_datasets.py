@@ -55,7 +55,8 @@ def read_dataset(dataset: Any, seed: int) -> list[Any]:
         if any(_record(dataset, index) != first_reads[index] for index in repeated):
             _log.warning(
                 "the Dataset has a random transform, but the sites store one draw of each sample, for training and "
-                'testing. To augment in every epoch, move the transform into `step`, or use "folder:PATH" and load_data'
+                "testing. To augment in every epoch, apply the transform in your own `train`, or else in `step`; or "
+                'give each site "folder:PATH", and use load_data'
             )
     return samples
 
@@ -76,7 +77,14 @@ def declared_classes(dataset: Any) -> tuple[str, ...]:
 
 
 def _record(dataset: Any, index: int) -> bytes:
-    sample = dataset[index]  # an error in the user's code keeps its traceback
+    try:
+        sample = dataset[index]
+    except Exception as error:  # an error in the user's code keeps its type and traceback
+        error.add_note(
+            f"bflnode was copying sample {index} for a site. If the dataset can be read only during training, build "
+            'it in load_data(path, split), and give each site "folder:PATH"'
+        )
+        raise
     try:
         return encode_sample(sample)
     except ValueError as error:

@@ -303,7 +303,8 @@ class Delivery:
                 self._warn(f'the {site["best"]} model is clearly better at this site: give which="{site["best"]}"')
             found = {**found, "site": {**site, "served": site["default"], "warnings": []}}
         with open_predictor(home, found, None, None, self._report) as predictor:
-            if warning := predictor.absent_classes_warning("without a site"):
+            rates = ', class_rates="equal"' if complete_description(found, ()).class_rates is not None else ""
+            if warning := predictor.absent_classes_warning(f'model(which="{GLOBAL}"{rates})'):
                 self._warn(warning)
             return predictor.personalised_file(content)
 

@@ -129,6 +129,15 @@ def test_a_random_transform_is_reported_and_drawn_from_the_seed(caplog):
     assert "random transform" in caplog.text
 
 
+def test_a_dataset_that_fails_while_it_is_copied_names_load_data():
+    class Unprepared(TensorDataset):
+        def __getitem__(self, index):
+            return self.negatives[index]
+
+    with pytest.raises(AttributeError, match="build it in load_data"):
+        load_memory(Unprepared(X))
+
+
 def test_trees_have_fingerprints_and_a_keyed_split_and_fit_no_built_in_model():
     whole, part, other = (load_memory(data) for data in ((IDS, Y), (IDS[20:], Y[20:]), (-IDS, Y)))
     own = fingerprints(whole, b"key")

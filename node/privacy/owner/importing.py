@@ -1,5 +1,6 @@
 """The privacy rules of an import: inherited restrictions, withdrawals and warnings about earlier releases."""
 
+import shlex
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -112,6 +113,12 @@ def _pinned_versions(store: DatasetStore, context: Context) -> set[str]:
 
 def _earlier_form_warnings(name: str, given: Shard, saved: Filtered) -> list[str]:
     """The consequences of storing a table in the form of version 0.8, which a pinned version requires."""
+    if given.text_column and not saved.shard.text_column:
+        return [
+            f"dataset {name} is stored as version 0.8 stored it, because a task depends on that content, so it does "
+            f"not record its text column. Predict with --text {shlex.quote(given.text_column)}, or add the dataset "
+            "again after the task and its personalisation have ended"
+        ]
     if given.train.mapped_cells is None or saved.shard.train.mapped_cells is not None:
         return []
     quotes = "may quote people who have withdrawn, and " if saved.rows else ""

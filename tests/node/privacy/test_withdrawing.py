@@ -26,6 +26,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.commands.datasets import data_withdraw
 from bflnode.node.config.home import Home, HomeError, write_seed
 from bflnode.node.privacy.accounting.recovery import recover
+from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
@@ -33,6 +34,7 @@ from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.datasets.withdrawing import withdraw
 from bflnode.node.privacy.outputs.pending_personalisation import PendingPersonalisation, discard_pending, store_pending
 from bflnode.node.privacy.outputs.personal_models import keep_personal_model
+from bflnode.node.privacy.owner import importing
 from bflnode.node.privacy.owner.enrolment import Consent, approve
 from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.privacy.policy import PolicyError
@@ -436,10 +438,12 @@ def test_an_older_dataset_is_restored_with_the_version_that_a_pending_personalis
     assert b"Lyon" not in store.load("old").answers
 
 
-def test_an_older_text_dataset_keeps_its_pinned_version(owner):
+def test_an_older_text_dataset_keeps_its_pinned_version(owner, monkeypatch):
     store, shard = owner.store, shard_of(owner.file(people()), schema("age"), "code")
     store.add("old", shard)
     version = store.version("old")
     for pinned in ("another version", version):
-        store.save("old", replace(shard, text_column="note"), store.policy("old"), pinned=[pinned])
+        monkeypatch.setattr(importing, "_pinned_versions", lambda *_, pinned=pinned: {pinned})
+        stored = importing.store_dataset(store, Context(), "old", replace(shard, text_column="note"))
+        assert ("Predict with --text note" in str(stored.warnings)) == (pinned == version)
         assert (store.version("old") == version) == (pinned == version)

@@ -90,6 +90,7 @@ class ArrayForm:
         train_loader: None unless the training data came in a `DataLoader`.
         test_loader: likewise for the test data.
         hugging_face: None unless the samples are the rows of such a `Dataset`.
+        label_names: the names of the target's `ClassLabel`, unless `hugging_face` has them.
     """
 
     sample_shape: tuple[int, ...] = ()
@@ -99,6 +100,15 @@ class ArrayForm:
     train_loader: LoaderForm | None = None
     test_loader: LoaderForm | None = None
     hugging_face: HuggingFaceForm | None = None
+    label_names: tuple[str, ...] | None = None
+
+    @property
+    def class_label_names(self) -> tuple[str, ...]:
+        """The names of the target's `ClassLabel`, if any. Its labels are stored as numbers, and matched per task."""
+        if self.label_names or self.hugging_face is None:
+            return self.label_names or ()
+        feature = json.loads(self.hugging_face.features).get(self.hugging_face.target, {})
+        return tuple(feature["names"]) if "_type" in feature and feature["_type"] == "ClassLabel" else ()
 
     def to_bytes(self) -> bytes:
         """As JSON."""
@@ -112,6 +122,8 @@ class ArrayForm:
             loaders = {name: LoaderForm(**fields[name]) for name in ("train_loader", "test_loader") if name in fields}
             if "hugging_face" in fields:
                 fields["hugging_face"] = HuggingFaceForm(**fields["hugging_face"])
+            if "label_names" in fields:
+                fields["label_names"] = tuple(map(str, fields["label_names"]))
             return cls(**fields | loaders | {"sample_shape": tuple(map(int, fields["sample_shape"]))})
         except (TypeError, KeyError, OverflowError, RecursionError) as error:
             raise ValueError("the form of the arrays is malformed") from error

@@ -27,14 +27,15 @@ class SampleSplit:
         if self.data.trees is None:
             return self._with_label_axis(index)
         if self.data.form is not None and self.data.form.hugging_face is not None:
-            return self._hugging_face_rows[int(index)]
+            return self.hugging_face_rows[int(index)]
         try:
             return decode_sample(self.data.trees[index], int(self.data.labels[index]))
         except ValueError as error:
             raise DatasetError(f"sample {index} is damaged: add the dataset again") from error
 
     @cached_property
-    def _hugging_face_rows(self) -> Any:
+    def hugging_face_rows(self) -> Any:
+        """The `datasets.Dataset`, if the samples were stored as one."""
         from .hugging_face import restored_dataset  # imports pyarrow
 
         return restored_dataset(self.data)

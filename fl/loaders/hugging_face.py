@@ -119,23 +119,6 @@ def read_rows(dataset: Any, unit: str) -> tuple[HuggingFaceRows, Units | None]:
     return HuggingFaceRows(form, table), units
 
 
-def warn_of_other_classes(sites: Mapping[str, HuggingFaceRows]) -> None:
-    """Each site keeps its features, although `class_encode_column` numbers only the classes that it finds."""
-    first: dict[str, tuple[str, Any]] = {}
-    for site, rows in sites.items():
-        for column, feature in json.loads(rows.form.features).items():
-            if feature.get("_type") == "ClassLabel":
-                earlier, names = first.setdefault(column, (site, feature["names"]))
-                if any(one != other for one, other in zip(names, feature["names"], strict=False)):
-                    _log.warning(
-                        "sites %s and %s give the numbers in %r different class names: encode that column with one "
-                        "ClassLabel for all sites",
-                        earlier,
-                        site,
-                        column,
-                    )
-
-
 def _format(dataset: Any, unit: str) -> dict[str, Any] | None:
     """The arguments of `set_format` as JSON values; None if they have no such form. Each site has its own device."""
     given = dataset.format

@@ -6,12 +6,14 @@ on. Other data is stored sample by sample, in `LabelledData.trees`, for the user
 
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.data.class_labels import conflicting_columns, target_class_names, with_common_labels
 from bflnode.fl.data.sample_trees import (
     NUMBER_KINDS,
     TARGET_NAMES,
@@ -26,9 +28,10 @@ from bflnode.fl.data.sample_trees import (
 )
 from bflnode.fl.data.samples import MAX_CLASS_NAME, DatasetError, LabelledData, Shard, content_digest, numbered_classes
 from bflnode.fl.models.architectures import MAX_CLASSES
+from bflnode.fl.support.seeding import seeded
 
 from .arrays import Classes, as_array, classification_data, fits_built_in, input_array, is_pandas, read_classes
-from .hugging_face import HuggingFaceRows, plain_dataset, read_rows, warn_of_other_classes
+from .hugging_face import HuggingFaceRows, plain_dataset, read_rows
 from .memory_units import Units, columns_without_unit, samples_without_unit
 from .options import split_off_tests
 from .own_split import SPLIT_FORM, explicit_shard, own_split
@@ -56,6 +59,7 @@ class MemoryData:
         test_loader: likewise for the test data.
         sampling_weights: each sample's weight in the training loader's sampler, if it has any.
         rows: None unless the samples are those of a Hugging Face `Dataset`, and are stored as one.
+        label_names: the names of the Hugging Face `ClassLabel` that the targets come from, if any.
     """
 
     count: int
@@ -72,6 +76,7 @@ class MemoryData:
     test_loader: LoaderForm | None = None
     sampling_weights: NDArray[np.float64] | None = None
     rows: HuggingFaceRows | None = None
+    label_names: tuple[str, ...] = ()
 
     def to_shard(self, seed: int) -> Shard:
         """With the program's own train/test split, or else a seeded one; raises `DatasetError`."""
@@ -81,9 +86,12 @@ class MemoryData:
         else:
             data = classification_data(self.inputs, self.targets, classes)
         kept = np.flatnonzero(classes.is_labelled)
+        form = data.form or ArrayForm()
+        if self.label_names and data.trees is not None and not form.class_label_names:
+            form = replace(form, label_names=self.label_names)
         data = replace(
             data,
-            form=replace(data.form or ArrayForm(), train_loader=self.train_loader, test_loader=self.test_loader),
+            form=replace(form, train_loader=self.train_loader, test_loader=self.test_loader),
             units=None if self.units is None else self.units[kept],
             sampling_weights=None if self.sampling_weights is None else self.sampling_weights[kept],
         )
@@ -100,17 +108,50 @@ def load_memory(data: Any, seed: int = 0, unit: str = "") -> Shard:
 
 def read_memory(data: Any, seed: int, unit: str = "") -> MemoryData:
     """One dataset, or the two of `own_split`. `unit` names the person's column. Raises `DatasetError`."""
-    halves = own_split(data)
-    if halves:
-        found = _joined(_read_part(halves[0], seed, unit), _read_part(halves[1], seed, unit, "test"))
-    else:
-        found = _read_part(data, seed, unit)
+    with seeded(seed):  # a transform may be random
+        splits = with_common_labels(_splits(data), is_one_site=True)
+        names = [one for part in splits.values() for one in target_class_names(part)]
+    if len(set(names)) > 1:
+        _log.warning(
+            "the parts of the data have no class name in common, so classes are matched by position: if they are "
+            "different classes, call align_labels_with_mapping with one mapping for all"
+        )
+    found = _read_part(splits["train"], seed, unit)
+    if "test" in splits:
+        found = _joined(found, _read_part(splits["test"], seed, unit, "test"))
+    found = replace(found, label_names=names[0] if names else ())
     classes = _classes(found.targets) if found.rows is None else _row_classes(found.targets)
     if classes is None:
         return found
     if classes.names == numbered_classes(len(classes.names)) and len(found.declared) >= len(classes.names):
         classes = replace(classes, names=found.declared)
     return replace(found, classes=classes)
+
+
+def with_common_class_labels(sites: Mapping[str, Any], seed: int) -> dict[str, Any]:
+    """The sites' data for `read_memory`, in which a Hugging Face class name has the same number everywhere."""
+    parts: dict[tuple[str, str], Any] = {}
+    for site, data in sites.items():
+        with suppress(DatasetError):  # `read_memory` reports it
+            parts |= {(site, split): part for split, part in _splits(data).items()}
+    with seeded(seed):
+        parts = with_common_labels(parts, is_one_site=False)
+    for column in conflicting_columns(parts.values()):
+        _log.warning(
+            "the sites or splits number the classes of %r differently, and only a target is renumbered: if your code "
+            "uses those numbers, call align_labels_with_mapping with one mapping for all",
+            column,
+        )
+    return {
+        site: {split: parts[site, split] for split in ("train", "test")}
+        if (site, "test") in parts
+        else parts.get((site, "train"), data)
+        for site, data in sites.items()
+    }
+
+
+def _splits(data: Any) -> dict[str, Any]:
+    return dict(zip(("train", "test"), own_split(data) or (data,), strict=False))
 
 
 def _read_loader(data: Any, seed: int, unit: str, split: str) -> MemoryData:
@@ -234,7 +275,6 @@ def in_common_form(sites: Mapping[str, MemoryData]) -> dict[str, MemoryData]:
         first_site, columns = next(iter(named.items()))
         for name in (name for name in named if named[name] != columns):
             _log.warning("sites %s and %s differ in their columns, which are matched by position", first_site, name)
-    warn_of_other_classes({name: part.rows for name, part in sites.items() if part.rows})
     if any(part.classes is None for part in parts):
         parts = [replace(part, classes=None) for part in parts]
     elif any(part.inputs is None for part in parts):

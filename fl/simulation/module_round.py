@@ -1,8 +1,10 @@
 """Simulated clients of a recipe without `train`. Its module runs in this process, so that every method can train it."""
 
+import logging
 import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cache
 from math import isfinite, nan
 from pathlib import Path
 from types import ModuleType
@@ -38,6 +40,12 @@ EXPLAINED_ERRORS = (DatasetError, MethodError, OwnModelError, TrainingError, tor
 """These need no hint that they come from a recipe."""
 
 
+@cache
+def _warn_once(text: str) -> None:
+    """Each client's dataset is loaded again in every round."""
+    logging.getLogger(__name__).warning("%s", text)
+
+
 @dataclass(frozen=True)
 class LoadedModule:
     """An imported recipe with the task's values for its settings, and its network.
@@ -63,7 +71,7 @@ class LoadedModule:
         seed_all(0)
         config = Config(0, 0, 0, 0.0, 0, "cpu", path, {}, settings=dict(self.settings))
         with running(self.code, *EXPLAINED_ERRORS):
-            return with_model_labels(with_settings(self.code.load_data, config, path, split), self.network)
+            return with_model_labels(with_settings(self.code.load_data, config, path, split), self.network, _warn_once)
 
     def labelled(self, path: Path, split: str) -> LazyData:
         """A dataset's split with its labels, which are collected only once."""

@@ -2,7 +2,6 @@
 
 import io
 import json
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +10,7 @@ import torch
 from numpy.typing import NDArray
 from torch.utils.data import TensorDataset
 
-from bflnode.fl.data.class_names import number_of
+from bflnode.fl.data.class_matching import with_classes
 from bflnode.fl.data.samples import (
     DatasetError,
     LabelledData,
@@ -121,10 +120,4 @@ def _with_class_names(data: LabelledData, names: tuple[str, ...]) -> LabelledDat
     """A site numbers only the classes that it has, so its labels are renumbered by name."""
     if not names or data.targets is not None or data.class_names in (names, numbered_classes(data.classes)):
         return data
-    numbers = [number_of(name, names) for name in data.class_names]
-    if unknown := [data.class_names[label] for label in np.unique(data.labels) if numbers[label] is None]:
-        raise DatasetError(
-            f"the dataset has the class {unknown[0]!r}, but the task has {list(names)}: rename or remove that class, "
-            "or publish the task with the classes of all sites"
-        )
-    return replace(data, labels=np.array([one or 0 for one in numbers], np.int64)[data.labels], class_names=names)
+    return with_classes(data, data.class_names, names)

@@ -1,42 +1,78 @@
-"""Renumbers a `Dataset`'s labels by class name: `ImageFolder` numbers only the folders that it finds. Imports torch."""
+"""Gives a recipe's `Dataset` the task's class numbers, by the rule of `class_matching`. Imports torch."""
 
 import copy
-from collections.abc import Mapping
+import logging
+from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import torch
-from torch.utils.data import ConcatDataset, DataLoader, Dataset, Subset
+from torch.utils.data import Dataset
 
-from bflnode.fl.data.samples import numbered_classes
-from bflnode.fl.data.user_loaders import with_dataset
+from bflnode.fl.data.class_labels import class_column
+from bflnode.fl.data.class_matching import (
+    class_numbers,
+    has_same_numbers,
+    is_matched_by_position,
+    map_datasets,
+    with_classes,
+)
+from bflnode.fl.data.samples import DatasetError, Labels, numbered_classes
+from bflnode.fl.data.stored_samples import SampleSplit
 from bflnode.fl.models.own_batches import TARGET_NAMES
 from bflnode.fl.models.own_network import OwnModelError, OwnNetwork
 
-from .own_data import LazyInputs
+from .own_data import LazyInputs, listed_labels
 
 _FIXED_NUMBERING = ("torchvision.datasets.mnist", "torchvision.datasets.cifar", "torchvision.datasets.stl10")
 """Their labels are stored in the files, and so mean the same at every site."""
 
 _OPT_OUT = "or set the dataset's `classes = None` if its labels already mean the same at every site"
 
+# These reach the node's log, so they quote no names from the data.
+_NO_CLASSES = (
+    "the task names no classes, so the dataset keeps its own class numbers: unless all sites and splits have the same "
+    "classes in the same order, list them in CLASSES (`classes=` in bflnode.studies)"
+)
+_OTHER_NAMES = (
+    "none of the dataset's class names is in CLASSES, so classes are matched by position: unless their order is the "
+    "same, use the dataset's names in CLASSES"
+)
+_OWN_NUMBERS = (
+    "the dataset's class names differ from CLASSES, but bflnode cannot renumber its targets: make sure that your code "
+    "numbers each by CLASSES.index(name)"
+)
 
-def with_model_labels(dataset: Any, network: OwnNetwork) -> Any:
-    """A result of `load_data` whose labels index the recipe's `CLASSES`; raises `OwnModelError`.
+_log = logging.getLogger(__name__)
 
-    Without `CLASSES`, the dataset's class names must be numbers, which become the labels.
+
+def with_model_labels(dataset: Any, network: OwnNetwork, warn: Callable[[str], None] = _log.info) -> Any:
+    """A dataset for bflnode's training loop, whose labels index the recipe's `CLASSES`; raises `OwnModelError`.
+
+    Without `CLASSES`, the names in a dataset's `classes` must be numbers, which become the labels.
     """
-    if isinstance(dataset, DataLoader):
-        return with_dataset(dataset, with_model_labels(dataset.dataset, network))
-    if hasattr(dataset, "classes"):
-        return _by_name(dataset, network)
-    if isinstance(dataset, Subset):
-        dataset = copy.copy(dataset)
-        dataset.dataset = with_model_labels(dataset.dataset, network)
-    elif isinstance(dataset, ConcatDataset):
-        dataset = copy.copy(dataset)
-        dataset.datasets = [with_model_labels(part, network) for part in dataset.datasets]
-    return dataset
+
+    def convert(part: Any, used: Labels | None) -> Any:
+        if hasattr(part, "classes"):
+            return _by_name(part, network)
+        return _by_class_label(part, used, network.label_names, warn)
+
+    try:
+        return map_datasets(dataset, convert)
+    except DatasetError as error:
+        raise OwnModelError(str(error)) from None
+
+
+def with_loop_labels(dataset: Any, classes: tuple[str, ...], warn: Callable[[str], None]) -> Any:
+    """Likewise for a recipe's own `train`, which may rely on the dataset's type; raises `DatasetError`."""
+
+    def convert(part: Any, used: Labels | None) -> Any:
+        if hasattr(part, "classes"):
+            return _by_folder_name(part, used, classes, warn)
+        return _by_class_label(part, used, classes, warn)
+
+    return map_datasets(dataset, convert)
 
 
 def with_class_names(dataset: Any, names: tuple[str, ...], network: OwnNetwork) -> Any:
@@ -52,6 +88,7 @@ class RenumberedDataset(Dataset[Any]):
     def __init__(self, dataset: Any, names: list[str], numbers: Mapping[str, int], *, is_last: bool = False) -> None:
         self._is_last = is_last
         self._dataset, self._names, self._numbers = dataset, names, numbers
+        self._matched = _matched(names, numbers)
 
     def __len__(self) -> int:
         return len(self._dataset)
@@ -73,13 +110,73 @@ class RenumberedDataset(Dataset[Any]):
         if len(values) != 1 or values[0] not in range(len(self._names)):
             raise OwnModelError(f"a label is not an index into the dataset's `classes`: make it one, {_OPT_OUT}")
         name = self._names[int(values[0])]
-        if name not in self._numbers:
+        if name not in self._matched:
             raise OwnModelError(
                 f"the dataset has the class {name!r}, but CLASSES is {list(self._numbers)}: rename or remove that class"
             )
         if isinstance(label, torch.Tensor):
-            return torch.full_like(label, self._numbers[name])
-        return self._numbers[name] if isinstance(label, int) else np.full_like(label, self._numbers[name])
+            return torch.full_like(label, self._matched[name])
+        return self._matched[name] if isinstance(label, int) else np.full_like(label, self._matched[name])
+
+
+def _matched(names: list[str], numbers: Mapping[str, int]) -> dict[str, int]:
+    """The model's number for each of the dataset's names that has one."""
+    values, places = list(numbers.values()), class_numbers(names, list(numbers)).tolist()
+    return {name: values[place] for name, place in zip(names, places, strict=True) if place >= 0}
+
+
+def _reason_to_keep(names: tuple[str, ...], classes: tuple[str, ...]) -> str:
+    """The warning if names cannot be compared, so that the labels keep their numbers; otherwise empty."""
+    if not classes:
+        return _NO_CLASSES
+    return _OTHER_NAMES if is_matched_by_position(names, classes) else ""
+
+
+def _by_class_label(dataset: Any, used: Labels | None, classes: tuple[str, ...], warn: Callable[[str], None]) -> Any:
+    """A Hugging Face `Dataset`, or stored copies of its samples; any other dataset is returned as it is."""
+    form = dataset.data.form if isinstance(dataset, SampleSplit) else None
+    if form is not None and form.hugging_face is not None:
+        dataset, form = dataset.hugging_face_rows, None
+    column = class_column(dataset, classes)
+    names = column.names if column else (form.class_label_names if form else ())
+    if not names or names == (classes or numbered_classes(len(names))):
+        return dataset
+    if column and not classes and column.column not in TARGET_NAMES and not column.is_target():
+        return dataset
+    if reason := _reason_to_keep(names, classes):
+        warn(reason)
+    elif column and column.is_target():
+        return column.renumbered(classes, used)
+    elif form and form.has_classes:
+        return SampleSplit(with_classes(dataset.data, names, classes))
+    elif not has_same_numbers(names, classes):
+        warn(_OWN_NUMBERS)
+    return dataset
+
+
+def _by_folder_name(dataset: Any, used: Labels | None, classes: tuple[str, ...], warn: Callable[[str], None]) -> Any:
+    """A renumbered copy of an `ImageFolder`. Other datasets with `classes` keep their labels in unknown places."""
+    names, labels = tuple(_class_names(dataset)), listed_labels(dataset) if hasattr(dataset, "samples") else None
+    if has_same_numbers(names, classes or numbered_classes(len(names))) or (labels is None and not classes):
+        return dataset
+    if (reason := _reason_to_keep(names, classes)) or labels is None or not _has_folder_labels(dataset):
+        warn(reason or _OWN_NUMBERS)
+        return dataset
+    numbers = class_numbers(names, classes)
+    if (numbers[labels if used is None else labels[used]] < 0).any():
+        warn(_OWN_NUMBERS)
+        return dataset
+    result = copy.copy(dataset)
+    result.classes, result.class_to_idx = list(classes), {name: number for number, name in enumerate(classes)}
+    result.targets = numbers[labels].tolist()
+    result.samples = result.imgs = [(file, int(numbers[label])) for file, label in dataset.samples]
+    return result
+
+
+def _has_folder_labels(dataset: Any) -> bool:
+    """False if the program has changed the labels in `samples`."""
+    folders = {number: Path(dataset.root, name) for number, name in enumerate(dataset.classes)}
+    return all(label in folders and Path(file).is_relative_to(folders[label]) for file, label in dataset.samples)
 
 
 def _is_number(value: Any) -> bool:
@@ -94,7 +191,7 @@ def _by_name(dataset: Any, network: OwnNetwork) -> Any:
         return dataset
     numbers = _model_numbers(names, network)
     positions = {name: position for position, name in enumerate(names)}
-    if positions.items() <= numbers.items():
+    if positions == _matched(names, numbers):
         return dataset
     stated = dataset.classes if isinstance(dataset.classes, Mapping) else getattr(dataset, "class_to_idx", positions)
     if stated != positions or len(positions) < len(names) or getattr(dataset, "target_transform", None) is not None:

@@ -10,9 +10,9 @@ import torch
 from numpy.typing import NDArray
 from torch.utils.data import ConcatDataset, DataLoader, IterableDataset, StackDataset, Subset, TensorDataset
 
-from bflnode.fl.data.class_names import number_of
+from bflnode.fl.data.class_matching import with_classes
 from bflnode.fl.data.sample_trees import has_graph, is_graph
-from bflnode.fl.data.samples import Inputs, LabelledData, Labels, numbered_classes
+from bflnode.fl.data.samples import DatasetError, Inputs, LabelledData, Labels, numbered_classes
 from bflnode.fl.data.user_loaders import BatchOrder, PooledOrder, UserLoader, as_given, default_batch
 from bflnode.fl.models.batches import Tree, in_order, load_batches, map_tensors, read_batch, to_device
 from bflnode.fl.models.inference import as_tensor
@@ -305,16 +305,12 @@ def _by_class_name(data: LabelledData, names: tuple[str, ...]) -> LabelledData:
     """Labels that index `names`. Those of a dataset without class names already do."""
     if not names or data.targets is not None or data.class_names == names:
         return data
-    numbers = [number_of(name, names) for name in data.class_names]
-    unknown = [data.class_names[label] for label in np.unique(data.labels) if numbers[label] is None]
-    if unknown and data.class_names == numbered_classes(data.classes):
-        return data
-    if unknown:
-        raise OwnModelError(
-            f"the dataset has the class {unknown[0]!r}, but the task has {list(names)}: rename or remove that class, "
-            "or publish the task with the classes of all sites"
-        )
-    return replace(data, labels=np.array([one or 0 for one in numbers], np.int64)[data.labels], class_names=names)
+    try:
+        return with_classes(data, data.class_names, names)
+    except DatasetError as error:
+        if data.class_names == numbered_classes(data.classes):
+            return data
+        raise OwnModelError(str(error)) from None
 
 
 def _as_items(sample: Any) -> Any:

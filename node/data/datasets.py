@@ -21,6 +21,8 @@ from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import AccountKey
 from bflnode.consensus.codec.types import BlobId, ChainId, Hash
+from bflnode.fl.data.class_matching import is_matched_by_position
+from bflnode.fl.data.class_names import unknown
 from bflnode.fl.data.folder_dataset import stored_folder
 from bflnode.fl.data.manifest import (
     ANY_VERSION,
@@ -96,6 +98,7 @@ class Summary:
         dictionary: the canonical bytes of a registered table's data dictionary; empty for other data.
         needs_own_model: whether the samples are trees of tensors, which have no `input_shape`.
         has_classes: False for such samples if their targets are not classes.
+        label_names: the names of a Hugging Face `ClassLabel`, by which a recipe's process renumbers the labels.
     """
 
     input_shape: tuple[int, int, int]
@@ -111,6 +114,7 @@ class Summary:
     dictionary: bytes = field(default=b"", repr=False)
     needs_own_model: bool = False
     has_classes: bool = True
+    label_names: tuple[str, ...] = ()
 
     @property
     def is_table(self) -> bool:
@@ -196,6 +200,11 @@ class Summary:
             return "is a folder, and the task's recipe has no load_data"
         classes, names = len(self.class_names), () if terms is None else terms.class_names
         if specification.classes == 1 or not self.has_classes:
+            return ""
+        if names and self.label_names:
+            present = [name for name, count in zip(self.label_names, self.histogram, strict=False) if count]
+            if unknown(present, names) and not is_matched_by_position(self.label_names, names):
+                return f"has the classes {shown(self.label_names)}, but the task has {shown(names)}"
             return ""
         if names and self.class_names != names[:classes]:
             return f"has the classes {shown(self.class_names)}, but the task has {shown(names)}"
@@ -340,6 +349,7 @@ def summary_of(shard: Shard) -> Summary:
         dictionary=shard.schema if shard.is_table else b"",
         needs_own_model=shard.train.trees is not None,
         has_classes=shard.train.form is None or shard.train.form.has_classes,
+        label_names=shard.train.form.class_label_names if shard.train.form else (),
     )
 
 

@@ -173,7 +173,9 @@ class LabelChecking(Work):
             return
         module, text, forecast = model.manifest.module, "", ""
         if found.fails:
-            names = module.class_names if module and module.loads_data else summary(plan.path).class_names
+            names = module.class_names if module else ()
+            if not (names or (module and module.loads_data)):
+                names = summary(plan.path).class_names
             text = f"in dataset {plan.entry.dataset}, {finding_text(found, names)}"
             if self._is_report_wanted(duty.slot):
                 forecast = UNPAID_RISK

@@ -17,7 +17,7 @@ from bflnode.fl.data.samples import EXPLICIT_SPLIT, DatasetError, Shard, relabel
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.loaders.arrays import is_pandas
 from bflnode.fl.loaders.datasets import load
-from bflnode.fl.loaders.memory import MemoryData, in_common_form, load_memory, read_memory
+from bflnode.fl.loaders.memory import MemoryData, in_common_form, load_memory, read_memory, with_common_class_labels
 from bflnode.fl.loaders.options import FILE_SPLIT_ADVICE, RANDOM_SPLIT, LoadOptions
 from bflnode.fl.loaders.own_split import own_split
 from bflnode.fl.tables.loading import TableOptions
@@ -160,11 +160,10 @@ def _is_in_memory(data: Data) -> bool:
 
 
 def _read_memory_sites(sources: Mapping[str, Data], seed: int, unit: str) -> dict[str, MemoryData]:
-    found = {}
-    for name, source in sources.items():
-        if _is_in_memory(source):
-            with _naming_site(name):
-                found[name] = read_memory(source, seed, unit)
+    found, given = {}, {name: source for name, source in sources.items() if _is_in_memory(source)}
+    for name, source in with_common_class_labels(given, seed).items():
+        with _naming_site(name):
+            found[name] = read_memory(source, seed, unit)
     return in_common_form(found)
 
 

@@ -120,6 +120,9 @@ RETIRED = {
         "load_encoded": "fl.loaders.datasets",
         "read_records": "fl.loaders.datasets",
     },
+    "fl.loaders.hugging_face": {
+        "warn_of_other_classes": "_compat.names.fl.loaders_hugging_face",
+    },
     "fl.methods.method": {
         "frozen": "_compat.names.fl.methods_method",
         "squared_distance": "fl.train.fitting",

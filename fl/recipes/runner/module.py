@@ -182,7 +182,7 @@ class ModuleRecipe:
 
     def _add_dataset(self, split: str, samples: Any) -> None:
         self._splits[split] = Split(samples)
-        data = self._data[split] = lazy_data(with_model_labels(samples, self.network), self.network)
+        data = self._data[split] = lazy_data(with_model_labels(samples, self.network, alert), self.network)
         if split == "test" and _is_random(data):
             alert("the test samples differ between reads, so the metrics are not repeatable: augment only in training")
         if split == "train" or self.network.head is not None:

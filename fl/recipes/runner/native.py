@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from .adapter import Config, check_exchange, exchanged, placeholders, seed_all, seed_call
-from .channel import Arrays, Failure, Fault, OwnedArrays, require_like, warn
+from .channel import Arrays, Failure, Fault, OwnedArrays, alert, require_like, warn
 from .generators import warn_of_reseeding
 from .library import use_library
 from .local_tensors import (
@@ -25,7 +25,7 @@ from .local_tensors import (
     warn_of_outside_parameters,
 )
 from .splits import Split, Splits
-from .subsets import sample_count, subset
+from .subsets import has_class_names, sample_count, subset
 
 _FUNCTIONS = ("build_model", "train")
 
@@ -284,12 +284,14 @@ class NativeRecipe:
 
         def load() -> Any:
             seed_all(0)  # a random train/test split must be the same in every process
+            labels = tuple(self.task_module["labels"] if self.task_module else _declared(self._code, "CLASSES", str))
             if self._loads_data:
-                return with_settings(self._code.load_data, config, data, name)
-            if is_validation_set:
+                samples = with_settings(self._code.load_data, config, data, name)
+            elif is_validation_set:
                 return _stored_data().validation_split(data)
-            labels = self.task_module["labels"] if self.task_module else _declared(self._code, "CLASSES", str)
-            return _stored_data().stored_split(data, name, tuple(labels), getattr(self._code, "collate", None))
+            else:
+                samples = _stored_data().stored_split(data, name, labels, getattr(self._code, "collate", None))
+            return _with_labels(samples, labels) if not self._loads_data or has_class_names(samples) else samples
 
         # Validators must agree on the loss of a validation set, whichever models each has evaluated before.
         is_validation_set = data.parent == config.state
@@ -358,6 +360,18 @@ def _stored_data() -> Any:
     from bflnode.fl.train import loop_data
 
     return loop_data
+
+
+def _with_labels(samples: Any, classes: tuple[str, ...]) -> Any:
+    """The samples with the task's class numbers. A recipe with `load_data` also runs without bflnode's code."""
+    try:
+        use_library()
+    except (Failure, ImportError):
+        alert("class names are not matched in this interpreter: number the labels in load_data, alike at all sites")
+        return samples
+    from bflnode.fl.train.own_classes import with_loop_labels
+
+    return with_loop_labels(samples, classes, alert)
 
 
 def _declared(code: Any, name: str, kind: type) -> list[Any]:

@@ -15,6 +15,18 @@ def sample_count(samples: Any) -> int:
     return len(samples)
 
 
+def has_class_names(samples: Any) -> bool:
+    """Whether a split has a dataset with `classes` or a Hugging Face `ClassLabel`, also under torch's wrappers."""
+    if hasattr(samples, "classes"):
+        return True
+    if data := sys.modules.get("torch.utils.data"):
+        if isinstance(samples, data.DataLoader | data.Subset):
+            return has_class_names(samples.dataset)
+        if isinstance(samples, data.ConcatDataset):
+            return any(map(has_class_names, samples.datasets))
+    return hasattr(samples, "column_names") and "ClassLabel" in repr(getattr(samples, "features", None))
+
+
 def subset(samples: Any, indices: Sequence[int]) -> Any:
     """These samples of a torch recipe's split. Raises any exception if its form does not allow that.
 

@@ -232,8 +232,9 @@ def _recipe_histogram(gate: Gate, task: TaskView, name: str) -> tuple[int, ...]:
         require_built(gate, task, name)
     if not task.profile.publishes_class_counts:
         return uniform_histogram(samples, specification.classes)
-    if task.profile.takes_imported_data:
-        counts = summary(gate.task_data(Event.COUNT, task, name).path).histogram
+    stored = summary(gate.task_data(Event.COUNT, task, name).path) if task.profile.takes_imported_data else None
+    if stored is not None and not stored.label_names:
+        counts = stored.histogram
     else:
         counts = recipes.class_counts(_installation(gate, task, name), name)
     if any(counts[specification.classes :]):

@@ -169,16 +169,6 @@ def test_what_cannot_stay_a_dataset_is_copied_with_a_warning(given, warning, rec
     assert (type(train), train[0]["text"][:6], warning in caplog.text) == (SampleSplit, "review", True)
 
 
-def test_sites_whose_class_numbers_mean_other_classes_are_named(caplog):
-    other = reviews().cast_column("label", Value("int64")).cast_column("label", ClassLabel(names=["good", "poor"]))
-
-    read_sites({"a": reviews(), "b": reviews(), "c": other}, TableOptions(), 0)
-
-    assert [one.message[:59] for one in caplog.records] == [
-        "sites a and c give the numbers in 'label' different class n"
-    ]
-
-
 def test_damaged_rows_are_reported(received, tmp_path):
     received(reviews())
     shard = load_shard(tmp_path / "data.npz")

@@ -52,6 +52,7 @@ def without_classes(path, split):
     ("changes", "train", "test"),
     [
         ({}, [2, 0], [2]),
+        ({"CLASSES": ["Red", "Green", "Blue"]}, [2, 0], [2]),
         ({"loss": nn.CrossEntropyLoss()}, [2, 0], [2]),
         ({"load_data": lambda *place: Subset(images(*place), [0]), "CLASSES": ["a", "blue", "c"]}, [1], [1]),
         ({"load_data": lambda path, split: Subset(images(path, split) + images(path, "train"), [1])}, [0], [2]),
@@ -88,7 +89,7 @@ def test_the_masks_of_a_segmentation_keep_their_numbers(tmp_path):
     ("changes", "cause"),
     [
         ({"CLASSES": []}, "as in CLASSES = ['blue']"),
-        ({"CLASSES": ["Red", "green", "blue"]}, "has the class 'red', but CLASSES is ['Red', 'green', 'blue']"),
+        ({"CLASSES": ["pink", "green", "blue"]}, "has the class 'red', but CLASSES is ['pink', 'green', 'blue']"),
         ({"load_data": lambda *place: images(*place, target_transform=bool)}, "has a target_transform"),
     ],
 )

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from .sample_trees import decode_sample
-from .samples import DatasetError, LabelledData, load_shard, stored_form
+from .samples import DatasetError, LabelledData, load_shard, read_npz, stored_form
 from .splitting import held_out
 
 
@@ -72,9 +72,9 @@ def read_samples(path: Path) -> StoredSamples | None:
     """None for a folder, and for a dataset that is fully described by its inputs and labels; raises `DatasetError`."""
     if path.is_dir() or (form := stored_form(path)) is None:
         return None
-    shard = load_shard(path, exact=False)
-    if shard.train.trees is None and not form.has_label_axis:
+    if not form.has_label_axis and not read_npz(path, ("trees_test",), is_mapped=True):
         return None
+    shard = load_shard(path, exact=False)
     names = shard.train.class_names if form.has_classes else ()
     train, test = SampleSplit(shard.train), SampleSplit(shard.test)
     return StoredSamples(train, test, names, not len(held_out(shard)), form.sample_shape)

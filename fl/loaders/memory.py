@@ -114,7 +114,7 @@ def read_memory(data: Any, seed: int, unit: str = "") -> MemoryData:
     if len(set(names)) > 1:
         _log.warning(
             "the parts of the data have no class name in common, so classes are matched by position: if they are "
-            "different classes, call align_labels_with_mapping with one mapping for all"
+            "different classes, call align_labels_with_mapping with one mapping, before any format or transform"
         )
     found = _read_part(splits["train"], seed, unit)
     if "test" in splits:
@@ -139,7 +139,7 @@ def with_common_class_labels(sites: Mapping[str, Any], seed: int) -> dict[str, A
     for column in conflicting_columns(parts.values()):
         _log.warning(
             "the sites or splits number the classes of %r differently, and only a target is renumbered: if your code "
-            "uses those numbers, call align_labels_with_mapping with one mapping for all",
+            "uses those numbers, call align_labels_with_mapping with one mapping, before any format or transform",
             column,
         )
     return {

@@ -300,7 +300,7 @@ class Delivery:
             return content
         if site := found.get("site"):
             if site["best"] != site["default"]:
-                self._warn(f'the {site["best"]} model is clearly better at this site: give which="{site["best"]}"')
+                self._warn(f'the {site["best"]} model scores higher at this site: give which="{site["best"]}"')
             found = {**found, "site": {**site, "served": site["default"], "warnings": []}}
         with open_predictor(home, found, None, None, self._report) as predictor:
             rates = ', class_rates="equal"' if complete_description(found, ()).class_rates is not None else ""

@@ -15,7 +15,7 @@ import torch
 from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.data.samples import DatasetError, LabelledData, numbered_classes
 from bflnode.fl.data.user_loaders import as_given
-from bflnode.fl.models.frozen import FrozenMismatchError, require_same_frozen
+from bflnode.fl.models.frozen import FrozenMismatchError, frozen_tensors, require_same_frozen
 from bflnode.fl.models.inference import own_model_kernels
 from bflnode.fl.models.own_network import OwnModelError, OwnNetwork, own_network
 from bflnode.fl.models.own_optimiser import TaskProgress
@@ -30,6 +30,7 @@ from bflnode.fl.train.own_trial import Trial, stored_samples, tried_network
 
 from .adapter import Config, exchanged, seed_all, seed_call
 from .channel import Arrays, Failure, Fault, OwnedArrays, alert, warn
+from .local_tensors import require_same_precision
 from .native import metric_numbers, with_settings
 from .splits import Split
 
@@ -68,7 +69,10 @@ class ModuleRecipe:
             self._build(request, path, config)
             self._begin(path, config)
             if request.get("frozen") is not None:
-                require_same_frozen(self.network.frozen, request["frozen"])
+                count = len(frozen_tensors(self.network.template, self.network.names))
+                require_same_frozen(self.network.frozen, request["frozen"], count)
+                if request.get("is_verified"):
+                    require_same_precision(self.network.frozen, request["frozen"])
             with self._uses, own_model_kernels(config.device):
                 response, arrays = self._dispatch(request, tensors)
         except FrozenMismatchError as error:

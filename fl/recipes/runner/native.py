@@ -18,8 +18,10 @@ from .library import use_library
 from .local_tensors import (
     LocalTensors,
     base_fingerprint,
+    base_parameters,
     is_same_base,
     require_same_base,
+    require_same_precision,
     size_in_memory,
     warn_of_omitted_parameters,
     warn_of_outside_parameters,
@@ -59,6 +61,7 @@ class NativeRecipe:
     test_samples = 0
     description: dict[str, Any] | None = None
     task_module: dict[str, Any] | None = None
+    is_verified = False
 
     def __init__(self, code: Any) -> None:
         self._code = code
@@ -218,7 +221,8 @@ class NativeRecipe:
         if expected := (self.task_module or {}).get("frozen"):
             if not self._base:
                 self._base = base_fingerprint(self._model, self._weights()) if self._is_module else ()
-            require_same_base(self._base, expected)
+            count = len(base_parameters(self._model, self._weights())) if self._is_module else 0
+            require_same_base(self._base, expected, count)
 
     def _base_at_sites(self, config: Config) -> tuple[int, ...]:
         """The fingerprint with the sites' seed, given a module that was built with the task's. This replaces it."""
@@ -256,6 +260,8 @@ class NativeRecipe:
             self._build_at_site(config)
             self._local = LocalTensors(self._model, self._weights(), config.state)
             self._local.restore()
+        if self.is_verified and self._base and (expected := (self.task_module or {}).get("frozen")):
+            require_same_precision(self._base, expected)
         if self._is_module:
             self._model.to(config.device)
             self._model.train(is_training)

@@ -14,7 +14,15 @@ from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.models import inference
 from bflnode.fl.models.frozen import FrozenMismatchError, frozen_fingerprint, require_same_frozen
 from bflnode.fl.models.own_network import own_network
-from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, describe, recipe_learner, stop_processes, trial
+from bflnode.fl.recipes.learner import (
+    RecipeConfig,
+    RecipeError,
+    build_model,
+    describe,
+    recipe_learner,
+    stop_processes,
+    trial,
+)
 from bflnode.fl.recipes.own_model import prototype
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.tasks.recipe_task import described_model, for_edition
@@ -35,6 +43,7 @@ OWN_LOOP = f"""{PRETRAINED}
 def get_weights(model): return {{n: p for n, p in model.named_parameters() if p.requires_grad}}
 def load_data(path, split): return [0]
 def train(model, data, config): pass
+def evaluate(model, data, config): return {{"loss": 1.0}}
 """
 
 
@@ -126,6 +135,31 @@ def test_an_own_loop_is_described_and_checked_like_any_model(tmp_path, monkeypat
     file.write_bytes(described_model(older, serialize(tensors)))
     bflnode.load_model(file, recipe=folder)
     assert (for_edition(spec, rules_of(9)), b"frozen" in TaskManifest(recipe=older).to_bytes()) == (spec, False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("code", [PRETRAINED, OWN_LOOP], ids=["module", "loop"])
+def test_a_rounded_base_is_accepted_except_for_results_that_other_nodes_recompute(tmp_path, monkeypatch, code):
+    folder, weights, file = module_recipe(tmp_path / "own", code), tmp_path / "weights", tmp_path / "model"
+    config, base = RecipeConfig(device="cpu"), torch.linspace(1, 1.2, 32).view(8, 4)
+    monkeypatch.setattr(inference, "_determinism", "error")
+    monkeypatch.setenv("RECIPE_WEIGHTS", str(weights))
+    torch.save(base.bfloat16(), weights)
+    with trial(folder) as installation:
+        spec, tensors = describe(installation, config)
+        stop_processes(installation.log)
+        torch.save(base, weights)
+        learner = recipe_learner(installation, spec)
+        build_model(learner.installation, None, config)
+        calls = [lambda: learner.loss(tensors, tmp_path, config)]
+        if spec.module:
+            calls.append(lambda: prototype(learner, tensors, base.numpy(), config))
+        for call in calls:
+            with pytest.raises(RecipeError, match="builds other frozen") as refusal:
+                call()
+            assert "in the requester's dtype" in refusal.value.output
+    file.write_bytes(described_model(spec, serialize(tensors)))
+    bflnode.load_model(file, recipe=folder)
 
 
 def test_a_layer_starts_equal_to_its_frozen_copy_and_other_layers_follow_the_seed():

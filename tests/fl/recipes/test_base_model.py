@@ -3,6 +3,7 @@
 import gc
 import weakref
 from dataclasses import replace
+from itertools import permutations
 
 import pytest
 import torch
@@ -63,6 +64,14 @@ def test_another_base_model_is_refused_unless_the_task_records_none(config, acti
     with pytest.raises(Failure, match="Compare the base model's revision") as refusal:
         run(task)
     assert refusal.value.fault is Fault.FROZEN
+
+
+@pytest.mark.parametrize(("requester", "own"), list(permutations([torch.float32, torch.float16, torch.bfloat16], 2)))
+def test_the_same_base_model_is_accepted_in_another_precision(config, requester, own):
+    _, task = described(change=lambda model: model.base.to(requester))
+    adapter_recipe(lambda model: model.base.to(own), task).build(config)
+    with pytest.raises(Failure, match="Compare the base model's revision"):
+        adapter_recipe(lambda model: model.base.to(own).weight.mul_(1.05), task).build(config)
 
 
 @pytest.mark.parametrize("name", ["personal.weight", "adapter.weight", "mean"])

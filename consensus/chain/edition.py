@@ -212,7 +212,7 @@ class Rules:
     """New tasks keep the minimum of steps per round with any learning rate or batch size. Else these turn it off."""
 
     serves_best_model: bool = False
-    """Sites of new tasks predict with the global or local-only model if it is clearly the best. Else they only warn."""
+    """Sites of new tasks predict with the global or local-only model if it scores higher. Else they only warn."""
 
     has_complete_rows: bool = False
     """A plan may give all its analyses the same complete rows. Else each model keeps its own complete cases."""

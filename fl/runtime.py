@@ -8,6 +8,8 @@ import gc
 import importlib
 import os
 import sys
+from contextlib import suppress
+from typing import Any
 
 from .support.dependencies import is_installed
 
@@ -38,14 +40,31 @@ def preload() -> None:
     """
     set_threads(1)
     if is_installed("torch") and any(name not in sys.modules for name in PRELOADED_MODULES):
-        gc.disable()
-        try:
-            for name in PRELOADED_MODULES:
-                importlib.import_module(name)
-        finally:
-            gc.freeze()
-            gc.enable()
+        _import_and_freeze(*PRELOADED_MODULES)
     set_threads(1)
+
+
+def preload_boosting() -> None:
+    """Import scikit-learn's gradient boosting ahead of a fork. If that fails, the worker that needs it says so.
+
+    Its optional imports of pandas and pyarrow are blocked meanwhile, because pyarrow starts a thread.
+    """
+    blocked: dict[str, Any] = {name: None for name in ("pandas", "pyarrow") if name not in sys.modules}
+    sys.modules.update(blocked)
+    with suppress(Exception):
+        _import_and_freeze("sklearn.ensemble")
+    for name in blocked:
+        del sys.modules[name]
+
+
+def _import_and_freeze(*names: str) -> None:
+    gc.disable()
+    try:
+        for name in names:
+            importlib.import_module(name)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def set_threads(threads: int) -> None:

@@ -24,6 +24,7 @@ from bflnode.node.api.pending.work import ALL_WORK, PendingWork
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.testnet_notes import with_notes
 from bflnode.node.operations.local_models import HomeWork
+from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.task_profile import TaskProfile, profile_of
 from bflnode.node.wait_notices import long_step
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
@@ -45,6 +46,9 @@ _log = logging.getLogger(__name__)
 
 WATCH_INTERVAL_S = 0.5
 """Between two looks at all nodes: each costs every node a few milliseconds."""
+
+MAX_WATCH_INTERVAL_S, WATCH_SHARE = 1.5, 0.05
+"""A long run is polled less often: the interval grows to this share of the elapsed time, up to this limit."""
 
 STALL_DEADLINE_S = 1_200.0
 """Without a new block for this long nothing will come: a phase lasts ten minutes at most, and is extended once."""
@@ -126,6 +130,8 @@ def resume_testnet(testnet: Testnet, view: View) -> dict[str, Any]:
 
 def _run_to_report(testnet: Testnet, client: LauncherClient, view: View, timings: Timings) -> dict[str, Any]:
     view.step("starting nodes")
+    if testnet.options.control and is_of_table(testnet.homes[0].load_genesis().tasks[0].terms):
+        client.preload_boosting()
     processes.up(testnet)
     timings.lap("start")
     view.step("learning")
@@ -223,7 +229,8 @@ def _watch(testnet: Testnet, view: View, restarts: Restarts, tasks: int = 1) -> 
     Raises:
         TestnetError: nothing goes on, or nodes keep ending.
     """
-    height, last_block, linked_rounds = -1, time.monotonic(), 0
+    started_s = time.monotonic()
+    height, last_block, linked_rounds = -1, started_s, 0
     has_links, linked_s = can_link(testnet.directory), 0.0
     needed = testnet.homes[0].load_genesis().tasks[0].specification.clients_min
     failures = RecipeFailures(testnet) if _profile(testnet).needs_code_approval else None
@@ -246,7 +253,7 @@ def _watch(testnet: Testnet, view: View, restarts: Restarts, tasks: int = 1) -> 
             raise TestnetError(f"{what}: see the logs, such as {first.log_file}", processes.log_tail(first))
         if all(_has_ended(found, tasks) for found in statuses):
             return
-        time.sleep(WATCH_INTERVAL_S)
+        time.sleep(max(WATCH_INTERVAL_S, min(MAX_WATCH_INTERVAL_S, WATCH_SHARE * (time.monotonic() - started_s))))
 
 
 def _has_ended(found: NodeStatus, tasks: int) -> bool:

@@ -46,6 +46,7 @@ from .launcher_messages import (
     LauncherError,
     LauncherMessage,
     LauncherRefused,
+    PreloadBoosting,
     Started,
     StartProcess,
     Stop,
@@ -158,6 +159,9 @@ class _Server:
         match request:
             case StartProcess():
                 return self._start(request)
+            case PreloadBoosting():
+                runtime.preload_boosting()
+                return request
             case Stop():
                 self.is_stopping = True
                 return Stopped(self._end_children())

@@ -23,6 +23,7 @@ from .launcher_messages import (
     LauncherError,
     LauncherMessage,
     LauncherRefused,
+    PreloadBoosting,
     Started,
     StartProcess,
     Stop,
@@ -73,6 +74,10 @@ class LauncherClient:
         if not isinstance(answer, Stopped):
             raise LauncherError(f"the launcher at {self.socket_path} answered {answer}")
         return answer.killed
+
+    def preload_boosting(self) -> None:
+        """Spare each later worker the import for a table's baseline; raises `LauncherError` if the launcher is gone."""
+        self._ask(PreloadBoosting(), READY_DEADLINE_S)
 
     def is_alive(self) -> bool:
         """Whether a launcher listens."""

@@ -44,6 +44,11 @@ class Stop:
 
 
 @dataclass(frozen=True, slots=True)
+class PreloadBoosting:
+    """Import scikit-learn for all later children. The launcher returns this message when it has finished."""
+
+
+@dataclass(frozen=True, slots=True)
 class Started:
     """The child's process id."""
 
@@ -68,10 +73,10 @@ class LauncherRefused:
     explanation: str
 
 
-LauncherMessage = StartProcess | Stop | Started | Stopped | LauncherRefused
+LauncherMessage = StartProcess | Stop | Started | Stopped | LauncherRefused | PreloadBoosting
 
 LAUNCHER_MESSAGES: ProcessMessages[LauncherMessage] = ProcessMessages(
-    StartProcess, Stop, Started, Stopped, LauncherRefused
+    StartProcess, Stop, Started, Stopped, LauncherRefused, PreloadBoosting
 )
 
 

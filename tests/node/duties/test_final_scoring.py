@@ -27,6 +27,7 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.label_warnings import record_check
 from bflnode.node.privacy.outputs.model_records import has_records
 from bflnode.node.privacy.outputs.personal_models import stored_models
+from bflnode.node.privacy.outputs.postponement import postpone
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import encoded
 from bflnode.node.studies.training_tables import final_table
@@ -302,6 +303,13 @@ def test_own_models_are_pruned_only_on_request_and_their_fingerprints_stay(home)
     assert not any(map(Path.exists, files))
     assert all(has_records(home, key) for key in keys)
     assert "was pruned" in predict()["cautions"][0]
+
+
+def test_own_models_are_not_pruned_while_a_baseline_is_postponed(home):
+    postpone(home, bytes.fromhex(read("task", "show", 0)["id"]), "local-only")
+    refused = run("chain", "prune", "--own-models", 0)
+    assert (refused.exit_code, "has unfinished models" in refused.stderr) == (1, True)
+    assert stored_models(home, "personalised")
 
 
 async def test_an_early_backup_is_named_and_scored_again_for_the_owner_only(home):

@@ -214,6 +214,23 @@ def test_second_launcher_in_the_same_place_is_refused(launcher: ForkServer) -> N
     assert launcher.client.is_alive()
 
 
+@pytest.mark.slow
+def test_workers_inherit_scikit_learn_from_a_launcher_that_still_forks(tmp_path):
+    running = start_launcher(tmp_path)
+    workers = WaitingWorkers(running.client, tmp_path)
+    try:
+        before = workers.start()
+        running.client.preload_boosting()
+        libraries = [Path(f"/proc/{worker}/maps").read_text() for worker in (before, workers.start())]
+    finally:
+        running.process.terminate()
+        running.end()
+        for connection in (workers.listener, *workers.connections):
+            connection.close()
+
+    assert ["_hist_gradient_boosting" in mapped for mapped in libraries] == [False, True]
+
+
 def test_dead_launcher_is_reported_with_its_path(tmp_path: Path) -> None:
     with pytest.raises(LauncherError, match=r"no launcher answers at .*gone\.sock"):
         LauncherClient(tmp_path / "gone.sock").start_node(tmp_path, [], tmp_path / "log")

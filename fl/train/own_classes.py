@@ -56,7 +56,10 @@ def with_model_labels(dataset: Any, network: OwnNetwork, warn: Callable[[str], N
     def convert(part: Any, used: Labels | None) -> Any:
         if hasattr(part, "classes"):
             return _by_name(part, network)
-        return _by_class_label(part, used, network.label_names, warn)
+        classes = network.label_names
+        if isinstance(part, SampleSplit) and classes == numbered_classes(len(classes)):
+            classes = ()  # a task without `classes` has the numbers of the requester's labels as its names
+        return _by_class_label(part, used, classes, warn)
 
     try:
         return map_datasets(dataset, convert)

@@ -31,7 +31,7 @@ from bflnode.fl.data.manifest import (
     Preprocessing,
     TaskManifest,
 )
-from bflnode.fl.data.samples import EXPLICIT_SPLIT, DatasetError, Shard, load_shard
+from bflnode.fl.data.samples import EXPLICIT_SPLIT, DatasetError, Shard, load_shard, numbered_classes
 from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.images.file_tree import is_image_file
 from bflnode.fl.images.formats import refuse_unsupported
@@ -201,7 +201,7 @@ class Summary:
         classes, names = len(self.class_names), () if terms is None else terms.class_names
         if specification.classes == 1 or not self.has_classes:
             return ""
-        if names and self.label_names:
+        if self.label_names and names != numbered_classes(len(names)):
             present = [name for name, count in zip(self.label_names, self.histogram, strict=False) if count]
             if unknown(present, names) and not is_matched_by_position(self.label_names, names):
                 return f"has the classes {shown(self.label_names)}, but the task has {shown(names)}"

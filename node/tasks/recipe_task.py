@@ -18,7 +18,7 @@ from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.data.manifest import ManifestError, ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.data.recipe_settings import Values, setting_values
-from bflnode.fl.data.samples import Shard, save_shard
+from bflnode.fl.data.samples import Shard, numbered_classes, save_shard, stored_form
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, described_header, header_size, read_model
 from bflnode.fl.recipes import RecipeConfig, RecipeError
@@ -159,6 +159,8 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
                 shard = _imported(data, plain.module or plain.loop or ModuleSpec(), settings.classes)
                 save_shard(data := Path(scratch, "data.npz"), shard)
             spec, tensors = describe(installation, config, data)
+            if settings.classes and data is not None:
+                spec = _with_class_label_names(spec, data, settings.classes)
             learner = RecipeLearner(installation, spec) if spec.module else recipe_learner(installation, spec)
             declaration = declare(installation, config, data)
             untried = _try_training(settings, learner, tensors, replace(site, data=data))
@@ -178,6 +180,17 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
         "that its classes and inputs are this recipe's."
     )
     return RecipeStart(spec, _checked(weights, spec, path), declaration, (warning, *untried))
+
+
+def _with_class_label_names(spec: RecipeSpec, data: Path, classes: tuple[str, ...]) -> RecipeSpec:
+    """A stored Hugging Face `ClassLabel` gives a classifier only numbers as class names, which `classes` replaces."""
+    module = spec.module
+    if module is None or module.loads_data or module.classes != len(classes) or data.is_dir():
+        return spec
+    if module.class_names not in ((), numbered_classes(module.classes)):
+        return spec
+    form = stored_form(data)
+    return replace(spec, module=replace(module, class_names=classes)) if form and form.class_label_names else spec
 
 
 def _needs_trial(settings: TaskSettings, spec: RecipeSpec, site: RecipeSite) -> bool:

@@ -4,6 +4,7 @@ Each sample is one pixel in the colour that names its class, so its brightest ch
 """
 
 import pickle
+from dataclasses import make_dataclass
 from types import SimpleNamespace
 
 import numpy as np
@@ -19,15 +20,17 @@ from torchvision.transforms import ToTensor
 from bflnode.fl.data.samples import DatasetError, save_shard
 from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.models import inference
-from bflnode.fl.models.own_network import OwnModelError
+from bflnode.fl.models.own_network import OwnModelError, own_network
 from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.channel import ALERT_PREFIX, Failure
 from bflnode.fl.recipes.runner.module import ModuleRecipe
 from bflnode.fl.recipes.runner.native import NativeRecipe, NativeSite
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.train.loop_data import stored_split
-from bflnode.fl.train.own_classes import with_loop_labels
+from bflnode.fl.train.own_classes import with_loop_labels, with_model_labels
+from bflnode.fl.train.own_trial import Trial, stored_samples
 from bflnode.node.data.datasets import summary_of
+from bflnode.node.tasks.recipe_task import _with_class_label_names
 from bflnode.node.testnets.site_data import read_sites
 
 pytestmark = pytest.mark.usefixtures("offline_hub")
@@ -184,6 +187,19 @@ def test_a_notebooks_sites_get_the_same_numbers_without_classes(kind, tmp_path):
         assert summary_of(shard).label_names == ("blue", "green", "red")
 
 
+@pytest.mark.parametrize(("classes", "expected"), [((), {(2, 0), (0, 1)}), (tuple(CLASSES), {(2, 2), (0, 0)})])
+def test_a_site_with_fewer_classes_follows_the_requesters_description(classes, expected, tmp_path, monkeypatch):
+    monkeypatch.setattr(inference, "_determinism", "error")
+    requester, site, code = tmp_path / "requester.npz", tmp_path / "site.npz", SimpleNamespace(build_model=Network)
+    save_shard(requester, load_memory(labelled(["blue", "red", "green"])))
+    save_shard(site, load_memory(labelled(["blue", "red"])))
+    spec = make_dataclass("Spec", ["module"])(Trial(code, None, requester, print).describe("cpu"))
+
+    network = own_network(code, spec=_with_class_label_names(spec, requester, classes).module)
+
+    assert set(pairs(with_model_labels(stored_samples(site).split("train", network), network))) == expected
+
+
 def test_targets_that_are_derived_from_conflicting_numbers_are_reported(caplog):
     sites = {"a": ["blue", "red"], "b": ["red"]}
 
@@ -193,7 +209,8 @@ def test_targets_that_are_derived_from_conflicting_numbers_are_reported(caplog):
 
 
 @pytest.mark.parametrize(
-    ("classes", "fits"), [(CLASSES, True), (["bleu", "rouge"], True), (["red", "green"], False), ([], True)]
+    ("classes", "fits"),
+    [(CLASSES, True), (["bleu", "rouge"], True), (["red", "green"], False), ([], True), ("012", True)],
 )
 def test_the_node_accepts_the_classes_that_a_recipe_can_match(classes, fits):
     shard = load_memory(labelled(["blue", "red"]))

@@ -159,9 +159,9 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
                 shard = _imported(data, plain.module or plain.loop or ModuleSpec(), settings.classes)
                 save_shard(data := Path(scratch, "data.npz"), shard)
             spec, tensors = describe(installation, config, data)
-            if settings.classes and data is not None:
-                spec = _with_class_label_names(spec, data, settings.classes)
             learner = RecipeLearner(installation, spec) if spec.module else recipe_learner(installation, spec)
+            if data is not None and (named := _with_class_label_names(spec, data, settings.classes)) != spec:
+                spec, learner = named, recipe_learner(installation, named)
             declaration = declare(installation, config, data)
             untried = _try_training(settings, learner, tensors, replace(site, data=data))
             declaration = replace(declaration, notes=logged_warnings(installation))
@@ -185,12 +185,14 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
 def _with_class_label_names(spec: RecipeSpec, data: Path, classes: tuple[str, ...]) -> RecipeSpec:
     """A stored Hugging Face `ClassLabel` gives a classifier only numbers as class names, which `classes` replaces."""
     module = spec.module
-    if module is None or module.loads_data or module.classes != len(classes) or data.is_dir():
+    if not classes or module is None or module.loads_data or data.is_dir():
         return spec
-    if module.class_names not in ((), numbered_classes(module.classes)):
+    if (form := stored_form(data)) is None or not form.class_label_names:
         return spec
-    form = stored_form(data)
-    return replace(spec, module=replace(module, class_names=classes)) if form and form.class_label_names else spec
+    if not module.classes:
+        return replace(spec, module=_with_labels(module, classes))
+    is_unnamed = module.classes == len(classes) and module.class_names in ((), numbered_classes(module.classes))
+    return replace(spec, module=replace(module, class_names=classes)) if is_unnamed else spec
 
 
 def _needs_trial(settings: TaskSettings, spec: RecipeSpec, site: RecipeSite) -> bool:

@@ -58,9 +58,12 @@ def site_warnings(sites: Mapping[str, SiteModels]) -> list[str]:
 
 
 def steps_cautions(sites: Mapping[str, SiteModels]) -> list[str]:
-    """Each site's `steps_text`, for a table that shows only the outcomes."""
-    verdicts = {name: found for name, site in sites.items() if (found := site.get("verdict"))}
-    return [text for name, found in verdicts.items() if (text := steps_text(found, f"{name}'s baseline"))]
+    """Each site's `steps_text` with its outcome, where the whole verdict is not shown."""
+    return [
+        f"{name} does better alone{'' if found.get('is_final') else ' so far'}, {text}"
+        for name, site in sites.items()
+        if (found := site.get("verdict")) and (text := steps_text(found, "but its baseline"))
+    ]
 
 
 def common_next_step(sites: Mapping[str, SiteModels], *, in_python: bool = False) -> str:

@@ -7,6 +7,7 @@ import click
 
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.site_model_types import GLOBAL
+from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import CommandError, command_errors
 from bflnode.node.formatting import short
 
@@ -68,7 +69,7 @@ def announce_rates(found: "Model", predictor: "Predictor | None" = None, command
     if not (classes := _equally_frequent_classes(found)):
         return {"class_rates": None}
     option = "--class-rates CLASS=RATE,..."
-    remedy = f"`{command} {option}`" if command else option
+    remedy = with_home(f"`{command} {option}`") if command else option
     warn(equal_rates_notice(f"{remedy} sets other rates, and `--class-rates site` those of your dataset"))
     return {"class_rates": ClassRates.equal(classes).to_json()}
 

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -10,8 +10,9 @@ import click
 
 from bflnode.node.api.errors import NO_TASKS, QuestionError, UnreachableError
 from bflnode.node.api.learning_types import ENDED
-from bflnode.node.api.pending.work import PERSONALISATION
+from bflnode.node.api.pending.work import BASELINE, PERSONALISATION
 from bflnode.node.api.selection_types import BEST, NO_REPORTS, Selection, selection_facts
+from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import Labels, chosen_task, labels_of
 from bflnode.node.commands.console.options import (
     NOT_READY,
@@ -184,6 +185,8 @@ def task_result(
         status = reader.task(reference=reference)["status"]
     if status not in (*ENDED, "valuing"):
         click.echo("? The task has not finished: --wait waits for its final model.", err=True)
+    elif wait:
+        _mention_baseline(home, reference)
     found["cautions"] = [*found.get("cautions", ()), *recipe_cautions(home, found, found["task"])]
     for caution in found["cautions"]:
         if as_json or caution not in proven["proven"].get("cautions", ()):
@@ -197,6 +200,16 @@ def task_result(
     if not (described or as_json):
         mention_export(found)
     show_contents(answer)
+
+
+def _mention_baseline(home: "Home", task: str) -> None:
+    """--wait does not include the local-only baseline, and a node that is stopped now would have no verdict."""
+    from bflnode.node.operations.local_models import HomeWork
+
+    with suppress(QuestionError):  # the result is written already
+        if any(one["kind"] == BASELINE for one in HomeWork(home)(task, False)["items"]):
+            advice = f"keep the node running until `bflnode model list --task {task[:12]}` shows the verdict"
+            notify(with_home(f"The local-only baseline is unfinished: {advice}."))
 
 
 def _absent(task: "learning_types.Task") -> list[str]:
@@ -322,13 +335,13 @@ def _wait_for_end(reader: "Reader", reference: str, on_answer: Callable[[], None
         if selection and selection["best"] is None and not selection.get("is_pending") and not has_warned:
             has_warned = True
             remedy = f"`bflnode task cancel {found['number']}` refunds the remaining rounds"
-            click.echo(f"? So far the task has {NO_REPORTS}. {remedy}.", err=True)
+            click.echo(with_home(f"? So far the task has {NO_REPORTS}. {remedy}."), err=True)
         text = found.get("status_reason") or f"learning round {found['round']} of {found['rounds']}"
         if found["status"] == "registration":
             text = f"waiting for sites to register: see `bflnode task show {found['number']}`"
         if text != said:
             said = text
-            notify(text)
+            notify(with_home(text))
         phases.follow(found.get("progress"), text, reader=reader)
         time.sleep(POLL_S)
 

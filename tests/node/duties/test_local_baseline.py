@@ -108,6 +108,8 @@ async def test_a_baseline_that_is_deferred_restarted_and_postponed_equals_a_prom
     for command in ((), ("list",), ("eval", "--which", "local-only")):
         said = " ".join(run("model", *command, "--home", late.root).output.split())
         assert "baseline has 2 rounds left to train" in said
+    fetch = ("task", "result", 0, "--wait", "--force", "-o", tmp_path / "result", "--home")
+    assert ["baseline is unfinished" in run(*fetch, home.root).stderr for home in (late, prompt)] == [True, False]
 
     async def on_a_full_disk(_controls, job):
         raise JobError(job, RefusalReason.DISK, "No space left on device")
@@ -139,7 +141,9 @@ async def test_a_baseline_that_is_deferred_restarted_and_postponed_equals_a_prom
     caution = f"took {expected[1]:,} steps and the task {expected[0]}: the task may only be too short."
     changes = {"outcome": "worse"}, {"outcome": "better"}, {"outcome": "worse", "task_steps": expected[1]}
     assert [verdict_text(verdict | one).endswith("too short.") for one in changes] == [True, False, False]
-    assert steps_cautions({"a": {"verdict": verdict | changes[0]}}) == [f"a's baseline {caution}"]
+    assert steps_cautions({"a": {"verdict": verdict | changes[0]}}) == [
+        f"a does better alone, but its baseline {caution}"
+    ]
     assert [*late.rounds.glob("control-*"), *pending_rounds(late)] == []
 
 

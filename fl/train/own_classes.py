@@ -43,6 +43,11 @@ _OWN_NUMBERS = (
     "the dataset's class names differ from CLASSES, but bflnode cannot renumber its targets: make sure that your code "
     "numbers each by CLASSES.index(name)"
 )
+_REORDERED = (
+    "the dataset's ClassLabel has another order than CLASSES, so bflnode renumbers its labels by name. If your code "
+    "has already renumbered them, as with `map`, they are now wrong: remove that step, or cast the column to "
+    'Value("int64") after it'
+)
 
 _log = logging.getLogger(__name__)
 
@@ -148,10 +153,12 @@ def _by_class_label(dataset: Any, used: Labels | None, classes: tuple[str, ...],
         return dataset
     if reason := _reason_to_keep(names, classes):
         warn(reason)
-    elif column and column.is_target():
-        return column.renumbered(classes, used)
-    elif form and form.has_classes:
-        return SampleSplit(with_classes(dataset.data, names, classes))
+    elif column.is_target() if column else (form and form.has_classes):
+        # `map` keeps a ClassLabel's old names, but allows only numbers below their count.
+        numbers = class_numbers(names, classes).tolist()
+        if sorted(numbers) == list(range(len(names))) and not has_same_numbers(names, classes):
+            warn(_REORDERED)
+        return column.renumbered(classes, used) if column else SampleSplit(with_classes(dataset.data, names, classes))
     elif not has_same_numbers(names, classes):
         warn(_OWN_NUMBERS)
     return dataset

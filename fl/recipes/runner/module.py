@@ -186,7 +186,10 @@ class ModuleRecipe:
 
     def _add_dataset(self, split: str, samples: Any) -> None:
         self._splits[split] = Split(samples)
-        data = self._data[split] = lazy_data(with_model_labels(samples, self.network, alert), self.network)
+        # Before a task exists, it may still name the classes of stored data.
+        knows_classes = self._loads_data or self._tried_on is None
+        labelled = with_model_labels(samples, self.network, alert if knows_classes else lambda _: None)
+        data = self._data[split] = lazy_data(labelled, self.network)
         if split == "test" and _is_random(data):
             alert("the test samples differ between reads, so the metrics are not repeatable: augment only in training")
         if split == "train" or self.network.head is not None:

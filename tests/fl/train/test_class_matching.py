@@ -3,6 +3,7 @@
 Each sample is one pixel in the colour that names its class, so its brightest channel is its right label.
 """
 
+import json
 import pickle
 from dataclasses import make_dataclass
 from types import SimpleNamespace
@@ -106,7 +107,9 @@ def received(request, tmp_path, monkeypatch):
             site = NativeSite(recipe, path, config)
             return [pair for split in splits for pair in pairs(site.samples(split))]
         recipe = ModuleRecipe(SimpleNamespace(**code))
-        recipe.answer({"action": "describe", "data": path, "function": ""}, {}, config)
+        call = {"action": "describe", "data": path, "function": ""}
+        task = json.loads(json.dumps(recipe.answer(call, {}, config)[0]["module"]))
+        recipe.answer(call | {"module": task}, {}, config)
         found = map(recipe.data, splits)
         return [pair for one in found for pair in pairs(getattr(one.inputs, "dataset", None) or array_samples(one))]
 
@@ -134,7 +137,7 @@ def test_a_missing_class_and_another_order_are_matched_by_name(kind, received, t
     code = {"loss": nn.CrossEntropyLoss()} if (kind, received.route) == ("ImageFolder", "notebook") else {}
 
     assert sorted(received(splits, CLASSES, **code)) == [(0, 0)] * 4 + [(1, 1)] * 2 + [(2, 2)] * 2
-    assert "CLASSES" not in capsys.readouterr().err
+    assert "cannot renumber" not in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("kind", [labelled, transformed])
@@ -159,6 +162,16 @@ def test_a_transform_that_matches_names_itself_is_not_renumbered_again(received)
     dataset = transformed(names, target=lambda label: CLASSES.index(names[label]))
 
     assert set(received(dict.fromkeys(PRESENT, dataset), CLASSES)) == {(0, 0), (2, 2)}
+
+
+def test_labels_that_a_map_may_have_renumbered_are_reported_and_the_advice_works(received, capsys):
+    mapped = labelled(CLASSES[::-1]).map(lambda row: {"label": 2 - row["label"]})
+    received(dict.fromkeys(PRESENT, mapped), CLASSES)
+    assert 'cast the column to Value("int64")' in capsys.readouterr().err
+
+    found = received(dict.fromkeys(PRESENT, mapped.cast_column("label", Value("int64"))), CLASSES)
+
+    assert (set(found), ALERT_PREFIX in capsys.readouterr().err) == ({(0, 0), (1, 1), (2, 2)}, False)
 
 
 def test_a_renumbered_dataset_has_the_tasks_names_and_the_original_keeps_its_own(tmp_path):

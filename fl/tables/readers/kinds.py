@@ -42,6 +42,8 @@ from bflnode.fl.tables.values.table import (
 
 from .gaps import CODE_QUESTION, ask_about_gaps, codes_among, missing_line
 
+CATEGORY_QUESTION = "Is the column categorical?"
+
 MAX_STRAY = 0.1
 """Share of cells among numbers or dates that may be something else and count as missing."""
 
@@ -182,7 +184,7 @@ class _Judge:
         good, bad = self._count(found), self._count(strays)
         if not good or bad > MAX_STRAY * (good + bad) or (self.cells.missing == () and (close or strays)):
             if good > bad and self.cells.missing is None:
-                question = f"{self._example(strays)} occurs among {what}. Is the column categorical?"
+                question = f"{self._example(strays)} occurs among {what}. {CATEGORY_QUESTION}"
                 self._ask(question, f"{missing_line(self.cells.name, ())}  # list the missing value codes, if any")
             return None
         if others and not close and not strays:

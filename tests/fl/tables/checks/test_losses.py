@@ -69,3 +69,10 @@ def test_settings_given_only_to_the_reader_reach_the_encoding(tmp_path: Path, ve
 def test_version_1_does_not_turn_missing_values_into_other(tmp_path: Path) -> None:
     table = read_table(csv_of(tmp_path / "a.csv", x=["-", "+"]))
     assert encoded_inputs(table, schema_of(x={"levels": ["+", "other"]})).ravel().tolist() == [0, -1]
+
+
+def test_prediction_does_not_ask_whether_a_known_category_is_one(tmp_path):
+    levels = ["1", "2", "3", "do not watch"]
+    path = csv_of(tmp_path / "a.csv", x=levels * 5)
+    assert "categorical?" in read_table(path).doubts[0].question
+    assert load_rows(path, schema_of(x={"levels": levels})).remarks == ()

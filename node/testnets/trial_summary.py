@@ -126,9 +126,10 @@ def _outcome(site: Json) -> str:
 
 
 def noise_text(report: Json) -> str:
-    """The task's privacy budget, if it has one."""
+    """The task's privacy budget, or the warning for exact sums: a table's task has a budget by default."""
     if not (epsilon := report["chain"]["epsilon"]):
-        return ""
+        is_exact = (report["chain"].get("privacy") or "").startswith("NO DIFFERENTIAL PRIVACY")
+        return "No differential privacy: the task's exact sums can show single rows to members." * is_exact
     default = ", the default" * ("epsilon" not in report["options"]["agreed"])
     return f"The global model was trained with differential privacy (epsilon {epsilon:g}{default})."
 

@@ -4,7 +4,8 @@ import re
 
 import pytest
 
-from bflnode.node.testnets.trial_summary import absence_lines, embedding_cache_text, is_class_count
+from bflnode.node.privacy.guarantee import EXACT_TREES
+from bflnode.node.testnets.trial_summary import absence_lines, embedding_cache_text, is_class_count, noise_text
 from tests.node.command_line import run
 from tests.node.testnets.auto.trials import created, task_of, write_photos, write_table
 
@@ -45,3 +46,8 @@ def test_the_advised_option_makes_trees_wait_for_all_sites(tmp_path, caplog):
     advised = re.search(r"give a trial (\S+) (\d+)", caplog.text).groups()
 
     assert task_of(created(tmp_path / "second", *options, *advised)).specification.clients_min == 5
+
+
+def test_the_short_report_warns_of_exact_sums():
+    assert noise_text({"chain": {"epsilon": 0, "privacy": EXACT_TREES}}).startswith("No differential privacy")
+    assert noise_text({"chain": {"epsilon": 0, "privacy": ""}}) == ""

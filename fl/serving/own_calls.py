@@ -58,9 +58,8 @@ def assess(site: OwnSite, tensors: Tensors, *, counts: Sequence[int]) -> Respons
         if site.network.head is None:
             losses = _sample_losses(site, tensors)
             verdict = {"is_uninformative": _is_uninformative(site, tensors, losses)}
-            return evaluate_model(site, tensors)[0] | verdict, arrays | {"losses": losses} | _binary_labels(
-                site, tensors
-            )
+            report = evaluate_model(site, tensors)[0] | verdict
+            return report, arrays | {"losses": losses} | _binary_labels(site, tensors)
         module = _module(site, tensors, counts).to(site.config.device)
         arrays |= {"logits": forward_in_batches(module, module, test.inputs), "labels": test.labels}
         return {"metrics": _own_metrics(site, module) if site.has_evaluate else {}}, arrays

@@ -75,7 +75,8 @@ class OwnModel:
                 losses = arrays["losses"].astype(np.float64)
                 errors = Errors(losses) if len(losses) and np.isfinite(losses).all() else None
                 is_uninformative = response.get("is_uninformative") is True
-                samples, labels = int(response["samples"]), arrays.get("binary_labels")
+                samples = int(response["samples"])
+                labels = arrays["binary_labels"].astype(np.int64) if "binary_labels" in arrays else None
                 return Assessment(metrics, samples, errors, units, is_uninformative, binary_labels=labels)
             logits = np.nan_to_num(arrays["logits"], nan=0.0).astype(np.float64)
             found = Assessment.of_logits(logits, arrays["labels"].astype(np.int64), ClassRates.of_counts(counts), units)

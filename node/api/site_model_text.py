@@ -36,6 +36,15 @@ UNSCORED_WARNING = (
 
 MAX_NAMED_CLASSES = 3
 
+_TRAINER_RECORDS = (
+    "epoch",
+    "eval_runtime",
+    "eval_samples_per_second",
+    "eval_steps_per_second",
+    "eval_model_preparation_time",
+)
+"""Hugging Face's `Trainer.evaluate` returns these with its metrics. They score no model, so only JSON has them."""
+
 _RATE_TEXTS = {"site": "the site's", "given": "the given", "pooled": "the pooled"}
 
 
@@ -115,7 +124,7 @@ def _test_split(samples: int) -> str:
 
 def status_text(site: SiteModels) -> str:
     """The model in service and the reason for it, or the reason why there are no scores."""
-    if site["status"] == "pending" and site["scores"] and (text := baseline_text(site)):
+    if site["status"] == "pending" and (text := baseline_text(site)):
         return f"{text} Its scores follow, and it may then replace the model in service."
     if site["status"] != "scored":
         return site.get("unscored_reason") or _STATUS_TEXTS[site["status"]]
@@ -195,4 +204,9 @@ def score_rows(site: SiteModels) -> list[list[str]]:
 
 def _metric_names(site: SiteModels) -> list[str]:
     names = dict.fromkeys(name for score in site["scores"] for name in score["metrics"])
+    for name in _TRAINER_RECORDS if "eval_runtime" in names else ():
+        names.pop(name, None)
+    for name in ("accuracy", "loss"):  # a standard name may repeat the recipe's own
+        if all(score["metrics"].get(f"eval_{name}") == score["metrics"].get(name) for score in site["scores"]):
+            names.pop(f"eval_{name}", None)
     return sorted(names, key=lambda name: (name != "accuracy", name == "loss"))

@@ -16,6 +16,7 @@ from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
 from bflnode.node.api.pending.work import BASELINE, FINAL_SCORES
 from bflnode.node.api.selection_types import BEST
+from bflnode.node.api.site_model_text import against_alone_text
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
@@ -300,7 +301,8 @@ class Delivery:
             return content
         if site := found.get("site"):
             if site["best"] != site["default"]:
-                self._warn(f'the {site["best"]} model scores higher at this site: give which="{site["best"]}"')
+                advice = f'the {site["best"]} model scores higher at this site: give which="{site["best"]}"'
+                self._warn(f"{advice}. {against_alone_text(site)}" if site["best"] == LOCAL_ONLY else advice)
             found = {**found, "site": {**site, "served": site["default"], "warnings": []}}
         with open_predictor(home, found, None, None, self._report) as predictor:
             rates = ', class_rates="equal"' if complete_description(found, ()).class_rates is not None else ""

@@ -2,6 +2,7 @@
 
 import gc
 import inspect
+import math
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext, suppress
@@ -411,6 +412,8 @@ def _training_metrics(result: Any) -> dict[str, float]:
     if isinstance(result, int | float) or getattr(result, "shape", None) == ():
         return {"loss": float(result)}
     kind = type(result).__name__
+    if kind == "TrainOutput" and math.isfinite(loss := getattr(result, "training_loss", math.nan)):  # Hugging Face's
+        return {"loss": float(loss)}
     if hasattr(result, "load_state_dict"):
         raise Failure(
             Fault.METRICS, f"train returns another {kind}, which would be lost: train the given model in place."

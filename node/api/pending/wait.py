@@ -18,7 +18,7 @@ FIRST_POLL_S, MAX_POLL_S = 0.05, 0.5
 IDLE_S = 120.0
 """A node that does not work on its list for this long is given up. Its own pauses last a minute at most."""
 
-BASELINE_SETTING = "set `training.control = false` in the node's configuration, and restart it"
+BASELINE_SETTING = "set `training.control = false` in the node's config/config.toml, and restart it"
 
 Source = Callable[[str, bool], PendingWork]
 """A site's `pending_work`, given the task and whether to start its baseline. It may raise `UnreachableError`."""

@@ -203,6 +203,8 @@ def chain_prune(keep_rounds: int | None, tasks: tuple[str, ...], dry_run: bool, 
     parts = [text] if rounds else []
     if tasks:
         parts.append(f"{verb} {len(own)} of this site's own models, {size_text(sum(own.values()))}")
+    if own:
+        parts.append("without them, the final scores and verdict are lost, and the model in service may change")
     _say(answer, as_json, "; ".join(parts) or "nothing to remove: storage.keep_rounds is 0, which keeps everything")
 
 

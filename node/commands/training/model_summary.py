@@ -101,6 +101,8 @@ def _unscored_step(found: "Model", restart: str) -> str:
     site = found.get("site")
     if found.get("is_initial") or (site is not None and site["status"] == "training"):
         return f"continue the training with `{restart}`" if restart else "follow the training with `bflnode journal`"
+    if site is not None and site["status"] == "pending":
+        return "let the node run, and repeat this command: the scores may change the model in service"
     return f"export it with `bflnode model export --task {found['task'][:12]}`"
 
 

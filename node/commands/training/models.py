@@ -134,6 +134,8 @@ def model_list(
 
 
 def _list_scores(number: str, home: "Home", as_json: bool, task: str) -> None:
+    from bflnode.node.data.model_status import unfinished_text
+
     if number:
         raise click.UsageError("final scores are those after the last round: leave out the round.")
     with reading(home) as reader:
@@ -141,7 +143,10 @@ def _list_scores(number: str, home: "Home", as_json: bool, task: str) -> None:
     if (site := found.get("site")) is None:
         raise CommandError("final scores stay at the site: use --home at a node of version 0.6.0 or later")
     if not as_json:
-        paragraph(f"task {task_label(found['task_name'], found['task'])}")
+        rounds = unfinished_text(found)
+        paragraph(
+            f"task {task_label(found['task_name'], found['task'])}" + f", unfinished after {rounds}" * bool(rounds)
+        )
     emit(site, as_json, print_final_scores)
 
 
@@ -446,7 +451,8 @@ def _print_written(
     if is_personal:
         kind = found["applied"]["kind"]
         origin, label = site_model_text.model_name(kind), label if predictor is None else predictor.model.label
-        label += f"; {'no privacy noise' if kind == LOCAL_ONLY else 'personalised'}: do not share it"
+        reason = {LOCAL_ONLY: "no privacy noise", PERSONALISED: "personalised"}.get(kind, "adapted to this site")
+        label += f"; {reason}: do not share it"
     elif predictor is not None and predictor.rates is not None:
         label += f"; it contains {predictor.rates.text(found['class_names'])}"
     click.echo(f"wrote {output}: {printable(origin)} ({printable(label)})")

@@ -12,6 +12,7 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
 from bflnode.fl.tensors.weights import DType, TensorSpec, serialize
 from bflnode.node.api.named_metrics import format_metric, stage_metrics
+from bflnode.node.api.site_model_text import score_headings
 from bflnode.node.commands.console.measures import metric_cell
 from bflnode.node.pages.chart import chart
 from bflnode.node.rpc.methods import RpcMethods
@@ -113,3 +114,8 @@ def test_an_unaccepted_task_states_the_reason_and_the_refund(tmp_path, accepting
     assert bool(read(*show)["status_reason"]) == bool(reason)
     assert reason in run(*show).stdout
     assert read(*show)["model_label"] == RECIPE.architecture_id, "the manifest has not arrived"
+
+
+def test_the_table_of_scores_omits_a_trainers_timings_and_repeated_columns():
+    metrics = {"loss": 1.0, "eval_loss": 1.0, "accuracy": 0.5, "eval_accuracy": 0.6, "eval_runtime": 2.0, "epoch": 0.0}
+    assert score_headings({"scores": [{"metrics": metrics}]})[4:] == ["accuracy", "eval_accuracy", "loss"]

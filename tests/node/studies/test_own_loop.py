@@ -174,12 +174,15 @@ def test_a_site_numbers_its_labels_by_the_classes_of_the_task(tmp_path):
 
 
 def test_train_returns_nothing_metrics_the_loss_or_its_model(config, tmp_path, capsys):
+    from transformers.trainer_utils import TrainOutput
+
     def metrics(result):
         recipe, initial = started(config, train=lambda model, *_: result(model))
         return recipe.train(initial, stored(tmp_path, (X, Y)), config)[1]
 
     assert [metrics(lambda _: None), metrics(lambda model: model)] == [{}, {}]
     assert [metrics(lambda _: 0.5), metrics(lambda _: torch.tensor(0.5))] == [{"loss": 0.5}] * 2
+    assert metrics(lambda _: TrainOutput(3, 0.5, {"train_runtime": 2.0})) == {"loss": 0.5}
     assert metrics(lambda _: [0.7, 0.5]) == {}
     assert "train returns a list, which is not reported" in capsys.readouterr().err
     with pytest.raises(Failure, match="train returns another Linear, which would be lost"):

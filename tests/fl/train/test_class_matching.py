@@ -110,7 +110,8 @@ def received(request, tmp_path, monkeypatch):
         call = {"action": "describe", "data": path, "function": ""}
         task = json.loads(json.dumps(recipe.answer(call, {}, config)[0]["module"]))
         recipe.answer(call | {"module": task}, {}, config)
-        found = map(recipe.data, splits)
+        with recipe._uses:  # as in a request; a loader's batch size would otherwise stay set for later tests
+            found = list(map(recipe.data, splits))
         return [pair for one in found for pair in pairs(getattr(one.inputs, "dataset", None) or array_samples(one))]
 
     received.route = request.param

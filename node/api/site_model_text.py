@@ -43,7 +43,7 @@ _TRAINER_RECORDS = (
     "eval_steps_per_second",
     "eval_model_preparation_time",
 )
-"""Hugging Face's `Trainer.evaluate` returns these with its metrics. They score no model, so only JSON has them."""
+"""Hugging Face's `Trainer.evaluate` returns these with its metrics. The table of final scores omits them."""
 
 _RATE_TEXTS = {"site": "the site's", "given": "the given", "pooled": "the pooled"}
 

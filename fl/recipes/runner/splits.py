@@ -37,7 +37,7 @@ MAX_DEPTH = 3
 """Levels of containers that are compared: enough for a loader with a list of (input, label)."""
 
 COMMIT_DIGITS = 40
-"""Of a git commit, which names a hub dataset's version in the cache. The hash of a local dataset has 16 or 64."""
+"""The length of a git commit hash, which names a hub dataset's cache folder. Local datasets' hashes have 16 or 64."""
 
 _loaded: "WeakKeyDictionary[Split, list[Any]]" = WeakKeyDictionary()
 """The own generators of each split in this process."""

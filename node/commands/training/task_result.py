@@ -206,10 +206,12 @@ def _mention_baseline(home: "Home", task: str) -> None:
     """--wait does not include the local-only baseline, and a node that is stopped now would have no verdict."""
     from bflnode.node.operations.local_models import HomeWork
 
+    # Only a waiting caller starts the deferred baseline of a cancelled task.
+    advice = f"the verdict needs it: `bflnode model eval --which local-only --task {task[:12]}` waits for it"
     with suppress(QuestionError):  # the result is written already
-        if any(one["kind"] == BASELINE for one in HomeWork(home)(task, False)["items"]):
-            advice = f"keep the node running until `bflnode model list --task {task[:12]}` shows the verdict"
-            notify(with_home(f"The local-only baseline is unfinished: {advice}."))
+        for item in HomeWork(home)(task, False)["items"]:
+            if item["kind"] == BASELINE:
+                notify(with_home(f"The local-only baseline is unfinished, and {item['problem'] or advice}."))
 
 
 def _absent(task: "learning_types.Task") -> list[str]:

@@ -35,7 +35,7 @@ from tests.node.command_line import run
 from tests.node.duties.test_local_baseline import controls_of, never_finishes
 from tests.node.duties.test_own_models import write_recipe
 from tests.node.networks import eventually
-from tests.node.nodes import DEADLINE_S, running, small_network, until_done
+from tests.node.nodes import DEADLINE_S, by_command, running, small_network, until_done
 
 LARGE, SMALL = b"large", b"small"
 
@@ -238,6 +238,16 @@ async def test_a_stopped_nodes_baseline_is_named_and_not_awaited(home, monkeypat
     assert said == [
         f"Warning: the local-only baseline is unfinished at a, and its node is stopped: {home.how_to_start}."
     ]
+
+
+@pytest.mark.slow
+async def test_the_command_that_a_result_advises_starts_a_deferred_baseline(home, tmp_path):
+    async with running([home]) as [node]:
+        await until_done([node])
+        fetched = await by_command(node, "task", "result", 0, "--wait", "-o", tmp_path / "result")
+        [command] = re.findall("baseline is unfinished.*`bflnode (.*)`", fetched.stderr)
+        assert (await by_command(node, *command.split())).exit_code == 0
+        assert not pending_rounds(home)
 
 
 def site_a(home):

@@ -108,8 +108,9 @@ async def test_a_baseline_that_is_deferred_restarted_and_postponed_equals_a_prom
     for command in ((), ("list",), ("eval", "--which", "local-only")):
         said = " ".join(run("model", *command, "--home", late.root).output.split())
         assert "baseline has 2 rounds left to train" in said
-    fetch = ("task", "result", 0, "--wait", "--force", "-o", tmp_path / "result", "--home")
-    assert ["baseline is unfinished" in run(*fetch, home.root).stderr for home in (late, prompt)] == [True, False]
+    fetch = ("task", "result", 0, "--wait", "--force", "-o", tmp_path / "result")
+    assert "baseline is unfinished, and its node is stopped" in run(*fetch, "--home", late.root).stderr
+    assert "baseline is unfinished" not in run(*fetch, "--home", prompt.root).stderr
 
     async def on_a_full_disk(_controls, job):
         raise JobError(job, RefusalReason.DISK, "No space left on device")
@@ -122,6 +123,7 @@ async def test_a_baseline_that_is_deferred_restarted_and_postponed_equals_a_prom
             assert (site["postponed"], "postponed" in site["no_baseline_reason"]) == (["local-only"], True)
             assert "No space left" in node.evaluation_problems()[0]
             assert "postponed" in (await by_command(node, "model", "eval", "--which", "local-only")).output
+            assert "baseline is unfinished, and it is postponed" in (await by_command(node, *fetch)).stderr
 
     moved = late.shard.rename(tmp_path / "moved")
     async with running([late]) as [node]:

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
+from hashlib import sha256
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -13,7 +14,7 @@ import pytest
 import trio
 from click.testing import Result
 
-from bflnode.consensus.chain.genesis import format_genesis
+from bflnode.consensus.chain.genesis import format_genesis, task_id
 from bflnode.consensus.chain.task import LearningRound, SettledClient, SettledRound, TaskStatus
 from bflnode.consensus.chain.transaction import Approval, Body, Transaction, Upgrade, sign_transaction
 from bflnode.consensus.codec.types import AccountId, TransactionId
@@ -26,6 +27,7 @@ from bflnode.node.bft import quorum_wait as gathering
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.daemon import _started, _write_address_file
+from bflnode.node.duties.client import training_job
 from bflnode.node.rpc import server as rpc
 from bflnode.node.runtime.node import Node, open_node
 from bflnode.node.testnets.folder import Testnet, TestnetOptions
@@ -61,13 +63,29 @@ def small_network(directory: Path, *more: Mapping[str, Any], **options: Any) -> 
     return testnet
 
 
+def _seed_published_tasks(nodes, patch):
+    """Order their batches by the task's name. Unlike a founding task's id, theirs depends on the clock."""
+    founding = {task_id(*numbered) for node in nodes for numbered in enumerate(node.chain.genesis.tasks)}
+
+    def seeded_job(specification, tools, *, slot, **paths):
+        stable_id = slot.task if slot.task in founding else sha256(specification.name.encode()).digest()
+        job = training_job(specification, tools, slot=replace(slot, task=stable_id), **paths)
+        return replace(job, task=slot.task)
+
+    for module in ("client", "local_baseline"):
+        patch.setattr(f"bflnode.node.duties.{module}.training_job", seeded_job)
+
+
 @asynccontextmanager
 async def opened(homes: Sequence[Home], **flags: Any) -> AsyncIterator[list[Node]]:
     """Nodes that are connected but don't do anything yet, except that their trainers start."""
     async with AsyncExitStack() as stack:
         stack.enter_context(forking())
-        stack.enter_context(pytest.MonkeyPatch.context()).setattr(gathering, "PATIENCE_S", GATHERING_S)
-        yield [await stack.enter_async_context(open_node(home, load_configuration(home, flags))) for home in homes]
+        patch = stack.enter_context(pytest.MonkeyPatch.context())
+        patch.setattr(gathering, "PATIENCE_S", GATHERING_S)
+        nodes = [await stack.enter_async_context(open_node(home, load_configuration(home, flags))) for home in homes]
+        _seed_published_tasks(nodes, patch)
+        yield nodes
 
 
 @asynccontextmanager

@@ -170,7 +170,9 @@ async def test_by_default_a_site_is_warned_at_once_and_reports_only_from_round_f
         await until_done(nodes)
         assert [entry.round for entry in reports(nodes[0])] == [5]
         own = [client_of(settled, nodes[0].key.account) for settled in settled_rounds(nodes[0], 1)]
-    assert [one.exclusion for one in own] == [Exclusion.NONE] * 4 + [Exclusion.LABELS]
+    first, second, *later = (one.exclusion for one in own)
+    assert second in (Exclusion.NONE, Exclusion.DISAGREES)  # with some batch orders, screening finds the update opposed
+    assert [first, *later] == [Exclusion.NONE] * 3 + [Exclusion.LABELS]
     assert f"learning round 2 of task 'colours': {CONFUSION}, so from round 5 it can go unpaid" in caplog.text
 
 

@@ -14,6 +14,8 @@ MAX_REASON = 500
 
 NEXT_ROUND = "the node takes part from the next round"
 
+ENDED = "the task has ended meanwhile, so the node does not register"
+
 FEW_ROUNDS = 3
 """With at most so many rounds left, a late site is warned: fast rounds can end before its registration applies."""
 
@@ -31,7 +33,7 @@ def next_step(found: "learning_types.Task", task: "TaskView", *, has_account: bo
     if found["status"] == "proposed":
         return "the node registers once the validators have accepted the task"
     if found["status"] not in ("registration", "running"):
-        return "the task has ended meanwhile, so the node does not register"
+        return ENDED
     if is_too_late(found, task):
         return TOO_LATE
     if found["status"] == "running" and not task.takes_part:

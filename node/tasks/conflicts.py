@@ -412,14 +412,20 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
                 (Condition(label, holds),),
                 "a site's update would follow from the sum",
                 "secure aggregation needs at least {s.min_cohort} sites (colluders + 2), or a site's update follows "
-                "from the sum, but {other}: raise it",
+                "from the sum, but {other}: raise it" + how,
             )
-            for label, holds in {
-                "<min_participants> is {s.min_participants}": lambda s: 0 < (s.min_participants or 0) < s.min_cohort,
-                "the number of participants is {s.participants}": (
-                    lambda s: not s.min_participants and s.participants < s.min_cohort
+            for label, holds, how in (
+                (
+                    "<min_participants> is {s.min_participants}",
+                    lambda s: 0 < (s.min_participants or 0) < s.min_cohort,
+                    "",
                 ),
-            }.items()
+                (
+                    "the number of participants is {s.participants}",
+                    lambda s: not s.min_participants and s.participants < s.min_cohort,
+                    " (in a testnet, with --validators {s.min_cohort}, or with more sites in --sites)",
+                ),
+            )
         ),
         Conflict(
             (_MASKED,),

@@ -20,7 +20,7 @@ from bflnode.node.commands.console.options import (
 from bflnode.node.commands.console.output import emit, facts, notify, printable
 from bflnode.node.commands.console.spellings import dataset_name
 from bflnode.node.formatting import short
-from bflnode.node.stewardship.descriptions import MAX_REASON
+from bflnode.node.stewardship.descriptions import ENDED, MAX_REASON
 from bflnode.node.stewardship.descriptions import NEXT_ROUND as NEXT_ROUND
 from bflnode.node.stewardship.descriptions import next_step as next_step
 from bflnode.node.stewardship.query_report import queries_of, query_facts, risk_facts
@@ -171,10 +171,11 @@ def task_approve(
         prepared.record()
     with reading(home) as reader:  # rounds may have passed during the review
         when = next_step(reader.task(reference=task.key), task, has_account=reader.account()["exists"])
+        offer = f"task {short(task.key)} {answer['name']!r}" if when == ENDED else offer_text(home, answer)
         when = prepared.next_step(when) if reader.is_running else f"the node is stopped: {home.how_to_start}"
     risks = list(map(risk_json, prepared.risks))
     lines = [
-        ("approved", offer_text(home, answer)),
+        ("approved", offer),
         *(query_facts({**query, "risks": [], "consents": {}}) if query else ()),
         *warnings,
         *kept,

@@ -3,8 +3,10 @@
 from dataclasses import replace
 
 import pytest
+import trio
 
 from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.transaction import TaskCancel
 from bflnode.consensus.rounds.duties import Register
 from bflnode.consensus.store.tables import TASKS
 from bflnode.consensus.store.tree import StateView
@@ -14,9 +16,11 @@ from bflnode.node.privacy.context import ContextReader
 from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.queries.tasks import task_json
 from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
+from bflnode.node.stewardship.approvals import PreparedApproval
 from bflnode.node.tasks.policy import TaskPolicy
 from tests.consensus.rounds.test_sums import ALL, masked, settle
 from tests.node.command_line import complaint, run
+from tests.node.nodes import by_command, running, send, small_network, until_done
 from tests.node.privacy.sites import Site
 from tests.node.stored_homes import home_of
 
@@ -27,6 +31,26 @@ def test_a_site_outside_the_pinned_cohort_cannot_approve(tmp_path):
     home = home_of(tmp_path, harness, 3)
     change_settings(home, {"training": {"enabled": True}})
     assert "its cohort is closed" in complaint(run("task", "approve", harness.task.number, "--home", home.root), 1)
+
+
+@pytest.mark.slow
+async def test_an_approval_names_no_pay_if_the_task_ends_during_the_review(tmp_path, monkeypatch):
+    (tmp_path / "task.toml").write_text('name = "late"\narchitecture = "mlp/1x8x8/10"\nreward = 0.1\nparticipants = 2')
+    (home,), record = small_network(tmp_path, validators=1).homes, PreparedApproval.record
+
+    def cancel_and_record(prepared):
+        trio.from_thread.run(send, node, TaskCancel(prepared.task.id))
+        record(prepared)
+
+    async with running([home]) as (node,):
+        await until_done([node])
+        published = await by_command(node, "task", "publish", tmp_path / "task.toml", "--yes")
+        assert published.exit_code == 0, published.output
+        assert "net pay" in " ".join((await by_command(node, "task", "approve", "late")).output.split())
+        monkeypatch.setattr(PreparedApproval, "record", cancel_and_record)
+        text = " ".join((await by_command(node, "task", "approve", "late")).output.split())
+    assert "has ended meanwhile" in text
+    assert "net pay" not in text
 
 
 def test_a_task_that_would_refuse_the_registration_is_not_pending(tmp_path):

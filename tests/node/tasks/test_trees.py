@@ -15,6 +15,7 @@ from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import unsupported_setting
 from bflnode.node.tasks.publish import build_draft, draft
 from bflnode.node.tasks.task_file import nest, parse_settings
+from tests.node.command_line import complaint, run
 
 
 def schema(numbers=2, classes=2):
@@ -129,3 +130,13 @@ def test_a_model_is_evaluated_with_its_own_indicators_although_the_task_names_th
     (tmp_path / "m.safetensors").write_bytes(with_description(weights, about))
     scoring = build_draft(parse_settings(common | {"evaluate": "m.safetensors"}), tmp_path, rules_of(6))
     assert scoring.schema == trained.schema
+
+
+@pytest.mark.slow
+def test_a_testnet_with_too_few_nodes_names_the_option_that_helps(tmp_path):
+    (table := tmp_path / "rows.csv").write_text(
+        "a,event\n" + "".join(f"{n * 37 % 301 / 7},{n % 2}\n" for n in range(300))
+    )
+    command = ("testnet", "init", "--data", table, "--outcome", "event", "--architecture", "trees", "--epsilon", 0)
+    assert "with --validators 3" in complaint(run(*command, "--validators", 2, "-o", tmp_path / "net"), 1)
+    assert run(*command, "--validators", 3, "-o", tmp_path / "net").exit_code == 0

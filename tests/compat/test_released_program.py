@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.node.command_line import read
 from tests.ready_python import ready_python
 
 from .archives import recorded, unpack
@@ -20,7 +21,9 @@ def test_a_program_of_the_released_version_runs_unchanged(short_path: Path) -> N
     assert finished.returncode == 0, finished.stderr
     found = json.loads(finished.stdout)
     assert found["experiment"] == "done"
-    assert found["accuracy"] > 0.5, "chance is 0.1"
+    scores = read("model", "eval", "--no-prior", "--no-memory", "--home", short_path / "net" / "node0")
+    assert found["accuracy"] == scores["accuracy"]
+    assert scores["auc"] > 0.95  # with random keys it is above 0.99, while the accuracy on 26 rows is 0.58 to 0.92
 
 
 def test_a_program_of_version_0_3_runs_unchanged_on_the_files_of_that_version(tmp_path: Path) -> None:

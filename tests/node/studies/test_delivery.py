@@ -28,7 +28,8 @@ NEW = torch.tensor(patients(2000, 0.1, 2)[0])
 @pytest.fixture(scope="module")
 def trained():
     said = []
-    with start_testnet(sites={"a": patients(1000, 0.05, 0), "b": patients(500, 0.2, 1)}, report=said.append) as net:
+    sites = {"a": patients(1000, 0.05, 0), "b": patients(500, 0.2, 1)}
+    with start_testnet(sites=sites, seed=1, report=said.append) as net:
         tasks = [net.train("linear", rounds=2, learning_rate=0.05, name="risk")]
         tasks.append(net.train("linear", rounds=1, learning_rate=1e-6, rule="paa", similarity="updates", name="idle"))
         return net, *(task.wait(300) for task in tasks), said

@@ -93,7 +93,7 @@ async def test_an_own_model_is_personalised_across_a_restart_and_compared_with_i
         registered = PARTICIPANTS.get(first.chain.tree, participant_key(task, first.key.account))
     assert registered.histogram == (0, *uniform_histogram(registered.samples, 3))  # no true class counts
     # Training seeds are secret. On these 26 rows, the baseline's AUC is 0.86 to 0.91, but its accuracy 0.58 to 0.73.
-    assert min(last.post.auc, last.control.auc) > 0.8
+    assert min(last.received.auc, last.post.auc, last.control.auc) > 0.8
     personal = Path(personal_memory(homes[0], task).path)
     assert loss_in_plain_pytorch(folder, personal, homes[0].shard) == pytest.approx(last.post.loss, abs=1e-5)
 

@@ -11,7 +11,6 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 import torch
-from datasets import ClassLabel, Dataset, Features, List, Value, load_from_disk
 from PIL import Image, ImageColor
 from torch import nn
 from torch.utils.data import ConcatDataset, DataLoader, Subset
@@ -33,6 +32,10 @@ from bflnode.fl.train.own_trial import Trial, stored_samples
 from bflnode.node.data.datasets import summary_of
 from bflnode.node.tasks.recipe_task import _with_class_label_names
 from bflnode.node.testnets.site_data import read_sites
+
+pytest.importorskip("datasets")
+
+from datasets import ClassLabel, Dataset, Features, List, Value, load_from_disk
 
 pytestmark = pytest.mark.usefixtures("offline_hub")
 

@@ -27,7 +27,7 @@ from tests.waiting import DEADLINE_S
 
 from .comparison import changes
 from .formats import Description
-from .released import FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, RELEASES
+from .released import FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, RELEASES
 
 NETWORK = ("--validators", 2, "--rounds", 2, "--epochs", 2)
 
@@ -176,6 +176,17 @@ VERBS_OF_FORMAT_9 = (
 )
 """The last three are aliases. The "pending" archive has the files of `task result --cluster`. No route is new."""
 
+METHODS_OF_FORMAT_10: tuple[tuple[str, dict[str, Any]], ...] = (
+    ("pending_work", {"task": "0", "start_baseline": False}),
+    ("statement", {"task": "0"}),
+)
+
+VERBS_OF_FORMAT_10 = (
+    *("reward statement", "tx list --totals", "journal --task 0"),
+    *("chain info", "earnings", "keys list", "model info", "model show", "rewards", "wallet"),
+)
+"""The second line has aliases. No route is new."""
+
 ADDED: dict[str, tuple[tuple[tuple[str, dict[str, Any]], ...], tuple[str, ...], tuple[str, ...]]] = {
     FORMAT_3: (METHODS_OF_FORMAT_3, VERBS_OF_FORMAT_3, ROUTES_OF_FORMAT_3),
     FORMAT_4: (METHODS_OF_FORMAT_4, VERBS_OF_FORMAT_4, ROUTES_OF_FORMAT_4),
@@ -184,6 +195,7 @@ ADDED: dict[str, tuple[tuple[tuple[str, dict[str, Any]], ...], tuple[str, ...], 
     FORMAT_7: (METHODS_OF_FORMAT_7, VERBS_OF_FORMAT_7, ()),
     FORMAT_8: ((), VERBS_OF_FORMAT_8, ROUTES_OF_FORMAT_8),
     FORMAT_9: (METHODS_OF_FORMAT_9, VERBS_OF_FORMAT_9, ()),
+    FORMAT_10: (METHODS_OF_FORMAT_10, VERBS_OF_FORMAT_10, ()),
 }
 """The RPC methods, commands and routes that each release added."""
 

@@ -36,7 +36,10 @@ FORMAT_8 = "591df464"
 FORMAT_9 = "bead4ce5"
 """Version 0.8.0, whose new chains have edition 9."""
 
-RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9)
+FORMAT_10 = "ce23efda"
+"""Version 0.9.0, whose new chains have edition 10."""
+
+RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10)
 """Oldest first. Each has its formats and its surface in `releases/`."""
 
 PACKAGES = ("node", "consensus", "fl", "storage")

@@ -13,7 +13,7 @@ import symtable
 import types
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import Enum
-from itertools import product
+from itertools import chain, filterfalse, product
 from pathlib import Path
 from typing import Annotated, Any, NewType, get_args, get_origin
 
@@ -131,9 +131,15 @@ def _model(facts: Mapping[str, Any]) -> str:
     return next((part["$ref"].rpartition("/")[2] for part in inner if "$ref" in part), "")
 
 
+def is_private(path: str) -> bool:
+    """Whether a part of a dotted path starts with an underscore; special names such as `__version__` are public."""
+    return any(part.startswith("_") and not part.endswith("__") for part in path.split("."))
+
+
 def _public(released: Iterable[str] | None) -> Iterator[tuple[str, Any]]:
     unimportable = set(_framework_paths())
-    for path in (*_declared_paths(), *unimportable) if released is None else released:
+    declared = filterfalse(is_private, chain(_declared_paths(), unimportable))
+    for path in declared if released is None else released:
         if path in unimportable:
             yield path, None
         elif (member := member_at(path, MISSING)) is not MISSING:
@@ -182,10 +188,11 @@ def _described(path: str, member: Any, is_whole: bool) -> Any:
 
 
 def _class(kind: type, is_whole: bool) -> Description:
-    """The constructor's parameters, and what a class gives its objects; with what it inherits if that is wanted."""
+    """The constructor's parameters and the members of a class and its private bases; if `is_whole`, of all bases."""
     found: Description = {} if issubclass(kind, Enum) else {"()": _signature(kind)}
-    for parent in reversed(kind.__mro__) if is_whole else (kind,):
-        if parent.__module__.startswith("bflnode."):
+    for parent in reversed(kind.__mro__):
+        has_own_description = parent is not kind and not is_private(f"{parent.__module__}.{parent.__name__}")
+        if parent.__module__.startswith("bflnode.") and (is_whole or not has_own_description):
             found |= {name: _member(value) for name, value in vars(parent).items() if not name.startswith("_")}
             found |= dict.fromkeys(_attributes(parent) - found.keys(), "value")
     return found

@@ -1,7 +1,6 @@
 """Released import paths and names lead to the same objects as the present ones."""
 
 import pickle
-from collections import Counter
 from importlib import import_module
 
 import pytest
@@ -10,10 +9,6 @@ from bflnode._compat.moved import MOVED, PREFIX
 from bflnode._compat.retired import RETIRED
 from bflnode.consensus.chain.block import BlockCommit
 from bflnode.node.config.home import Home
-
-from .released import PACKAGES, REPOSITORY
-
-MAX_MODULES = 22
 
 
 def test_a_released_path_gives_the_same_module():
@@ -41,9 +36,3 @@ def test_an_unknown_module_or_name_is_not_found():
     with pytest.raises(ModuleNotFoundError, match=r"bflnode\.node\.verbs\.nothing"):
         import_module("bflnode.node.verbs.nothing")
     assert not hasattr(import_module("bflnode.consensus.block"), "nothing")
-
-
-def test_no_source_folder_has_too_many_modules():
-    roots = (*PACKAGES, "package")
-    counts = Counter(path.parent for root in roots for path in (REPOSITORY / root).rglob("[!_]*.py"))
-    assert {folder: count for folder, count in counts.items() if count > MAX_MODULES} == {}

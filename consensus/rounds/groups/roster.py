@@ -81,8 +81,9 @@ def place_uncompared(
 ) -> tuple[int, ...]:
     """The labels of all accepted updates, given those of the compared ones by index into `bases`.
 
-    An update whose group is absent gets a new cluster. In another group's cluster, the absent sites would follow it,
-    and lose their model.
+    An update whose group is absent gets the next label, up to `max_clusters`. In another group's cluster, the absent
+    sites would follow it, and lose their model. If no update was compared, the first such label is 0, which the updates
+    without an absent group also get: they share one cluster. That is a consensus rule of edition 10.
     """
     sizes = Counter(compared.values())
     by_size = sorted(sizes, key=lambda label: (-sizes[label], label))

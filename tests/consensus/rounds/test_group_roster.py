@@ -70,6 +70,14 @@ def test_an_uncompared_update_follows_its_base(compared, absent, most, labels):
     assert place_uncompared({0: 0, 1: 1, 2: 1}, compared + "b", set(absent), most) == labels
 
 
+@pytest.mark.parametrize(
+    ("bases", "absent", "most", "labels"),
+    [("xa", "a", 8, (0, 0)), ("ax", "a", 8, (0, 0)), ("xab", "ab", 2, (0, 0, 1)), ("xab", "ab", 1, (0, 0, 0))],
+)
+def test_without_a_compared_update_the_first_absent_group_shares_label_0_with_the_rest(bases, absent, most, labels):
+    assert place_uncompared({}, bases, set(absent), most) == labels
+
+
 @pytest.mark.parametrize(("edition", "labels"), [(9, "011"), (10, "000")])
 def test_sites_with_one_class_do_not_set_a_centre_apart_even_without_screening(edition, labels):
     clinics, harness = dict.fromkeys((1, 2), (100, 0)), network(actors=8, edition=edition)

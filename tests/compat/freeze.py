@@ -25,12 +25,17 @@
                         its Shapley valuation, and pending personalisations, from format 9 on (see `pending`)
     trial.tar.xz        the folder of `testnet run --sites` with a column mapping, and its exported models, from format
                         9 on (see `trial`)
+    holdout.tar.xz      the folder of `testnet run --data --pay shapley`, with a held-out validation set and warnings
+                        about the table, from format 10 on
+    models.tar.xz       saved files of a built-in model, own classifiers and own training loops, with their predictions,
+                        from format 10 on (see `saved_models`)
     paa.tar.xz          one home of a finished `make demo`, with the run's report, from format 8 on
     faulty.tar.xz       the same for `testnet run --faulty 1`
     repeating.tar.xz    a testnet that has repeated its task twice, from format 7 on (see `repeating`)
     calls.tar.xz        two testnets with label skew, and the tasks and predictions of a notebook's calls, from format 6
                         on (see `repeated_calls`)
     experiment.tar.xz   an experiment that was stopped in the middle
+    sampled.tar.xz      the same with groups and sampled clients, so with TASK_PAUSE, from format 10 on
 
 Everything is made by the version's own command line, in its own processes. Their clock is late, so that the chains are
 of the past wherever the tests run.
@@ -54,7 +59,7 @@ import numpy as np
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from tests.compat.released import FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, REPOSITORY, Released
+from tests.compat.released import FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, REPOSITORY, Released
 from tests.ready_python import ready_python_of
 
 BEGIN_S = 1_735_689_600
@@ -110,6 +115,24 @@ name = "prior-rows"
 name = "fedavg"
 """
 
+SAMPLED_EXPERIMENT = """
+name = "frozen"
+rounds = 14
+clients = 6
+sample = 4
+seeds = [1, 2, 3]
+alphas = [0]
+methods = [{ name = "prior-rows" }]
+architecture = "linear"
+[data]
+samples = 900
+[shift]
+name = "rotation"
+groups = 2
+[training]
+device = "cpu"
+"""
+
 SITES = ("north", "south")
 
 SCHEMA = """
@@ -142,9 +165,10 @@ NOTEBOOKS = {
     FORMAT_7: "released_program_7.py",
     FORMAT_8: "released_program_8.py",
     FORMAT_9: "released_program_9.py",
+    FORMAT_10: "released_program_10.py",
 }
 
-FORKED = ("demo", "defaults", "valued", "choices", "tabular", "founders", "paa", "faulty", "notebook")
+FORKED = ("demo", "defaults", "valued", "choices", "tabular", "founders", "paa", "faulty", "notebook", "holdout")
 """The kinds that start many processes, which are forked from a preloaded one."""
 
 REPEATING_MASKS = """
@@ -166,7 +190,8 @@ def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
         folder = Path(name)
         version = Released(commit, folder / "version", late_s=int(time.time()) - BEGIN_S)
         makers: dict[str, Callable[[Released, Path], None]] = {
-            "experiment": make_experiment,
+            "experiment": partial(make_experiment, EXPERIMENT),
+            "sampled": partial(make_experiment, SAMPLED_EXPERIMENT),
             "played": partial(make_by, "played.py"),
             "odd": partial(make_by, "odd.py"),
             "choices": make_choices,
@@ -183,6 +208,8 @@ def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
             "grouped": partial(make_by, "grouped.py"),
             "pending": partial(make_by, "pending.py"),
             "trial": partial(make_by, "trial.py"),
+            "holdout": make_holdout,
+            "models": partial(make_by, "saved_models.py"),
             "paa": partial(make_run, ("--rule", "paa", "--faulty", "1")),
             "faulty": partial(make_run, ("--faulty", "1")),
             "repeating": partial(make_by, "repeating.py"),
@@ -191,6 +218,7 @@ def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
         (scenarios := version.folder / "tests" / "compat").mkdir(exist_ok=True)
         for script in Path(__file__).parent.glob("*.py"):  # the scenarios are today's, and import each other
             shutil.copy(script, scenarios)
+        (version.folder / "storage").symlink_to("bflnode/storage")  # the version's `program_server` reads a file there
         version.compile()
         with ready_python_of(version.environment, folder / "python") as forking:
             for kind in kinds or makers:
@@ -279,6 +307,18 @@ def save_sites(folder: Path) -> None:
     (folder / "network.toml").write_text(NETWORK)
     for name, rows in zip(SITES, (200, 100), strict=True):
         save_table(folder / f"{name}.csv", rows)
+
+
+def make_holdout(version: Released, folder: Path) -> None:
+    """A trial on one table with repeated rows. `released.json` has the release's report and pay statement."""
+    save_table(table := folder.with_name("patients.csv"), 500)
+    lines = table.read_text().splitlines(keepends=True)
+    table.write_text("".join(lines + lines[1:101]))
+    options = ("--outcome", "state", "--pay", "shapley", "-v", "2", "--rounds", "2")
+    version.cli("testnet", "run", "--data", table, *options, "--keep", folder)
+    commands = {"report": ("testnet", "report", folder), "statement": ("reward", "statement", "--home", folder)}
+    recorded = {name: json.loads(version.cli(*command, "--json")) for name, command in commands.items()}
+    (folder / "released.json").write_text(json.dumps(recorded).replace(str(folder), "FOLDER"))
 
 
 def make_founders(version: Released, folder: Path) -> None:
@@ -421,10 +461,10 @@ def make_notebook(commit: str, version: Released, folder: Path) -> None:
     (folder / "program.json").write_text(version.python(Path(__file__).with_name(NOTEBOOKS[commit]), folder))
 
 
-def make_experiment(version: Released, folder: Path) -> None:
+def make_experiment(settings: str, version: Released, folder: Path) -> None:
     """An experiment that was interrupted after its first run, with a ledger, and a part of the second."""
     folder.mkdir()
-    (folder / "frozen.toml").write_text(EXPERIMENT)
+    (folder / "frozen.toml").write_text(settings)
     command = [sys.executable, "-m", "bflnode.node.cli", "experiment", "run", "frozen.toml", "-o", "results"]
     with subprocess.Popen(command, cwd=folder, env=version.environment) as process:
         wait_until("the second run has begun", lambda: len(list(folder.glob("results/runs/*/state.json"))) == 2)

@@ -96,10 +96,10 @@ COMMANDS = (
 COMMANDS_WITH_RECIPE = (f"{PREDICT} loop", *(f"{PREDICT} own --which {kind}" for kind in KINDS))
 
 
-def save_images(path: Path, seed: int, row: int, names: tuple[int, ...] = (0, 1, 2)) -> None:
+def save_images(path: Path, seed: int, row: int, names: tuple[int, ...] = (0, 1, 2), count: int = 200) -> None:
     """Write images of two by four pixels, in which each class has its own bright pixel in one row."""
     generator = np.random.default_rng([8, seed])
-    labels = generator.choice(3, 200)
+    labels = generator.choice(3, count)
     pixels = generator.normal(0.3 + 0.4 * np.eye(8)[4 * row + labels], 0.15).clip(0, 1).astype(np.float32)
     np.savez(path, x=pixels.reshape(-1, 2, 4), y=np.array(names)[labels])
 

@@ -9,6 +9,9 @@ and is no validator. It goes offline after round 3, and its home is not in the a
 
 Both jobs take milliseconds, so the nodes' launcher suspends them. `sites/` has the sources, `results/` each group's
 model with its proof, and `released.json` the release's JSON output for north's stopped home.
+
+From format 10 on, west has twice the others' samples, and so a size allowance in the valuation. `results/` also has an
+export of the unfinished task.
 """
 
 import json
@@ -43,7 +46,8 @@ TASKS = {
 
 COMMANDS = (
     *("status", "account", "chain head", "journal", "members", "reward audit", "reputation show", "task list"),
-    *("tx list", "round 3 --task clusters", "round 4 --task clusters"),
+    *("tx list", "tx list --totals", "reward statement --task clusters"),
+    *("round 3 --task clusters", "round 4 --task clusters"),
     *(f"task show {task}" for task in TASKS),
     *(f"{command} --task {task}" for command in ("rounds", "round 2", "clusters", "model list") for task in TASKS),
     *(f"{PREDICT} {task}" for task in TASKS),
@@ -82,6 +86,7 @@ def found(folder: Path) -> None:
     save_sources(sources)
     for unused in (*sources.glob("*.toml"), *sources.glob("*-checked.npz")):
         unused.unlink()
+    save_images(sources / "west.npz", 3, row=1, count=400)
     save_images(sources / f"{ABSENT}.npz", 8, row=0)
     save_images(sources / "validation.npz", 9, row=0)
     for name, settings in TASKS.items():
@@ -122,6 +127,7 @@ def main(folder: Path) -> None:
             stop(folder)
     shutil.rmtree(folder / ABSENT)
     save_testnet(replace(load_testnet(folder), nodes=SITES))
+    output(folder, "south", "model export --task clusters --which global -o FOLDER/results/unfinished.safetensors")
     recorded = {line: output(folder, "north", line) for line in COMMANDS}
     (folder / "released.json").write_text(json.dumps({"north": recorded}).replace(str(folder), "FOLDER"))
 

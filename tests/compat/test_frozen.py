@@ -175,7 +175,7 @@ def test_tasks_go_on_once_a_newcomer_makes_them_complete(frozen: Path) -> None:
     go_on(network, rounds=10)
 
 
-@of_kinds("experiment")
+@of_kinds("experiment", "sampled")
 @pytest.mark.slow
 def test_an_experiment_is_reported_goes_on_and_is_reported_again(frozen: Path) -> None:
     results = frozen / "results"

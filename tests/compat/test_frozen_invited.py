@@ -1,4 +1,4 @@
-"""Invited networks and notebooks' files of 0.5.0 to 0.8.0 open whole, verify and continue (see `invited`)."""
+"""Invited networks and notebooks' files of 0.5.0 to 0.9.0 open whole, verify and continue (see `invited`)."""
 
 import json
 import subprocess
@@ -127,7 +127,10 @@ async def test_the_decision_the_invitation_and_the_own_model_complete_across_an_
 
 @pytest.mark.parametrize(
     ("archive", "task"),
-    [("6/notebook", "digits"), ("7/notebook", "halves"), ("8/notebook", "loop"), ("9/notebook", "unnamed")],
+    [
+        *(("6/notebook", "digits"), ("7/notebook", "halves"), ("8/notebook", "loop"), ("9/notebook", "unnamed")),
+        ("10/notebook", "first"),
+    ],
 )
 def test_a_notebooks_stored_results_are_the_same(archive, task, tmp_path):
     before = json.loads((unpack(archive, tmp_path) / "program.json").read_text())["tables"]

@@ -1,10 +1,11 @@
-"""A testnet of 0.8.0 with group models and open work opens whole and verifies (see `pending`).
+"""A testnet of 0.8.0 or 0.9.0 with group models and open work opens whole and verifies (see `pending`).
 
 `test_running_tasks` finishes its work.
 """
 
 import pytest
 
+from bflnode import load_model
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.outputs.pending_personalisation import load_pending
 from tests.node.command_line import read
@@ -18,9 +19,9 @@ from .test_frozen_invited import set_clock_back
 from .test_frozen_studies import assert_same_values
 
 
-@pytest.fixture(scope="module")
-def pending(tmp_path_factory):
-    return unpack("9/pending", tmp_path_factory.mktemp("pending"))
+@pytest.fixture(scope="module", params=["9/pending", "10/pending"])
+def pending(request, tmp_path_factory):
+    return unpack(request.param, tmp_path_factory.mktemp("pending"))
 
 
 def assert_same_outputs(folder, site, monkeypatch):
@@ -42,6 +43,16 @@ def test_the_archive_has_two_groups_an_absent_site_and_an_awaited_valuation(pend
     assert {task["name"]: task["status"] for task in north["task list"]} == {"valued": "valuing", "clusters": "running"}
     rounds = [(one["clients"], sorted(one["clusters"])) for one in north["rounds --task clusters"][:4]]
     assert rounds == [(5, [5]), (5, [5]), (5, [2, 3]), (5, [2, 2])]
+
+
+def test_format_10_has_a_size_allowance_and_an_export_that_says_it_is_unfinished(tmp_path):
+    valued = recorded(unpack("10/pending", tmp_path), "north")["task show valued"]
+
+    model = load_model(tmp_path / "results" / "unfinished.safetensors")
+
+    assert valued["terms"]["has_size_allowance"]
+    assert sorted(one["samples"] for one in valued["participants"]) == [160, 160, 160, 320]
+    assert (model.unfinished, model.differential_privacy.split()[0]) == ("round 4 of 7", "no")
 
 
 def test_its_pending_personalisations_are_read(pending):

@@ -1,18 +1,18 @@
-"""A site with this version joins by the invitation of a running node of version 0.5.0 to 0.8.0."""
+"""A site with this version joins by the invitation of a running node of version 0.5.0 or later."""
 
 from pathlib import Path
 
 import pytest
 
 from bflnode.node.testnets.folder import free_ports
-from tests.compat.released import FORMAT_6, FORMAT_9, RELEASES, has
+from tests.compat.released import FORMAT_6, RELEASES, has
 from tests.compat.shared_releases import preloaded_release, release_case
 from tests.node.command_line import read, run
 from tests.waiting import eventually
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not has(FORMAT_9), reason="needs the repository's history")
+@pytest.mark.skipif(not has(RELEASES[-1]), reason="needs the repository's history")
 @pytest.mark.parametrize(
     ("commit", "dials_back"), [release_case(one, one, one != FORMAT_6) for one in RELEASES[RELEASES.index(FORMAT_6) :]]
 )

@@ -9,6 +9,7 @@ import pytest
 from tests.node.command_line import read
 from tests.ready_python import ready_python
 
+from .answers import answer_changes, describe_outputs
 from .archives import recorded, unpack
 
 PROGRAM = Path(__file__).with_name("released_program.py")
@@ -40,3 +41,21 @@ def test_a_program_of_version_0_3_runs_unchanged_on_the_files_of_that_version(tm
     assert found["ratios"] == pytest.approx({term["term"]: term["ratio"] for term in terms})
     assert (found["members"], found["paid_rounds"], len(found["error_rates"])) == (4, [1, 2], 2)
     assert found["accuracy"] > 0.7, "chance is 0.5"
+
+
+@pytest.mark.slow
+def test_a_program_of_version_0_9_reads_the_default_table_model_and_continues_from_it(
+    short_path: Path, tmp_path: Path
+) -> None:
+    before = json.loads((unpack("10/notebook", tmp_path) / "program.json").read_text())
+    command = [ready_python(), PROGRAM.with_name("released_program_10.py"), short_path]
+
+    finished = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert finished.returncode == 0, finished.stderr
+    now = json.loads(finished.stdout)
+    assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
+    assert now["models"] == before["models"]
+    assert all(one["predicts_by_its_tensors"] for one in now["models"].values())
+    assert [one["continues_first"] for one in now["models"].values()] == [False, True, True]
+    assert min(now["accuracy"].values()) > 0.8, "chance is 0.5, and the privacy noise is secret"

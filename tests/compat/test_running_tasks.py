@@ -23,13 +23,13 @@ from tests.waiting import eventually
 from . import grouped, pending, skewed
 from .archives import awake, unpack, upgrade, without_baselines
 from .conftest import launchers
-from .released import FORMAT_7, FORMAT_8, FORMAT_9, has
+from .released import FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, has
 from .shared_releases import preloaded_release, release_case
 from .skewed import KINDS, SITES, scored_kinds
 from .test_frozen_consortium import assert_reexecuted, wait_for_tasks
 from .test_old_nodes import move
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_9), reason="needs the repository's history")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_10), reason="needs the repository's history")]
 
 VERIFY = ("chain", "verify", "--reexecute", "--home")
 
@@ -42,11 +42,16 @@ class Archive:
     running_rounds: dict[str, int]
     tasks: int
 
+    @property
+    def kind(self):
+        return self.name.partition("/")[2]
+
 
 ARCHIVES = (
     Archive("7/skewed", FORMAT_7, 7, skewed.RUNNING_ROUNDS, len(skewed.TASKS)),
     Archive("8/grouped", FORMAT_8, 8, grouped.RUNNING_ROUNDS, len(grouped.TASKS)),
     Archive("9/pending", FORMAT_9, 9, pending.RUNNING_ROUNDS, len(pending.TASKS)),
+    Archive("10/pending", FORMAT_10, 10, pending.RUNNING_ROUNDS, len(pending.TASKS)),
 )
 """All have the homes of the same `SITES`."""
 
@@ -101,7 +106,7 @@ def outcome(archive, home):
         for number in range(1, rounds + 1):
             shown = read("round", number, *options)
             found[task, number, "clusters"] = [(one["members"], one["output"]) for one in shown["clusters"]]
-            has_fifth_site = (archive.name, task) == ("9/pending", "clusters") and number < rounds
+            has_fifth_site = (archive.kind, task) == ("pending", "clusters") and number < rounds
             assert len(shown["clients"]) == len(SITES) + has_fifth_site
             for client in shown["clients"]:
                 found[task, number, client["account"]] = (client["model"], client["exclusion"], client["screening"])
@@ -158,7 +163,7 @@ def test_across_a_chain_upgrade(archive, expected, short_path):
         with connect(short_path / "north") as node:
             eventually("it is upgraded", lambda: node.edition()["edition"] == LATEST_EDITION)
             for task, rounds in archive.running_rounds.items():
-                has_trained = (archive.name, task) == ("9/pending", "valued")
+                has_trained = (archive.kind, task) == ("pending", "valued")
                 assert has_trained or node.task(task)["round"] < rounds
         network.up(SITES[-1])
         wait_for_end(archive, short_path)

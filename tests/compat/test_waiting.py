@@ -1,4 +1,4 @@
-"""A client gets a deferred baseline from a node of the other version, where only a waiting caller can start it."""
+"""A client gets a deferred baseline, which only a waiting caller can start, if either it or the node is of 0.8.0."""
 
 import subprocess
 
@@ -10,7 +10,7 @@ from bflnode.node.testnets import processes
 from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE
 from bflnode.studies import connect
 from tests.compat.released import FORMAT_9, has
-from tests.compat.shared_releases import preloaded_release
+from tests.compat.shared_releases import preloaded_release, runs_release
 from tests.e2e.network import DEADLINE_S, eventually
 from tests.node.duties.test_baseline_schedule import as_owner
 from tests.node.nodes import running
@@ -47,6 +47,7 @@ def home(old, short_path):
     return Home(short_path / "net" / "node0")
 
 
+@runs_release(FORMAT_9)
 async def test_an_old_client_gets_its_baseline_from_a_new_node(old, home, tmp_path, monkeypatch):
     for name, value in LIMITS.items():
         monkeypatch.setattr(baseline_schedule, name, value)
@@ -56,6 +57,7 @@ async def test_an_old_client_gets_its_baseline_from_a_new_node(old, home, tmp_pa
         assert float(await as_owner(node, lambda: old.python(program, home.root))) > 0.3
 
 
+@runs_release(FORMAT_9)
 def test_a_new_client_gets_its_baseline_from_an_old_node(old, home, tmp_path, launch):
     (program := tmp_path / "busy_node.py").write_text(BUSY_NODE)
     said, launcher = [], launch(home.root.parent, old).wait()

@@ -1,7 +1,8 @@
 """Makes the "trial" archive: the folder that `testnet run --sites` leaves, and the models that one site has exported.
 
 `freeze.py` runs this with the packages and tests of the version to be frozen. South codes its wards differently, and
-has a column mapping. Many patients share each code, so no export or report has a reason to omit one.
+has a column mapping. Many patients share each of the `WARD_CODES`. From format 10 on, the mapping also has a
+`RARE_WARD`, which a global model's file must omit.
 
 `sites/` has the sources, `results/` south's exported models, and `released.json` the release's JSON output for south's
 stopped home and for `testnet report`.
@@ -20,6 +21,9 @@ SITES, ROWS = ("north", "south"), 200
 
 WARD_CODES = {"cardiology": "K1", "surgery": "K2", "other": "K3"}
 
+RARE_WARD = "annex"
+"""Two patients have it."""
+
 PREDICT = "model predict FOLDER/sites/south.csv --which"
 
 COMMANDS = (
@@ -36,8 +40,10 @@ def save_sources(folder: Path) -> None:
         columns = patients(seed, ROWS)
         if site == "south":
             columns["ward"] = [WARD_CODES[ward] for ward in columns["ward"]]
+            columns["ward"][:2] = RARE_WARD, RARE_WARD
         save_table(folder / f"{site}.csv", patient=[f"{site}-{row}" for row in range(ROWS)], **columns)
-    (folder / "south.toml").write_text("".join(f'value.ward.{code} = "{ward}"\n' for ward, code in WARD_CODES.items()))
+    codes = (*WARD_CODES.items(), ("other", RARE_WARD))
+    (folder / "south.toml").write_text("".join(f'value.ward.{code} = "{ward}"\n' for ward, code in codes))
 
 
 def main(folder: Path) -> None:

@@ -7,12 +7,12 @@ duplicate. How a duty is done (training, fetching, voting) is up to `node`.
 from dataclasses import dataclass, field, replace
 from typing import TypeAlias
 
+from bflnode.consensus.chain._dropped import is_dropped
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.chain.screen_records import ScreenContext
 from bflnode.consensus.chain.specification import ProbeMode, TaskSpecification
 from bflnode.consensus.chain.task import (
-    MISSES_BEFORE_LEAVING,
     Aggregation,
     LearningRound,
     Participant,
@@ -367,7 +367,7 @@ def _may_register(reader: StateReader, task: Task, account: AccountId) -> bool:
         return False
     participant = PARTICIPANTS.get(reader, participant_key(task.id, account))
     # Who was left out for missing rounds comes back; who has left by itself comes back by itself.
-    may_enter = participant is None or (participant.is_leaving and participant.misses == MISSES_BEFORE_LEAVING)
+    may_enter = participant is None or is_dropped(participant.misses, is_leaving=participant.is_leaving)
     is_refused = task.terms is not None and (
         has_broken_too_often(participant) or is_barred(reader, task.requester, account)
     )

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from bflnode.consensus.chain._dropped import is_dropped
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.genesis import Parameters
 from bflnode.consensus.chain.task import (
@@ -134,7 +135,7 @@ def leave(work: Workspace, sender: AccountId, body: TaskLeave) -> None:
     is_pause = isinstance(body, TaskPause)
     if is_pause and not has_stable_groups(task.terms):
         raise Rejection(Reason.UNSUPPORTED, task=body.task, fault="only a task with stable groups keeps absent sites")
-    if participant and has_stable_groups(task.terms) and _is_dropped(work.view, participant) and not is_pause:
+    if participant and has_stable_groups(task.terms) and _is_expected_back(work.view, participant) and not is_pause:
         PARTICIPANTS.put(work.view, key, replace(participant, misses=0))
         return
     if participant is None or participant.is_leaving:
@@ -178,9 +179,9 @@ def is_expelled(participant: Participant | None) -> bool:
     return participant is not None and participant.is_leaving and has_broken_too_often(participant)
 
 
-def _is_dropped(reader: StateReader, participant: Participant) -> bool:
+def _is_expected_back(reader: StateReader, participant: Participant) -> bool:
     """Whether a client is out of the rounds only because it missed some, so that it is expected back."""
-    is_away = participant.is_leaving and participant.misses == MISSES_BEFORE_LEAVING
+    is_away = is_dropped(participant.misses, is_leaving=participant.is_leaving)
     return is_away and not is_expelled(participant) and not is_removed(reader, participant.account)
 
 
@@ -288,7 +289,7 @@ def open_round(work: Workspace, task: Task) -> None:
     dropped: list[Participant] = []
     if has_stable_groups(task.terms):
         grouped = [one for _, one in PARTICIPANTS.scan(work.view, task.id) if not one.is_newcomer]
-        dropped = [one for one in grouped if _is_dropped(work.view, one)]
+        dropped = [one for one in grouped if _is_expected_back(work.view, one)]
         keep_members(work, task, [*(one for one in grouped if not one.is_leaving), *dropped])
     now_ms = work.context.time_ms
     opened = LearningRound(

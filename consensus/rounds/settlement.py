@@ -5,6 +5,7 @@ The arithmetic of payouts is in `rewards`; when a round ends is decided in `phas
 
 from dataclasses import replace
 
+from bflnode.consensus.chain._dropped import is_dropped
 from bflnode.consensus.chain.task import (
     MAX_ATTEMPTS,
     MISSES_BEFORE_LEAVING,
@@ -236,7 +237,8 @@ def _count_misses(work: Workspace, current: LearningRound, task: Task) -> Task:
             updated = replace(updated, is_leaving=True)
         if updated.is_leaving and not participant.is_leaving:
             left += 1
-            why = "no COMMIT three times in a row" if updated.misses else "commitments that it didn't keep"
+            is_absent = is_dropped(updated.misses, is_leaving=True)
+            why = "no COMMIT three times in a row" if is_absent else "commitments that it didn't keep"
             why = "its updates were rejected as oversized" if updated.account in oversized else why
             work.note(EventKind.CLIENT_LEFT, current.slot, why, account=updated.account)
         if updated != participant:

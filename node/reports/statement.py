@@ -78,11 +78,11 @@ class Statement(TypedDict):
 
 def participant_status(misses: int, *, is_leaving: bool, is_expelled: bool) -> str:
     """One of active, expelled, dropped (for missed rounds), and left."""
-    from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING
+    from bflnode.consensus.chain._dropped import is_dropped
 
     if not is_leaving:
         return "active"
-    return "expelled" if is_expelled else "dropped" if misses == MISSES_BEFORE_LEAVING else "left"
+    return "expelled" if is_expelled else "dropped" if is_dropped(misses, is_leaving=is_leaving) else "left"
 
 
 def sorted_sites(statement: Statement, label: Label) -> list[SiteStatement]:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
-from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING
+from bflnode.consensus.chain._dropped import is_dropped
 from bflnode.consensus.chain.terms import THIRD_TRAINING_VERSION, training_version
 from bflnode.consensus.chain.transaction import TaskAbstain
 from bflnode.fl.data.samples import DatasetError
@@ -250,7 +250,8 @@ def abstention_advice(gate: Gate, context: Context, task: TaskView) -> str:
 
 def _has_left(task: TaskView) -> bool:
     """Whether the node has left by its owner's choice, and so does not register again by itself."""
-    return task.participant is not None and not task.takes_part and task.participant.misses < MISSES_BEFORE_LEAVING
+    own = task.participant
+    return own is not None and own.is_leaving and not is_dropped(own.misses, is_leaving=own.is_leaving)
 
 
 def _advice_to_return(task: TaskView, name: str) -> str:

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from math import floor
 
-from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING
+from bflnode.consensus.chain._dropped import is_dropped
 from bflnode.consensus.chain.terms import NO_BLOB, manifest_id, selection_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.economy.payment import net_round_pay
@@ -121,7 +121,7 @@ def _awaits_resumption(gate: Gate, task: TaskView) -> bool:
     """Whether a lost home took part in a task, did not leave it by choice, and this home has not approved it."""
     if task.participant is None or not task.is_open:
         return False
-    may_return = task.participant.misses >= MISSES_BEFORE_LEAVING and not task.refusal
+    may_return = is_dropped(task.participant.misses, is_leaving=task.participant.is_leaving) and not task.refusal
     return (task.takes_part or may_return) and needs_new_approval(gate.store, task)
 
 

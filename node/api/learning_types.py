@@ -826,6 +826,8 @@ class Group(TypedDict):
     """Each site's name, or else its short id."""
     absent: list[str]
     """Those of the `sites` whose updates the round did not aggregate."""
+    uncounted: NotRequired[list[str]]
+    """Those of the `absent` that count towards no majority, because they have left the task or their group split."""
     is_result: bool
     """Whether the model is also the round's result."""
 

@@ -2,18 +2,21 @@
 
 from collections.abc import Mapping, Sequence
 
+from bflnode.consensus.chain._dropped import is_dropped
 from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, optimiser_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, BlobId
-from bflnode.consensus.store.membership import current_key
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, settled_key
+from bflnode.consensus.rounds.registration import is_expelled
+from bflnode.consensus.store.membership import current_key, is_removed
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.learning_types import Group
 from bflnode.node.config.account_labels import account_label
-from bflnode.node.formatting import listed, natural_order
+from bflnode.node.formatting import listed
 from bflnode.node.task_profile import profile_of
 
+from ._group_names import names_text, split_names
 from .results import has_cluster_models, received_model
 from .served_task import last_successful_round
 
@@ -57,6 +60,7 @@ def _group(cluster: int, model: BlobId, number: int, result: BlobId) -> Group:
         "sites": [],
         "names": [],
         "absent": [],
+        "uncounted": [],
         "is_result": is_result,
     }
 
@@ -72,6 +76,18 @@ def _add_absent_sites(state: StateReader, settled: SettledRound, groups: list[Gr
             groups.append(group := _group(len(groups) + 1, model, made_in, result))
         group["sites"].append(account_text(account))
         group["absent"].append(account_text(account))
+        if not _counts(state, settled, account):
+            group["uncounted"].append(account_text(account))
+
+
+def _counts(state: StateReader, settled: SettledRound, account: AccountId) -> bool:
+    """Whether an absent site is a member of its group: a client of the round, or dropped and expected back."""
+    if any(account in (one.account, current_key(state, one.account)) for one in settled.clients):
+        return True
+    site = PARTICIPANTS.get(state, participant_key(settled.slot.task, account))
+    if site is None or site.is_newcomer or is_expelled(site) or is_removed(state, account):
+        return False
+    return not site.is_leaving or is_dropped(site.misses, is_leaving=site.is_leaving)
 
 
 def _absent_sites(state: StateReader, settled: SettledRound) -> list[AccountId]:
@@ -165,25 +181,27 @@ def last_group_cautions(state: StateReader, task: Task, names: Mapping[str, str]
 
 def _groups_text(groups: Sequence[Group]) -> str:
     """A site that is alone in its cluster is no group."""
-    larger = [one for one in groups if len(one["sites"]) > 1]
-    single = [one for one in groups if len(one["sites"]) == 1]
+    larger = [one for one in groups if _size(one) > 1]
+    single = [one for one in groups if _size(one) == 1]
+    unused = [one for one in groups if _size(one) == 0]
     parts = []
     if len(larger) > 1:
         parts.append(f"{len(larger)} groups of sites have their own models: {clusters_text(larger)}")
     elif larger:
-        parts.append(f"{len(larger[0]['sites'])} sites share a model: {clusters_text(larger)}")
+        parts.append(f"{_size(larger[0])} sites share a model: {clusters_text(larger)}")
     if len(single) > 1:
         parts.append(f"{len(single)} sites are set apart, each with its own model: {clusters_text(single)}")
     elif single:
         parts.append(f"1 site is set apart with its own model: {clusters_text(single)}")
+    if unused:
+        parts.append(f"{'a model remains' if len(unused) == 1 else 'models remain'} for {clusters_text(unused)}")
     return "; ".join(parts)
 
 
 def clusters_text(groups: Sequence[Group]) -> str:
     """Each group's number and sites."""
-    return listed([f"cluster {one['cluster']} ({_sites_text(one['names'])})" for one in groups])
+    return listed([f"cluster {one['cluster']} ({names_text(one, MAX_NAMED_SITES)})" for one in groups])
 
 
-def _sites_text(sites: Sequence[str]) -> str:
-    more = f" and {len(sites) - MAX_NAMED_SITES} more" if len(sites) > MAX_NAMED_SITES else ""
-    return ", ".join(sorted(sites, key=natural_order)[:MAX_NAMED_SITES]) + more
+def _size(group: Group) -> int:
+    return len(split_names(group)[0])

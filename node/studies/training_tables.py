@@ -25,6 +25,7 @@ from bflnode.node.formatting import natural_order
 from bflnode.node.queries.reader import Reader
 from bflnode.node.reports.result_table import ResultTable, plain_table
 from bflnode.node.reports.statement import statement_table
+from bflnode.node.state._group_names import split_names
 
 from .errors import StudyError
 
@@ -169,6 +170,7 @@ def cluster_table(reader: Reader, task: str, names: Mapping[str, str]) -> Result
 
 def group_table(reader: Reader, task: str, number: str = "") -> ResultTable:
     """The groups of sites after a round, by default the last; no rows if all sites hold the result."""
+    groups = reader.result(task, number).get("groups", [])
     records = [
         {
             "cluster": group["cluster"],
@@ -176,11 +178,12 @@ def group_table(reader: Reader, task: str, number: str = "") -> ResultTable:
             "round": group["round"],
             "is_result": group["is_result"],
         }
-        for group in reader.result(task, number).get("groups", ())
+        for group in groups
     ]
     table = plain_table("Sites that share a model", "groups", records)
     note = "model(cluster=N) gives a cluster's model." if records else "No group has its own model."
-    return replace(table, notes=[note])
+    uncounted = ", ".join(name for group in groups for name in split_names(group)[1])
+    return replace(table, notes=[note, *([f"No longer counted towards a majority: {uncounted}."] if uncounted else [])])
 
 
 def pay_table(reader: Reader, task: str, names: Mapping[str, str]) -> ResultTable:

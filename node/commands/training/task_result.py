@@ -28,7 +28,6 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, notify, paragraph, printable
 from bflnode.node.commands.proofs.proof import ANCHOR_KEYS, show_check_command, show_contents, start_option, write_proof
-from bflnode.node.formatting import natural_order
 from bflnode.node.wait_notices import FIRST_LINE_S
 
 if TYPE_CHECKING:
@@ -360,13 +359,14 @@ def wait_for_result(
 
 def _render_result(answer: dict[str, Any], label: Labels) -> None:
     from bflnode.node.commands.proofs.proof_report import proven_facts
+    from bflnode.node.state._group_names import names_text
 
     proven = {**answer["proven"], "requester": label.with_id(answer["proven"]["requester"])}
     proven.pop("group_cautions", None)  # the node's caution is on standard error, and also knows the absent sites
     groups = [
         (
             f"cluster {one['cluster']}",
-            ", ".join(sorted(one["names"], key=natural_order)) + " (this model)" * (one["model"] == answer["id"]),
+            names_text(one) + " (this model)" * (one["model"] == answer["id"]),
         )
         for one in answer.get("groups", ())
     ]

@@ -12,6 +12,7 @@ from bflnode.node.api.errors import InspectionError
 from bflnode.node.commands.proofs.proof_report import proven_facts
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.result_groups import last_group_cautions
+from bflnode.node.studies.training_tables import group_table
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.old_tasks import archive_all, push_out
 from tests.consensus.rounds.test_selection import ACCURACY, commit, report, reveal
@@ -135,6 +136,38 @@ def test_a_group_that_missed_the_last_round_keeps_its_model_and_an_absent_site_i
     facts = dict(proven_facts("result", proven(home, result)))
     assert facts["caution"] == note.replace("round 3", "an earlier round")
     assert facts["model"] == f"{result['id']}, kept from an earlier round"
+
+
+@pytest.mark.parametrize("has_left", [True, False], ids=["left", "dropped"])
+def test_a_site_that_no_longer_counts_towards_a_majority_is_marked(has_left, tmp_path):
+    harness = trained((0, 0, 0, 1, 1, 1), replace(GROUPED, has_stable_groups=True), rounds=7)
+    if has_left:
+        harness.block(harness.leave(5))
+    harness.labels = (0, 0, 0, 1, 1)
+    for _ in range(4):
+        harness.play_round(actors=range(5))
+    with open_reader(named_home(tmp_path, harness)) as reader:
+        result, remarks = reader.result("order"), reader.task("order")["remarks"]
+        notes = group_table(reader, "order").notes
+    site, second = account_text(harness.account(5)), result["groups"][1]
+    assert (second["names"], second["absent"], second["uncounted"]) == (["d", "e", "f"], [site], [site] * has_left)
+    expected = f"(d, e; no longer counted: f). {FIRST}" if has_left else f"(d, e, f). {MEAN}"
+    assert f"cluster 0 (a, b, c) and cluster 1 {expected}" in result["cautions"][-1]
+    assert result["cautions"][-1] in remarks
+    assert notes[1:] == ["No longer counted towards a majority: f."] * has_left
+
+
+def test_a_group_whose_sites_have_all_left_is_not_counted_as_one():
+    harness = trained((0, 0, 0, 1, 1), replace(GROUPED, has_stable_groups=True), rounds=5)
+    harness.block(harness.leave(3), harness.leave(4))
+    harness.labels = (0, 0, 0)
+    for _ in range(2):
+        harness.play_round(actors=range(3))
+    names = {name: account_text(key.account) for name, key in zip("abcdefg", harness.keys, strict=True)}
+    [caution] = last_group_cautions(harness.tree, harness.task, names)
+    assert (
+        "3 sites share a model: cluster 0 (a, b, c); a model remains for cluster 2 (no longer counted: d, e)" in caution
+    )
 
 
 def test_an_archived_task_keeps_its_groups_and_their_proofs(tmp_path):

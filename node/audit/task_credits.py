@@ -1,29 +1,28 @@
 """Finds the credits that tasks paid to an account in a block.
 
 The state records the block of a round's pay, but only the amounts of refunds and contribution pay. Their block follows
-from the event that ended the task or its evaluation. After a time-out only an earliest time is known, and
-`account_history` matches the amount with the change of the balance.
+from the event that ended the task or its evaluation. After a time-out or an evaluation round only an earliest time is
+known, and `_attribution` compares the amount with the change of the balance. A payout is reported as certain only if
+the records prove its block, and as possible in every block that they do not rule out.
 """
 
 from bisect import bisect_left
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field
 
 from bflnode.consensus.chain.block import Block
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.chain.task import SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import selection_of
-from bflnode.consensus.chain.transaction import ActionKind, Decide, Slot, TaskCancel, TaskJudge
+from bflnode.consensus.chain.transaction import Decide, Slot, TaskJudge
 from bflnode.consensus.codec.types import AccountId, Amount, Hash
 from bflnode.consensus.economy.scheduling import ENDED
-from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.store.membership import REMOVED, lineage
+from bflnode.consensus.store.membership import REMOVED
 from bflnode.consensus.store.tables import SETTLED, settled_key
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage, Valuation
+from bflnode.consensus.store.task_tables import Valuation
 from bflnode.consensus.store.tree import StateReader
 from bflnode.storage.chain_store import ChainStore
 
-from .statement import task_statement
+from ._pay_records import COMMITTEE_ACTIONS, PayRecords, TaskRecords, stopped_tasks
 
 REFUND = "refund from"
 
@@ -50,19 +49,12 @@ class Payout:
 
 def named_tasks(block: Block) -> set[Hash]:
     """The tasks that a block's transactions refer to."""
-    found = _stopped_tasks(block)
+    found = stopped_tasks(block)
     for transaction in block.transactions:
         slot = getattr(transaction.body, "slot", None)
         if task := slot.task if isinstance(slot, Slot) else getattr(transaction.body, "task", None):
             found.add(task)
     return found
-
-
-def _stopped_tasks(block: Block) -> set[Hash]:
-    bodies = [transaction.body for transaction in block.transactions]
-    actions = (action for body in bodies if isinstance(body, Decide) for action in body.actions)
-    stopped = {action.task for action in actions if action.kind is ActionKind.STOP_TASK}
-    return stopped | {body.task for body in bodies if isinstance(body, TaskCancel)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,14 +65,15 @@ class BlockCredits:
     state: StateReader
     account: AccountId
     block: Block
+    _records: PayRecords | None = field(default=None, repr=False, compare=False)
 
     def of_task(self, task: Task) -> list[Payout]:
         """The certain and the possible payouts of a task; raises `MissingArchiveError`."""
-        last = self._round(task, last_settled(self.state, task))
-        found = [] if last is None else [*self._round_pay(task, last)]
-        trained_ms, now_ms = max(task.header_ms, last.settled_header_ms if last else 0), self.block.header.time_ms
-        if trained_ms <= now_ms and task.status in (*ENDED, TaskStatus.VALUING):
-            found += [*self._refund(task, trained_ms), *self._contribution_pay(task, trained_ms)]
+        records = (self._records or PayRecords(self.store.genesis, self.state)).of_task(task)
+        found = [*self._round_pay(records)]
+        now_ms = self.block.header.time_ms
+        if task.status in (*ENDED, TaskStatus.VALUING) and records.trained_ms <= now_ms:
+            found += [*self._refund(records), *self._contribution_pay(records)]
         return [payout for payout in found if payout.total and (payout.earliest_ms or 0) <= now_ms]
 
     def receives(self, key: AccountId) -> bool:
@@ -94,11 +87,13 @@ class BlockCredits:
     def _round(self, task: Task, number: int) -> SettledRound | None:
         return SETTLED.get(self.state, settled_key(task.id, number)) if number else None
 
-    def _round_pay(self, task: Task, last: SettledRound) -> Iterator[Payout]:
+    def _round_pay(self, records: TaskRecords) -> Iterator[Payout]:
+        task, last = records.task, records.last
+
         def height_of(number: int) -> int:
             return found.height if (found := self._round(task, number)) else 0
 
-        if last.height < self.block.height:
+        if last is None or last.height < self.block.height or self.block.height < records.first_height:
             return
         number = bisect_left(range(last.slot.number), self.block.height, key=height_of)
         if (settled := self._round(task, number)) is None or settled.height != self.block.height:
@@ -109,35 +104,33 @@ class BlockCredits:
             amounts[f"pay for aggregating round {number} of"] = settled.aggregator_income
         yield Payout(task, amounts)
 
-    def _refund(self, task: Task, trained_ms: int) -> Iterator[Payout]:
-        if not self.receives(self._first_requester(task)):
+    def _refund(self, records: TaskRecords) -> Iterator[Payout]:
+        task, now_ms = records.task, self.block.header.time_ms
+        if not self.receives(records.first_requester):
             return
-        # A task that goes on after a round sets `header_ms`, as does the block in which its wait expires.
-        waiting = task if task.is_extended else replace(task, status=TaskStatus.PROPOSED)
-        has_expired = task.status is not TaskStatus.DONE and task.clock_ms >= waiting.registration_deadline_ms
-        is_dated = has_expired or trained_ms > task.header_ms
-        is_here = (is_dated and trained_ms == self.block.header.time_ms) or task.id in _stopped_tasks(self.block)
-        if is_here or (not is_dated and selection_of(task.terms) is not None):  # an evaluation round has no record
-            refund = task_statement(self.store.genesis, self.state, task)["refund"] or 0
-            yield Payout(task, {REFUND: refund}, None if is_here else trained_ms)
+        if records.ended_ms is not None:
+            is_certain = is_possible = records.ended_ms == now_ms
+        elif records.is_cancelled_in_training:
+            is_certain = task.id in stopped_tasks(self.block)
+            is_possible = is_certain or now_ms in (records.trained_ms, task.header_ms)
+        else:  # an evaluation round has no record
+            is_certain, is_possible = False, True
+        if is_possible:
+            yield Payout(task, {REFUND: records.refund}, None if is_certain else records.trained_ms)
 
-    def _first_requester(self, task: Task) -> AccountId:
-        """A task names the heir of a key that was replaced between its refund and the end of its evaluation."""
-        return lineage(self.state, task.requester)[-1]
-
-    def _contribution_pay(self, task: Task, trained_ms: int) -> Iterator[Payout]:
-        valuation = VALUATIONS.get(self.state, task.id)
-        if task.terms is None or valuation is None or valuation.stage is not Stage.DONE:
+    def _contribution_pay(self, records: TaskRecords) -> Iterator[Payout]:
+        task, valuation = records.task, records.valuation
+        if task.terms is None or valuation is None:
             return
-        earliest_ms: int | None = trained_ms + task.terms.unseal_ms * (valuation.key is None)
+        earliest_ms: int | None = records.trained_ms + task.terms.unseal_ms * (valuation.key is None)
         if _has_quorum(valuation):
-            if self._has_last_judgement(valuation):
+            # The quorum comes with the last vote, or with a later decision that shrinks the committee.
+            if not self._has_last_judgement(valuation):
+                if not _changes_committees(self.block):
+                    return
+            elif records.chain.last_committee_change < self.block.height:
                 earliest_ms = None
-            elif not any(isinstance(one.body, Decide) for one in self.block.transactions):  # it can shrink a committee
-                return
-        shares = WORTH.scan(self.state, task.id)
-        pay = sum(share.amount for key, share in shares if self.receives(AccountId(key[len(task.id) :])))
-        amounts = {"contribution pay for": pay}
+        amounts = {"contribution pay for": sum(pay for key, pay in records.shares.items() if self.receives(key))}
         if valuation.centre_income and self.receives(valuation.centres[0]):
             amounts["pay for evaluating contributions to"] = valuation.centre_income
         yield Payout(task, amounts, earliest_ms)
@@ -145,6 +138,11 @@ class BlockCredits:
     def _has_last_judgement(self, valuation: Valuation) -> bool:
         bodies = (one.body for one in self.block.transactions if one.sender == valuation.judgements[-1].account)
         return any(isinstance(body, TaskJudge) and body.value == valuation.value for body in bodies)
+
+
+def _changes_committees(block: Block) -> bool:
+    decisions = (one.body for one in block.transactions if isinstance(one.body, Decide))
+    return any(action.kind in COMMITTEE_ACTIONS for decision in decisions for action in decision.actions)
 
 
 def _has_quorum(valuation: Valuation) -> bool:

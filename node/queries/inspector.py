@@ -51,6 +51,7 @@ from bflnode.consensus.validators.staking import standing
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.errors import NO_TASKS, InspectionError
 from bflnode.node.api.selection_types import BEST
+from bflnode.node.audit._refund_check import with_refund_check
 from bflnode.node.audit.statement import StatementCache
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import SHORT_ID
@@ -650,7 +651,9 @@ class Inspector:
 
     def statement(self, task: str = "") -> Statement | None:
         """Each site's pay for a whole task; None while rounds are left for another request."""
-        return self._statements.statement(self._store.genesis, self._state, self.task_with_rounds(task))
+        owner = self.task_with_rounds(task)
+        found = self._statements.statement(self._store.genesis, self._state, owner)
+        return None if found is None else with_refund_check(self._store, self._state, owner, found)
 
     def rewards(self, number: str = "latest", task: str = "") -> learning_types.Rewards:
         """Who got what in a settled learning round.

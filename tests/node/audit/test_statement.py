@@ -12,7 +12,7 @@ from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.ledger import next_deadline_ms
 from bflnode.node.api.errors import METHOD_NOT_FOUND, RpcError
-from bflnode.node.audit import account_history, statement
+from bflnode.node.audit import _pay_records, statement
 from bflnode.node.audit.older_statement import OLDER_NODE
 from bflnode.node.queries.dispatch import INSPECTIONS
 from bflnode.node.queries.reader import open_reader
@@ -229,7 +229,7 @@ def test_a_request_reads_a_limited_number_of_rounds_and_no_other_task(home, harn
     whole = statement_at(home)
     monkeypatch.setattr(statement, "ROUNDS_PER_REQUEST", 1)
     assert statement_at(home) == whole
-    monkeypatch.delattr(account_history, "all_tasks")
+    monkeypatch.delattr(_pay_records, "all_tasks")
     monkeypatch.delattr("bflnode.node.queries.inspector.all_tasks")
     with open_reader(home) as reader:
         assert [reader.call("statement", task=whole["task"]) for _ in range(3)] == [None, whole, whole]
@@ -250,3 +250,28 @@ def test_an_earlier_node_gives_the_same_amounts(home, harness, monkeypatch):
 
 def test_totals_are_refused_for_a_part_of_the_history(home):
     assert "without --count" in complaint(run("tx", "list", "--totals", "--count", 3, "--home", home.root), 2)
+
+
+def test_the_pay_table_keeps_its_columns(home, tmp_path):
+    """Programs read `rows` by position, and `records` by these keys."""
+    plain = ordered(TERMS, rounds=1)
+    plain.play_round()
+    with open_reader(home) as first, open_reader(home_of(tmp_path / "plain", plain)) as second:
+        shapley, bfln = pay_table(first, "1", {}), pay_table(second, "1", {})
+    start, end = ["site", "samples", "rounds"], ["fees", "total pay"]
+    assert shapley.headings == [*start, "Shapley value", "round pay", "Shapley pay", *end]
+    assert bfln.headings == [*start, "round pay", *end]
+    added = ["samples", "is_capped", "is_noisy", "included_rounds", "lost_rounds", "shapley_value"]
+    assert list(shapley.records[0]) == [
+        "site",
+        "training",
+        "aggregation",
+        "contribution",
+        "evaluation",
+        "total",
+        *added,
+    ]
+    assert list(bfln.records[0]) == ["site", "training", "aggregation", "total", *added]
+    for cells, record in zip(bfln.rows, bfln.records, strict=True):
+        pay = [f"{record[part]:.6f}" for part in ("training", "aggregation", "total")]
+        assert cells == [record["site"], "100", "1/1", *pay]

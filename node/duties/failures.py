@@ -3,8 +3,6 @@
 `Retries` does the same for work on the site's own models, which is postponed when it fails.
 """
 
-import errno
-import os
 from dataclasses import dataclass, replace
 
 import trio
@@ -28,7 +26,6 @@ from bflnode.consensus.rounds.duties import (
 )
 from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
 from bflnode.consensus.store.tree import StateReader
-from bflnode.fl.recipes.runner.channel import Fault
 from bflnode.node.workers.trainer import JobError, TrainerError
 from bflnode.node.workers.worker_protocol import RefusalReason
 from bflnode.storage.errors import MissingError, QuotaError, StorageError
@@ -41,12 +38,6 @@ MAX_ERROR_LENGTH = 600
 
 FIRST_RETRY_S, MAX_RETRY_S = 10.0, 86_400.0
 """The pause before postponed work is tried again. It doubles, so that a job that always fails costs little."""
-
-_RESOURCE_FAULTS = (
-    *(fault.value for fault in (Fault.MEMORY, Fault.DEVICE, Fault.KILLED, Fault.EXITED, Fault.IMPORT)),
-    *map(os.strerror, (errno.ENOSPC, errno.EDQUOT)),
-)
-"""A worker reports these as bad input, so only their fixed texts identify them."""
 
 _ROTATING_DUTIES = frozenset(kind.__name__ for kind in (Aggregate, PostProbe))
 _CLIENT_DUTIES = frozenset(kind.__name__ for kind in (Train, RevealModel, MaskUpdate, ReleaseUpdate, PostProbe))
@@ -161,13 +152,6 @@ class Retries:
         """Forget a task's cause and backoff."""
         for values in (self._problems, self._pauses_s, self._due_s):
             values.pop(task, None)
-
-
-def lacked_resources(error: JobError) -> bool:
-    """Whether a job has failed because of the machine, so that the same job can succeed later."""
-    if error.gpu_fault or error.reason in (RefusalReason.DISK, RefusalReason.OUT_OF_MEMORY):
-        return True
-    return any(text in error.explanation for text in _RESOURCE_FAULTS)
 
 
 def error_line(error: BaseException) -> str:

@@ -52,16 +52,17 @@ from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.node.workers.aggregation_jobs import stored_memory
 from bflnode.node.workers.job_files import combined_model, remove_results, write_result
-from bflnode.node.workers.trainer import JobError, Trainer, TrainerError
+from bflnode.node.workers.trainer import Trainer
 from bflnode.node.workers.worker_protocol import Candidate, Memory, SiteScoreJob
 from bflnode.storage.task_archives import MissingArchiveError
 
+from ._failure_policy import SiteJob, with_retries
 from .context import Tools
 from .errors import DatasetUnusableError
 from .failures import error_line, is_disk_failure
 from .local_baseline import Controls, baseline_installation
 from .models import approved_recipe, fetch_task_model
-from .scoring import MAX_FAILURES, MAX_PAUSE_S, PAUSE_S
+from .scoring import MAX_PAUSE_S, PAUSE_S
 
 _log = logging.getLogger(__name__)
 
@@ -326,14 +327,7 @@ class FinalScorer:
 
     async def _run(self, job: SiteScoreJob, *, in_background: bool) -> SiteScores:
         trainer = self._background if in_background and self._background else self._tools.trainer
-        for _ in range(MAX_FAILURES - 1):
-            try:
-                return await trainer.run(job)
-            except TrainerError as error:
-                if isinstance(error, JobError):
-                    raise
-                _log.warning("scoring starts again: %s", error)
-        return await trainer.run(job)
+        return await with_retries(SiteJob.FINAL_SCORING, lambda: trainer.run(job))
 
     def _job(self, files: SiteFiles, best: BlobId, fitted: Path) -> SiteScoreJob:
         """The job without the task's manifest and recipe. Reads files."""

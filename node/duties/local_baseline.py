@@ -46,18 +46,17 @@ from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import baseline_training, task_profile
 from bflnode.node.tasks.task_file import DEFAULTS
 from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.trainer import JOB_TASK, JobError, Trainer, TrainerError, TrainerStatus
+from bflnode.node.workers.trainer import JOB_TASK, Trainer, TrainerStatus
 from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, TrainJob, TrainResult
 from bflnode.node.workers.worker_start import set_idle_priority
-from bflnode.storage.errors import MissingError, QuotaError
+from bflnode.storage.errors import MissingError
 
+from ._failure_policy import Action, SiteJob, choose_action, with_retries
 from .baseline_schedule import BaselineSchedule
 from .client import training_job
 from .context import Tools
-from .errors import DatasetUnusableError
-from .failures import Retries, error_line, is_disk_failure, lacked_resources
+from .failures import Retries, error_line, is_disk_failure
 from .models import approved_recipe, fetch_task_model
-from .scoring import MAX_FAILURES, PAUSE_S
 
 _log = logging.getLogger(__name__)
 
@@ -248,7 +247,8 @@ class Controls:
             if listed is not None and await self._has_new_withdrawals(listed):
                 return False
             work = f"the local-only baseline of round {slot.number}"
-            if await trio.to_thread.run_sync(self._is_repairable, task, error):
+            awaits = isinstance(error, DatasetError) and await trio.to_thread.run_sync(self._awaits_dataset, task)
+            if choose_action(SiteJob.BASELINE, error, is_dataset_awaited=awaits) is Action.POSTPONE:
                 if self._retries.postpone(task.id, work, error):
                     _log.warning("%s is postponed: %s", work, error)
                 postpone(home, task.id, LOCAL_ONLY)
@@ -259,14 +259,9 @@ class Controls:
         self._problem = problem
         return True
 
-    def _is_repairable(self, task: TaskView, error: Exception) -> bool:
-        """Other failures, such as a diverged training, cost one round instead of blocking all later ones."""
-        if isinstance(error, JobError):
-            return lacked_resources(error)
-        if isinstance(error, DatasetError):
-            binding = self._store.ledger.binding(task.key)
-            return binding is not None and bool(binding.dataset) and is_awaited(self._store, binding.dataset)
-        return isinstance(error, (TrainerError, DatasetUnusableError, HomeError, QuotaError))
+    def _awaits_dataset(self, task: TaskView) -> bool:
+        binding = self._store.ledger.binding(task.key)
+        return binding is not None and bool(binding.dataset) and is_awaited(self._store, binding.dataset)
 
     async def _has_new_withdrawals(self, listed: object) -> bool:
         with suppress(HomeError):  # the gate reports a damaged list
@@ -325,16 +320,7 @@ class Controls:
         self._tools.journal.update(trained.slot, global_accuracy=(await self._trainer.run(job)).accuracy)
 
     async def _train(self, job: TrainJob) -> TrainResult:
-        """A process that is killed, for example while its node stops, must not cost the baseline a round."""
-        for _ in range(MAX_FAILURES - 1):
-            try:
-                return await self._trainer.run(job)
-            except TrainerError as error:
-                if isinstance(error, JobError):
-                    raise
-                _log.warning("a round of the baseline starts again: %s", error)
-                await trio.sleep(PAUSE_S)
-        return await self._trainer.run(job)
+        return await with_retries(SiteJob.BASELINE, lambda: self._trainer.run(job))
 
     def _model_file(self, slot: Slot) -> Path:
         return self._tools.journal.directory / f"{_prefix(slot.task)}.{slot.number:06d}.{slot.attempt:03d}.safetensors"

@@ -47,7 +47,7 @@ from bflnode.node.privacy.outputs.personal_models import discard_averages, keep_
 from bflnode.node.privacy.outputs.postponement import resume
 from bflnode.node.task_profile import site_training
 from bflnode.node.workers.job_files import remove_results, repeat_result
-from bflnode.node.workers.trainer import JOB_TASK, TrainerError
+from bflnode.node.workers.trainer import JOB_TASK
 from bflnode.node.workers.worker_protocol import (
     EvaluateResult,
     LookAhead,
@@ -58,11 +58,11 @@ from bflnode.node.workers.worker_protocol import (
 )
 from bflnode.storage.errors import StorageError
 
+from ._failure_policy import Action, SiteJob, choose_action, with_retries
 from .context import Tools, Work, look_at_data
-from .errors import CannotFulfilError, DatasetUnusableError
+from .errors import CannotFulfilError
 from .failures import Retries, is_disk_failure
 from .models import approved_recipe, fetch_task_model
-from .scoring import MAX_FAILURES, PAUSE_S
 
 _log = logging.getLogger(__name__)
 
@@ -202,8 +202,8 @@ class Personaliser(Work):
             if is_disk_failure(error):
                 raise
             work = f"the personalised model of round {pending.number}"
-            needs_owner = isinstance(error, (DatasetError, DatasetUnusableError, HomeError))
-            if self._retries.postpone(task.id, work, error, backs_off=not needs_owner):
+            action = choose_action(SiteJob.PERSONALISATION, error)
+            if self._retries.postpone(task.id, work, error, backs_off=action is not Action.POLL):
                 _log.warning("%s is postponed: %s", work, error)
             await trio.to_thread.run_sync(postpone_pending, self._store, task.id)
             return False
@@ -292,14 +292,7 @@ class Personaliser(Work):
         )
 
     async def _run(self, job: PersonalJob) -> EvaluateResult:
-        """A worker or a recipe's process that is killed must not cost the site its model."""
-        for _ in range(MAX_FAILURES - 1):
-            try:
-                return await self._tools.trainer.run(job)
-            except TrainerError as error:
-                _log.warning("personalisation starts again: %s", error)
-                await trio.sleep(PAUSE_S)
-        return await self._tools.trainer.run(job)
+        return await with_retries(SiteJob.PERSONALISATION, lambda: self._tools.trainer.run(job))
 
     def _record(self, slot: Slot, result: EvaluateResult) -> None:
         """Add the scores to the attempt's journal entry, and to later attempts that have copied its metrics."""

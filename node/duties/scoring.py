@@ -37,9 +37,10 @@ from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import Personalisation, task_profile
 from bflnode.node.workers.aggregation_jobs import stored_memory
-from bflnode.node.workers.trainer import JobError, Trainer, TrainerError
+from bflnode.node.workers.trainer import Trainer
 from bflnode.node.workers.worker_protocol import CompareJob, CompareResult
 
+from ._failure_policy import SiteJob, with_retries
 from .context import Tools
 from .failures import error_line, is_disk_failure
 
@@ -53,9 +54,6 @@ MAX_BACKLOG = 16
 
 LARGE_DATASET_BYTES = 2**25
 """With a larger dataset only the latest round is evaluated, so that the final result is not delayed."""
-
-MAX_FAILURES = 3
-"""Lost trainer processes per round before its evaluation is given up: it may need more memory than there is."""
 
 _ENDED = (TaskStatus.VALUING, TaskStatus.DONE, TaskStatus.CANCELLED)
 
@@ -83,7 +81,6 @@ class Scorer:
         self._done: dict[Hash, int] = {}
         self._provisional: set[Hash] = set()
         """The tasks that were evaluated while their last personalised model was postponed."""
-        self._failures = 0
         self._given_up: dict[Hash, str] = {}
         self.problem = ""
         self.scoring: Task | None = None
@@ -135,15 +132,10 @@ class Scorer:
                     raise
                 self.problem = f"round {last} of task {task.number}: {error_line(error)}"
                 _log.warning("round %d of task %s is not evaluated: %s", last, task.id.hex()[:12], error)
-                self._failures += 1
-                is_transient = isinstance(error, TrainerError) and not isinstance(error, JobError)
-                if is_transient and self._failures < MAX_FAILURES:
-                    is_complete = False
-                    continue
                 self._given_up[task.id] = error_line(error)
             finally:
                 self.scoring = None
-            self._done[task.id], self._failures = last, 0
+            self._done[task.id] = last
         return is_complete
 
     def _pending(self) -> Iterator[tuple[Task, int, BlobId]]:
@@ -255,7 +247,8 @@ class Scorer:
     async def _compare(self, job: CompareJob, model: BlobId) -> CompareResult:
         job = replace(job, model_path=str(await trio.to_thread.run_sync(self._tools.blobs.path, model)))
         if self._last is None or self._last[0] != job:  # a round's base is the output of the round before
-            self._last = job, await (self._background or self._tools.trainer).run(job)
+            trainer = self._background or self._tools.trainer
+            self._last = job, await with_retries(SiteJob.SCORING, lambda: trainer.run(job))
         return self._last[1]
 
 

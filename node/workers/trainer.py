@@ -25,6 +25,7 @@ from bflnode.fl.scoring.label_check import LabelCheck
 from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY, cpu_fallback
 
+from ._causes import Cause
 from .gpus import GPU_ATTEMPTS, GPU_IDLE_S, Gpu, Gpus
 from .learners import has_external_learner, may_use_gpu
 from .process_messages import MAX_SOCKET_PATH_BYTES, RECEIVE_BYTES, FrameReader, ProcessMessageError
@@ -108,13 +109,18 @@ class JobError(TrainerError):
         reason: whose fault it is.
         explanation: what is wrong with which file.
         gpu_fault: the GPU error that caused it, if any.
+        cause: decides whether the job is tried again.
     """
 
-    def __init__(self, job: Job, reason: RefusalReason, explanation: str, gpu_fault: str = "") -> None:
+    def __init__(
+        self, job: Job, reason: RefusalReason, explanation: str, gpu_fault: str = "", cause: Cause = Cause.OTHER
+    ) -> None:
         super().__init__(f"{type(job).__name__} refused ({reason}): {explanation}")
         self.reason = reason
         self.explanation = explanation
         self.gpu_fault = gpu_fault
+        lacks_resources = gpu_fault or reason in (RefusalReason.DISK, RefusalReason.OUT_OF_MEMORY)
+        self.cause = Cause.RESOURCES if lacks_resources else cause
 
 
 class WorkerProcess(Protocol):
@@ -330,7 +336,7 @@ class Trainer(JobRunner):
                 self._job, self._fraction, self._note = None, 0.0, ""
                 self._used_s = trio.current_time()
         if isinstance(answer, JobRefused):
-            raise JobError(job, RefusalReason(answer.reason), answer.explanation, answer.gpu_fault)
+            raise JobError(job, RefusalReason(answer.reason), answer.explanation, answer.gpu_fault, Cause(answer.cause))
         return answer.result
 
     async def _run_on_gpu(

@@ -25,6 +25,7 @@ from bflnode.fl.support.devices import VISIBLE_VARIABLE
 from bflnode.storage.allocator import reuse_large_buffers
 from bflnode.storage.errors import StorageError
 
+from ._causes import cause_in_worker
 from .device_jobs import device_used, free_cached_gpu_memory, gpu_failure
 from .learners import may_use_gpu
 from .process_messages import RECEIVE_BYTES, FrameReader, ProcessMessageError
@@ -102,7 +103,7 @@ class _Worker:
             if may_use_gpu(run.job):
                 free_cached_gpu_memory()
         except Exception as error:  # noqa: BLE001  # the process' edge: a defect in one job must not end the worker
-            answer = JobRefused(run.number, *_refusal(run, error), gpu_failure(run.job, error))
+            answer = JobRefused(run.number, *_refusal(run, error), gpu_failure(run.job, error), cause_in_worker(error))
         _log.info("job %d: %.2f s", run.number, time.monotonic() - started)
         return answer
 

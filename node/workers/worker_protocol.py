@@ -885,12 +885,16 @@ class JobDone:
 
 @dataclass(frozen=True, slots=True)
 class JobRefused:
-    """A job that can't be done; the worker lives on, unless the node replaces it because of a `gpu_fault`."""
+    """A job that can't be done; the worker lives on, unless the node replaces it because of a `gpu_fault`.
+
+    `reason` is a value of `RefusalReason`, and `cause` one of `_causes.Cause`.
+    """
 
     number: int
     reason: str
     explanation: str
     gpu_fault: str = ""
+    cause: str = "other"
 
 
 WorkerMessage = Hello | RunJob | Progress | JobDone | JobRefused | StopRecipe

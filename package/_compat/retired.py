@@ -339,6 +339,9 @@ RETIRED = {
     "node.duties.client": {
         "private_noise": "_compat.names.duties.duties_client",
     },
+    "node.duties.failures": {
+        "lacked_resources": "_compat.names.duties.duties_failures",
+    },
     "node.duties.handlers": {
         "CUT_OFF": "node.duties.validator",
         "CannotFulfilError": "node.duties.errors",
@@ -359,6 +362,9 @@ RETIRED = {
     },
     "node.duties.runner": {
         "Participant": "node.duties.runner:DutyRunner",
+    },
+    "node.duties.scoring": {
+        "MAX_FAILURES": "node.duties._failure_policy:MAX_TRIES",
     },
     "node.duties.validator": {
         "Format": "_compat.names.duties.duties_validator",

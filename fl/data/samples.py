@@ -640,7 +640,8 @@ def read_npz(path: Path, keys: Iterable[str], *, is_mapped: bool = False) -> dic
         raise DatasetError(f"{path} does not exist: check the path") from error
     except _UNREADABLE as error:
         # What numpy can't name, it takes for a pickle, and says how to load that: nobody should.
-        why = "it holds no arrays, or Python objects" if "pickle" in str(error) else printable(str(error))
+        is_pickle = isinstance(error, ValueError) and "pickle" in str(error)  # an OSError quotes the path
+        why = "it holds no arrays, or Python objects" if is_pickle else printable(str(error))
         raise DatasetError(
             f"{path} cannot be read as .npz ({why}): save plain number arrays with numpy.savez, no Python objects"
         ) from error

@@ -13,10 +13,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar, cast
 
-from bflnode.fl.support.devices import DeviceUse, cpu_fallback, gpu_error, visible_gpus
+from bflnode.fl.support.devices import DeviceUse, cpu_fallback, visible_gpus
 from bflnode.fl.tensors.parts import LazyTensors, spans
 from bflnode.fl.tensors.weights import Tensor
 
+from ._output import recipe_gpu_error
 from .installation import Installation, RecipeConfig, RecipeError
 from .process import RecipeProcess
 from .runner.channel import ALERT_PREFIX, AnyArrays, Arrays, Failure, Fault, OnSteps, PiecewiseArray
@@ -174,7 +175,7 @@ def _fallback_configs(installation: Installation, request: Request) -> dict[str,
 
 def _next_fallback(error: RecipeError, tried: str, fallbacks: Mapping[str, RecipeConfig]) -> str:
     """The setting to give up next; empty for none. The caller handles errors of the GPU itself, and may try another."""
-    if error.fault not in _RAISED or gpu_error(error.output) or tried == "device":
+    if error.fault not in _RAISED or recipe_gpu_error(error.output) or tried == "device":
         return ""
     if not tried and "precision" in fallbacks:
         return "precision"
@@ -201,7 +202,7 @@ def _logged_call(
                 if str(failure):
                     log.write(f"{failure}\n".encode(errors="replace"))
                 output = _tail(log, start).decode(errors="replace")
-                if request.config.device == "cuda" and failure.fault in _RAISED and not gpu_error(output):
+                if request.config.device == "cuda" and failure.fault in _RAISED and not recipe_gpu_error(output):
                     log.write(_GPU_HINT)
                 if installation.sandbox is not None and failure.fault is not Fault.UNTRAINABLE:
                     log.write(_SANDBOX_HINT + (_HUB_HINT if "huggingface" in output else b""))

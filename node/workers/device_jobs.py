@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import asdict
 
 from bflnode.fl import runtime
+from bflnode.fl.recipes._output import recipe_gpu_error
 from bflnode.fl.recipes.calls import last_device
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.recipes.runner.channel import Fault
@@ -42,7 +43,7 @@ def gpu_failure(job: Job, error: Exception) -> str:
     if not may_use_gpu(job):
         return ""
     if isinstance(error, RecipeError):  # its output may contain records
-        if found := gpu_error(error.output):
+        if found := recipe_gpu_error(error.output):
             return found if found == GPU_OUT_OF_MEMORY else "the recipe had a CUDA error"
         return f"the recipe {Fault.DEVICE.value}" if error.fault is Fault.DEVICE else ""
     fault: str = getattr(error, "gpu_fault", "")

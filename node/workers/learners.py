@@ -23,6 +23,7 @@ from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.models.task_model import TaskModel, task_model
+from bflnode.fl.recipes._output import error_lines
 from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, RecipeLearner, recipe_learner
 from bflnode.fl.recipes.own_model import Deferral, Measured, evaluate_model, request_personalisation, request_round
@@ -437,7 +438,7 @@ class ExternalLearner:
         try:
             return self._learner.train(start, data, replace(config, seed=secrets.randbits(SEED_BITS)))
         except RecipeError as error:
-            if not _SEED_TOO_LARGE.search(error.output):
+            if not _SEED_TOO_LARGE.search(error_lines(error.output)):
                 raise
         _log.warning(
             "%s accepts only 32 bits in config.seed, and trains again with such a seed. Other members can search it: "

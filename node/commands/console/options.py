@@ -427,7 +427,8 @@ def _missing_resource(error: BaseException) -> str:
 
     if isinstance(error, BaseExceptionGroup):
         return next(filter(None, map(_missing_resource, error.exceptions)), "")
-    is_allocation = isinstance(error, (RuntimeError, ImportError, OSError)) and _ALLOCATION_FAILURE.search(str(error))
+    text = error.strerror if isinstance(error, OSError) and error.strerror else str(error)  # without the file's name
+    is_allocation = isinstance(error, (RuntimeError, ImportError, OSError)) and _ALLOCATION_FAILURE.search(text)
     if is_allocation or isinstance(error, MemoryError):
         return "out of memory: close other programs, raise this process's memory limit, or use a smaller input"
     needed = unmet_dependency(error)

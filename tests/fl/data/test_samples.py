@@ -263,3 +263,9 @@ def test_numbers_without_a_sample_are_no_classes_of_a_whole_data_set() -> None:
     assert (found.train.labels.tolist(), found.test.labels.tolist()) == ([0, 1, 2], [0, 2])
     named = LabelledData(data.inputs, data.labels, ("a", "b", "c", "d"))
     assert without_empty_numbers(Shard(named, named)).classes == 4
+
+
+def test_a_path_that_mentions_pickles_keeps_its_cause(tmp_path):
+    (tmp_path / "pickles.npz").mkdir()
+    with pytest.raises(DatasetError, match="Is a directory"):
+        read_npz(tmp_path / "pickles.npz", ["x"])

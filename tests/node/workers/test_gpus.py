@@ -164,7 +164,12 @@ async def test_an_idle_process_that_used_the_gpu_gives_way_to_one_that_has_not(s
     [
         ("RuntimeError: CUDA error: assert at patient 4711", "the recipe had a CUDA error"),
         (f"torch.OutOfMemoryError: {CONDITIONS['small']}", GPU_OUT_OF_MEMORY),
+        ("terminate called\n  what():  CUDA error: unspecified launch failure", "the recipe had a CUDA error"),
+        ("The ClientApp replied with an error: CUDA out of memory", GPU_OUT_OF_MEMORY),
         ("KeyError: 'cuda'", ""),
+        ("FileNotFoundError: [Errno 2] No such file or directory: 'CUDA error.png'", ""),
+        ("CUDA out of memory: halving the batch\nKeyError: 'age'", ""),
+        ('  File "recipe.py", line 3\n    step(x)  # avoids a CUDA error\nRuntimeError: wrong shape', ""),
     ],
 )
 def test_gpu_errors_of_a_recipe_are_recognised_without_quoting_its_output(output, fault):

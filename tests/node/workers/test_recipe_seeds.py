@@ -9,6 +9,7 @@ import torch
 
 from bflnode.fl.models.task_model import RecipeModel
 from bflnode.fl.recipes.check import check_recipe
+from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, trial
 from bflnode.fl.recipes.runner.generators import MT_WORDS, TORCH_STATE_OFFSET, seed_secretly
 from bflnode.fl.tensors.weights import parse, serialize
@@ -66,6 +67,12 @@ def test_recipe_that_needs_a_short_seed_still_trains_and_the_owner_is_told(data,
     (bias,) = biases_on_a_node(data, "model['bias'][0] = np.random.RandomState(config.seed).rand()", 1)
     assert bias[0] != np.float32(np.random.RandomState(7).rand())
     assert "accepts only 32 bits in config.seed" in caplog.text
+
+
+def test_a_recipe_that_only_prints_the_limit_gets_no_short_seed(data, caplog):
+    with pytest.raises(RecipeError):
+        list(biases_on_a_node(data, "print('reading record 4294967295')\n{}[config.seed % 2**32]", 1))
+    assert "32 bits" not in caplog.text
 
 
 def test_no_generator_has_the_state_of_a_32_bit_seed():

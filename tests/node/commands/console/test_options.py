@@ -126,6 +126,7 @@ def import_missing_torch() -> None:
     [
         (lambda: bytes(2**60), "out of memory: close other programs"),
         (allocate_too_much, "out of memory: close other programs"),
+        (lambda: os.close(os.open("absent/out of memory.csv", os.O_RDONLY)), "unexpected FileNotFoundError"),
         (import_missing_torch, "this command needs torch, which is not installed: pip install torch torchvision"),
         (lambda: __import__("bflnode.nothing"), "unexpected ModuleNotFoundError"),
     ],

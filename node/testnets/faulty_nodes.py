@@ -57,7 +57,10 @@ def make_faulty(homes: Sequence[Home], count: int) -> None:
         return
     task = homes[0].load_genesis().tasks[0]
     if not profile_of(task).trains_locally:
-        raise HomeError("--faulty changes model updates, but this task's sites send sums: leave it out")
+        raise HomeError(
+            "--faulty changes model updates, but this task's sites send sums: leave it out, or train a linear "
+            "classifier with --solver gradient"
+        )
     most = (len(homes) - 1) // 2
     if count > most:
         raise HomeError(f"most nodes must be honest: with {len(homes)} nodes, lower --faulty to {most}")

@@ -124,6 +124,9 @@ def _advice(report: Json, cause: str, changes: Mapping[str, Any], *, as_auto: bo
             return Advice(f"{cause} Before another trial, change the sites' {NETWORK_FILE}: {conflict}.")
         if options.agreed.get("pay") == "shapley" and "pay" not in own:
             cause += " Shapley pay cannot value that model."
+        if options.faulty and _conflict(report, {**filed, **own, **changes}, options.faulty):
+            cause += " That model has no updates for --faulty to change."
+            options = replace(options, faulty=0)
     if "schema" in own and (file := Path(report["directory"], NETWORK_FILE)).is_file():
         own["schema"] = str(file)
     clients = 0 if {**filed, **own}.get("validators") else options.clients
@@ -141,7 +144,7 @@ def _compatible(
     return kept
 
 
-def _conflict(report: Json, settings: Mapping[str, Any]) -> str:
+def _conflict(report: Json, settings: Mapping[str, Any], faulty: int = 0) -> str:
     if _is_table(report) and not settings.get("encoder"):
         settings = {key: value for key, value in settings.items() if key not in TABLE_KEYS} | {"schema": _ANY_SCHEMA}
-    return settings_conflict(settings, report["chain"]["nodes"])
+    return settings_conflict(settings, report["chain"]["nodes"], faulty)

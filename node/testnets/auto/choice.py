@@ -43,6 +43,7 @@ class DataFacts:
         schema: the table's schema, as drafted for trees; None if free text is its only input.
         text_columns: the table's columns of free text, the one with the most text first.
         image_side: the longer side of a typical image file, in pixels; 0 for other data.
+        faulty: the number of sites that `--faulty` makes send oversized model updates.
     """
 
     sites: int
@@ -50,6 +51,7 @@ class DataFacts:
     schema: Schema | None = None
     text_columns: tuple[str, ...] = ()
     image_side: int = 0
+    faulty: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,13 +92,16 @@ def choose_model(facts: DataFacts, stated: Mapping[str, Any]) -> ModelChoice:
     return ModelChoice(f"it takes an encoder only for image files of over {MODEL_SIDE}x{MODEL_SIDE} pixels")
 
 
-def settings_conflict(settings: Mapping[str, Any], sites: int) -> str:
+def settings_conflict(settings: Mapping[str, Any], sites: int, faulty: int = 0) -> str:
     """The error that a trial with these settings, by dotted key, would end with; empty if they work together."""
     try:
         parsed = with_default_participants(model_settings(nest(settings), flag_spelling), sites)
-        resolve_settings(parsed, TRIAL, rules_of(LATEST_EDITION), flag_spelling)
+        resolved = resolve_settings(parsed, TRIAL, rules_of(LATEST_EDITION), flag_spelling)
     except HomeError as error:
         return str(error)
+    if faulty and not resolved.trains_locally:
+        remedy = "leave it out" if resolved.grows_trees else "leave it out, or give --solver gradient"
+        return f"--faulty changes model updates, but the sites would send sums: {remedy}"
     return ""
 
 
@@ -142,7 +147,7 @@ def _if_allowed(
     model: str, reason: str, wanted: Mapping[str, Any], facts: DataFacts, given: Mapping[str, Any]
 ) -> ModelChoice:
     added = {key: value for key, value in wanted.items() if not given.get(key)}
-    if conflict := settings_conflict({**given, **added}, facts.sites):
+    if conflict := settings_conflict({**given, **added}, facts.sites, facts.faulty):
         return ModelChoice(f"it passed over {model}: {conflict}")
     overridden = {key: value for key, value in wanted.items() if key not in added and given[key] != value}
     return ModelChoice(reason, added, overridden)

@@ -58,7 +58,7 @@ def with_chosen_model(options: TestnetOptions, progress: Progress) -> TestnetOpt
         return plain
     if facts.rows:  # the facts already reflect these settings
         stated = {key: stated[key] for key in stated if key not in TABLE_KEYS}
-    choice = choose_model(facts, stated)
+    choice = choose_model(replace(facts, faulty=options.faulty), stated)
     if not is_auto:
         if choice.settings:
             _log.warning("%s", printable(_hint(choice, facts, stated)))
@@ -165,8 +165,7 @@ def _require_encoder(chosen: TestnetOptions, plain: TestnetOptions) -> None:
         fetch_if_missing(chosen)
         load_encoder(spec)
     except EncoderError as error:
-        fetch = f". Install it with `bflnode encoder fetch {spec.name}`" * ("pip install" not in str(error))
         without = f"To train without an encoder, run `{trial_command(plain)}`"
         if spec.modality == "text":
             without = "No built-in model learns from text without an encoder"
-        raise EncoderError(f"{error}{fetch}. {without}") from error
+        raise EncoderError(f"{error}. {without}") from error

@@ -42,6 +42,15 @@ def test_the_command_for_trees_drops_only_the_options_that_conflict():
     assert "noise" not in advice.text
 
 
+def test_the_command_for_trees_drops_faulty_nodes_and_says_so():
+    first = created("net", *write_table("parts.csv", 150), "--epsilon", 0, "--faulty", 1).options
+    advice = trial_advice(report_of(first, "trees"))
+
+    assert task_of(created_by(advice.command)).terms.sums.method is Method.TREES
+    assert "no updates for --faulty" in advice.text
+    assert "--faulty 1" in trial_advice(report_of(first, "rounds", {"rounds": 20})).command
+
+
 def test_the_command_overrides_the_epsilon_in_the_network_file_of_the_sites():
     for rows in (60, 61, 62):
         write_table(f"my sites/{rows}.csv", rows)

@@ -1,14 +1,15 @@
 """`--architecture auto` on real files: the task that it creates, and what it says beforehand."""
 
 import re
+import socket
 import tomllib
 from dataclasses import replace
 from pathlib import Path
 
+import huggingface_hub
 import pytest
 import tomli_w
 
-from bflnode.fl.encoders import EncoderError
 from bflnode.node.config.home import HomeError
 from bflnode.node.founding.network_file import read_agreement
 from bflnode.node.testnets.auto import choice, resolution
@@ -24,17 +25,22 @@ AUTO = ("--architecture", "auto", "-v", 3)
 
 @pytest.fixture(autouse=True)
 def downloads(tmp_path, monkeypatch):
-    """An empty folder and encoder store; lists the downloads that were tried, which all fail."""
-    tried = []
+    """An empty folder and encoder store; lists the downloads that were tried, which all fail in offline mode."""
+    tried, download = [], huggingface_hub.hf_hub_download
+    listener = socket.socket()  # bound but not listening, so that no request could leave this test
+    listener.bind(("127.0.0.1", 0))
+    endpoint = f"http://127.0.0.1:{listener.getsockname()[1]}"
 
-    def fail(repository, *_):
+    def without_cache(repository, name, revision):
         tried.append(repository)
-        raise EncoderError("cannot download")
+        return download(repository, name, revision=revision, cache_dir=tmp_path / "hub", endpoint=endpoint)
 
     monkeypatch.chdir(tmp_path)
     use_store(tmp_path, monkeypatch)
-    monkeypatch.setattr("bflnode.fl.encoders.fetching._download_file", fail)
-    return tried
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
+    monkeypatch.setattr("huggingface_hub.hf_hub_download", without_cache)
+    with listener:
+        yield tried
 
 
 def test_the_printed_settings_give_a_real_network_the_same_trees(caplog):
@@ -60,6 +66,18 @@ def test_without_auto_the_sites_keep_their_privacy_and_are_told_of_trees(caplog)
     assert caplog.text.count("left out: id") == 1
 
 
+def test_faulty_nodes_rule_out_trees_in_the_hint_and_in_the_choice(caplog):
+    options = (*write_table("parts.csv", 5000), "--faulty", 1)
+    refusal = complaint(run("testnet", "init", "-o", "net", *options), 1)
+    assert "--solver gradient" in refusal
+    assert "would choose" not in caplog.text
+
+    task = task_of(created("net", *options, *AUTO, "--solver", "gradient"))
+    assert task.specification.architecture.startswith("linear/")
+    assert task_of(created("exact", *options, *AUTO, "--epsilon", 0)).specification.architecture.startswith("linear/")
+    assert "it passed over boosted trees: --faulty changes model updates" in caplog.text
+
+
 def test_up_takes_the_same_command_again(monkeypatch):
     class Started(BaseException):
         pass
@@ -80,7 +98,8 @@ def test_a_failed_download_names_a_command_that_trains_without_one(downloads, ca
     said = complaint(run("testnet", "init", "-o", "net", *write_photos("Ann's photos"), *AUTO), 1)
 
     install, without = re.findall("`(.*?)`", said)
-    assert (install, Path("net").exists()) == (f"bflnode encoder fetch {choice.IMAGE_ENCODER}", False)
+    assert (install, Path("net").exists()) == (f"bflnode encoder fetch {choice.IMAGE_ENCODER} --from FOLDER", False)
+    assert "in offline mode: unset HF_HUB_OFFLINE" in said
     assert task_of(created_by(without)).specification.architecture == "convnet/3x64x64/2"
     assert len(downloads) == 1
     assert "shrinks the images to 64x64. --architecture auto would choose the pretrained encoder" in caplog.text
@@ -91,6 +110,7 @@ def test_a_missing_extra_stops_before_the_download(downloads, monkeypatch):
     said = complaint(run("testnet", "init", "-o", "net", *write_table("notes.csv", 60, ["the report"]), *AUTO), 1)
 
     assert "pip install 'bflnode[encoders]'" in said
+    assert "encoder fetch" not in said
     assert downloads == []
 
 

@@ -1,11 +1,12 @@
 """Installing an encoder from the Hugging Face Hub or a folder. No other module of the package uses the network."""
 
 import logging
+import textwrap
 from contextlib import suppress
 from pathlib import Path
 
 from bflnode.fl.data.manifest import EncoderSpec
-from bflnode.fl.data.samples import printable
+from bflnode.fl.data.samples import MAX_SHOWN, printable
 
 from .catalogue import built_in
 from .checkpoint import CONFIG, Checkpoint, EncoderError, read_checkpoint, require_packages
@@ -80,8 +81,18 @@ def _download_file(repository: str, revision: str, name: str) -> Path:
     try:
         return Path(hf_hub_download(repository, name, revision=revision))
     except Exception as error:  # the errors of the Hub's transports have no common base class
-        cause = printable(str(error.__cause__ or error).strip().partition("\n")[0])
+        known = built_in(repository)
         raise EncoderError(
-            f"cannot download {name} of {repository} ({cause}): check the connection and that the repository has "
-            "this file, or give a local copy with --from FOLDER"
+            f"cannot download {name} of {repository}{_cause_and_remedy(error)}, or install a local copy with "
+            f"`bflnode encoder fetch {known.spec.name if known else repository} --from FOLDER`"
         ) from error
+
+
+def _cause_and_remedy(error: Exception) -> str:
+    from huggingface_hub.errors import OfflineModeIsEnabled
+
+    cause = error.__cause__ or error
+    if isinstance(cause, OfflineModeIsEnabled):
+        return " in offline mode: unset HF_HUB_OFFLINE and TRANSFORMERS_OFFLINE"
+    line = textwrap.shorten(str(cause).strip().partition("\n")[0], MAX_SHOWN, placeholder=" ...")
+    return f" ({printable(line)}): check the connection and that the repository has this file"

@@ -7,6 +7,7 @@ import pytest
 
 from bflnode.fl.encoders import BUILT_IN, EncoderError, fetch_encoder, installed_encoders, load_encoder, resolve_encoder
 from tests.fl.encoders.tiny import tiny_checkpoint, use_store
+from tests.node.command_line import run
 
 
 @pytest.fixture
@@ -96,3 +97,16 @@ def test_a_missing_extra_is_named(folder, monkeypatch):
 
     with pytest.raises(EncoderError, match=r"pip install 'bflnode\[encoders\]'"):
         load_encoder(resolve_encoder(folder))
+
+
+def test_a_failed_download_shortens_its_cause_between_words_and_names_a_command_that_works(folder, monkeypatch):
+    def refuse(*_, **__):
+        raise ConnectionError("the proxy is `unreachable` " * 20)
+
+    monkeypatch.setattr("huggingface_hub.hf_hub_download", refuse)
+    with pytest.raises(EncoderError, match=r" (the|proxy|is|`unreachable`) \.\.\.\): check the connection") as failure:
+        fetch_encoder("acme/model")
+
+    *words, _ = str(failure.value).split("`")[-2].split()
+    assert words == ["bflnode", "encoder", "fetch", "acme/model", "--from"]
+    assert run(*words[1:], folder).exit_code == 0

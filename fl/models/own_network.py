@@ -21,13 +21,14 @@ from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.support.seeding import seeded
 from bflnode.fl.tensors.weights import Tensors, expected_size, serialize, table_of
 
+from ._input_failures import failure_text, refuse_other_channels
 from .architectures import OWN, Architecture
 from .batches import Tree, cloned, to_device
 from .frozen import frozen_fingerprint, names_with_frozen_copy
 from .frozen_guard import FrozenGuard, declared_entries, declared_tensors
 from .inference import allow_nondeterministic_kernels, as_tensor
 from .networks import Classifier, set_tensors
-from .own_batches import Arguments, BatchForm, call_model, tree_text
+from .own_batches import Arguments, BatchForm, call_model
 from .own_head import NoHeadError, OwnModelError, copied_model, find_head, logits_of, verify_head
 from .own_hooks import (
     CROSS_ENTROPY,
@@ -339,12 +340,9 @@ class OwnNetwork(Architecture):
             except (OwnModelError, torch.cuda.OutOfMemoryError):
                 raise
             except USER_ERRORS as error:
-                given = classifier.shaped(batch)
-                text = f"{given.dtype} inputs of shape {tuple(given.shape)}" if shape else tree_text(given)
-                raise OwnModelError(
-                    f"the model fails on {text} ({error}): adapt the model, give it other data, or define "
-                    "step(model, batch)"
-                ) from error
+                given, has_head = classifier.shaped(batch), self.head is not None
+                refuse_other_channels(classifier, given, has_head=has_head)
+                raise OwnModelError(failure_text(given, error, has_head=has_head)) from error
             if self.head is not None:
                 verify_head(classifier.model, self.head, classifier.shaped(cloned(batch)))
         del classifier
@@ -462,7 +460,10 @@ def _default_loss(model: nn.Module, form: BatchForm, examples: Examples) -> tupl
     if forward.target in forward.names[: forward.required]:
         return (MODEL_LOSS,)
     for inputs, targets in examples(form) if forward.target else ():
-        if class_labels(targets, 2**31) is None or (library is None and isinstance(inputs, Arguments)):
+        labels = targets
+        if library is not None and getattr(targets, "dtype", None) == torch.int64:
+            labels = targets[targets != -1] if targets.ndim == 1 else targets  # unlabelled rows are left out later
+        if class_labels(labels, 2**31) is None or (library is None and isinstance(inputs, Arguments)):
             return (MODEL_LOSS,)
     try:
         find_head(model)

@@ -82,6 +82,7 @@ class Hooks:
         except (OwnModelError, torch.cuda.OutOfMemoryError):
             raise
         except USER_ERRORS as error:
+            _refuse_unlabelled(name, error)
             raise OwnModelError(f"{name} fails on the batch {tree_text(batch)}: {error}") from error
         advice = "return the mean over the batch" if self.form.is_whole else "give each sample labels, or define step"
         return _scalar(result, f"{name} does not return a loss with one number: {advice}")
@@ -101,6 +102,7 @@ class Hooks:
         except (OwnModelError, torch.cuda.OutOfMemoryError):
             raise
         except USER_ERRORS as error:
+            _refuse_unlabelled("loss", error)
             if isinstance(outputs, torch.Tensor) and isinstance(targets, torch.Tensor):
                 given = f"of shape {tuple(outputs.shape)} and {targets.dtype} targets of shape {tuple(targets.shape)}"
             else:
@@ -109,6 +111,15 @@ class Hooks:
                 f"loss fails on outputs {given} ({error}): adapt loss(outputs, targets), or define step(model, batch)"
             ) from error
         return _scalar(result, "loss does not return a tensor with one number: return the mean over the batch")
+
+
+def _refuse_unlabelled(name: str, error: Exception) -> None:
+    """Torch's classification losses have no exception type for a target outside the classes."""
+    if "Target -1 is out of bounds" in str(error):
+        raise OwnModelError(
+            f"{name} fails on the label -1: if that means unlabelled, remove such samples, or ignore them in your own "
+            "loss, as with ignore_index=-1; if it is a class, number the classes from 0"
+        ) from None
 
 
 def with_needed_gradients(owner: object, run: Callable[[Tree], Tree], inputs: Tree) -> Tree:

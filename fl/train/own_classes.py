@@ -23,6 +23,7 @@ from bflnode.fl.data.stored_samples import SampleSplit
 from bflnode.fl.models.own_batches import TARGET_NAMES
 from bflnode.fl.models.own_network import OwnModelError, OwnNetwork
 
+from ._unlabelled import uses_default_loss, without_unlabelled
 from .own_data import LazyInputs, listed_labels
 
 _FIXED_NUMBERING = ("torchvision.datasets.mnist", "torchvision.datasets.cifar", "torchvision.datasets.stl10")
@@ -32,8 +33,8 @@ _OPT_OUT = "or set the dataset's `classes = None` if its labels already mean the
 
 # These reach the node's log, so they quote no names from the data.
 _NO_CLASSES = (
-    "the task names no classes, so the dataset keeps its own class numbers: unless all sites and splits have the same "
-    "classes in the same order, list them in CLASSES (`classes=` in bflnode.studies)"
+    "the task names no classes, so the labels are used as numbers: unless each number means the same class at all "
+    "sites and in both splits, list the classes in CLASSES (`classes=` in bflnode.studies)"
 )
 _OTHER_NAMES = (
     "none of the dataset's class names is in CLASSES, so classes are matched by position: unless their order is the "
@@ -45,8 +46,13 @@ _OWN_NUMBERS = (
 )
 _REORDERED = (
     "the dataset's ClassLabel has another order than CLASSES, so bflnode renumbers its labels by name. If your code "
-    "has already renumbered them, as with `map`, they are now wrong: remove that step, or cast the column to "
-    'Value("int64") after it'
+    "renumbers them too, as with `map` or in `train`, they are now wrong: remove that step, or cast the column to "
+    'Value("int64")'
+)
+_REORDERED_FOLDERS = (
+    "the dataset's class folders have another order than CLASSES, so bflnode renumbers its labels by name. If your "
+    "code renumbers them too, as in `train` or `evaluate`, they are now wrong: remove that step, or set "
+    "`dataset.classes = None` in load_data"
 )
 
 _log = logging.getLogger(__name__)
@@ -55,7 +61,8 @@ _log = logging.getLogger(__name__)
 def with_model_labels(dataset: Any, network: OwnNetwork, warn: Callable[[str], None] = _log.info) -> Any:
     """A dataset for bflnode's training loop, whose labels index the recipe's `CLASSES`; raises `OwnModelError`.
 
-    Without `CLASSES`, the names in a dataset's `classes` must be numbers, which become the labels.
+    Without `CLASSES`, the names in a dataset's `classes` must be numbers, which become the labels. Rows that a
+    `ClassLabel` marks as unlabelled are left out, unless the recipe has its own loss.
     """
 
     def convert(part: Any, used: Labels | None) -> Any:
@@ -64,10 +71,12 @@ def with_model_labels(dataset: Any, network: OwnNetwork, warn: Callable[[str], N
         classes = network.label_names
         if isinstance(part, SampleSplit) and classes == numbered_classes(len(classes)):
             classes = ()  # a task without `classes` has the numbers of the requester's labels as its names
+        if uses_default_loss(network) and (names := _names_of_kept_labels(part)):
+            return _by_kept_label(part, names, classes, warn)
         return _by_class_label(part, used, classes, warn)
 
     try:
-        return map_datasets(dataset, convert)
+        return without_unlabelled(dataset, map_datasets(dataset, convert), network, warn)
     except DatasetError as error:
         raise OwnModelError(str(error)) from None
 
@@ -155,13 +164,39 @@ def _by_class_label(dataset: Any, used: Labels | None, classes: tuple[str, ...],
         warn(reason)
     elif column.is_target() if column else (form and form.has_classes):
         # `map` keeps a ClassLabel's old names, but allows only numbers below their count.
-        numbers = class_numbers(names, classes).tolist()
-        if sorted(numbers) == list(range(len(names))) and not has_same_numbers(names, classes):
+        if _is_reordered(names, classes):
             warn(_REORDERED)
         return column.renumbered(classes, used) if column else SampleSplit(with_classes(dataset.data, names, classes))
     elif not has_same_numbers(names, classes):
         warn(_OWN_NUMBERS)
     return dataset
+
+
+def _is_reordered(names: tuple[str, ...], classes: tuple[str, ...]) -> bool:
+    """Whether matching only permutes the label numbers."""
+    numbers = class_numbers(names, classes).tolist()
+    return numbers != sorted(numbers) == list(range(len(names)))
+
+
+def _names_of_kept_labels(dataset: Any) -> tuple[str, ...]:
+    """The `ClassLabel` names of a transform's stored samples, if these keep their labels, as they do if one is -1."""
+    form = dataset.data.form if isinstance(dataset, SampleSplit) else None
+    if form is None or form.hugging_face is not None or form.has_classes or not form.class_label_names:
+        return ()
+    first = dataset[0]
+    is_single = next((np.ravel(first[key]).size == 1 for key in TARGET_NAMES if key in first), False)
+    return form.class_label_names if is_single else ()
+
+
+def _by_kept_label(dataset: Any, names: tuple[str, ...], classes: tuple[str, ...], warn: Callable[[str], None]) -> Any:
+    if has_same_numbers(names, classes or numbered_classes(len(names))):
+        return dataset
+    if reason := _reason_to_keep(names, classes):
+        warn(reason)
+        return dataset
+    if _is_reordered(names, classes):
+        warn(_REORDERED)
+    return RenumberedDataset(dataset, list(names), {name: number for number, name in enumerate(classes)})
 
 
 def _by_folder_name(dataset: Any, used: Labels | None, classes: tuple[str, ...], warn: Callable[[str], None]) -> Any:
@@ -176,6 +211,8 @@ def _by_folder_name(dataset: Any, used: Labels | None, classes: tuple[str, ...],
     if (numbers[labels if used is None else labels[used]] < 0).any():
         warn(_OWN_NUMBERS)
         return dataset
+    if _is_reordered(names, classes):
+        warn(_REORDERED_FOLDERS)
     result = copy.copy(dataset)
     result.classes, result.class_to_idx = list(classes), {name: number for number, name in enumerate(classes)}
     result.targets = numbers[labels].tolist()

@@ -358,6 +358,11 @@ def _aligned(inputs: Tree, targets: torch.Tensor, labels: Labels) -> Tree:
 
 
 def _require_class(label: int, index: int, classes: int) -> None:
+    if label == -1:
+        raise OwnModelError(
+            f"sample {index} has the label -1: if that means unlabelled, remove such samples, or define a "
+            f"loss(outputs, targets) that ignores them; if it is a class, number the classes from 0 to {classes - 1}"
+        )
     if not 0 <= label < classes:
         raise OwnModelError(
             f"sample {index} has the label {label}, but the head has {classes} outputs: number the classes from 0 to "

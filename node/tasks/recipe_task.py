@@ -22,7 +22,7 @@ from bflnode.fl.data.samples import Shard, numbered_classes, save_shard, stored_
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, described_header, header_size, read_model
 from bflnode.fl.recipes import RecipeConfig, RecipeError
-from bflnode.fl.recipes.declaration import Declaration, declare, logged_warnings
+from bflnode.fl.recipes.declaration import Declaration, declare, logged_alerts, logged_warnings
 from bflnode.fl.recipes.folder import is_flower, recipe_digest
 from bflnode.fl.recipes.in_process import defined_names
 from bflnode.fl.recipes.installation import Installation
@@ -226,7 +226,8 @@ def _try_described(
     ):
         return ()
     with recipe_errors(), _installed(code, site, spec.settings) as installation:
-        return _try_training(settings, recipe_learner(installation, spec), parse(weights, spec.table), site)
+        untried = _try_training(settings, recipe_learner(installation, spec), parse(weights, spec.table), site)
+        return (*(f"Warning: {text}." for text in logged_alerts(Path(installation.log))), *untried)
 
 
 def takes_imported_data(code: Path) -> bool:

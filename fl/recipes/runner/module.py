@@ -22,6 +22,7 @@ from bflnode.fl.models.own_optimiser import TaskProgress
 from bflnode.fl.support.devices import batching, current_batching
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import InvalidWeights
+from bflnode.fl.train._unlabelled import UnlabelledSplitError, skips_unlabelled
 from bflnode.fl.train.fitting import DivergenceError, TrainingConfig, TrainingError
 from bflnode.fl.train.own_classes import with_model_labels
 from bflnode.fl.train.own_data import as_dataset, first_input, lazy_data, user_loader
@@ -75,6 +76,8 @@ class ModuleRecipe:
                     require_same_precision(self.network.frozen, request["frozen"])
             with self._uses, own_model_kernels(config.device):
                 response, arrays = self._dispatch(request, tensors)
+                if request["action"] in ("count", "try_training"):
+                    self._require_test_labels()
         except FrozenMismatchError as error:
             raise Failure(Fault.FROZEN, str(error)) from error
         except (OwnModelError, DatasetError, TrainingError, InvalidWeights) as error:
@@ -163,6 +166,18 @@ class ModuleRecipe:
                 return response["training"], unbundled(models)["trained"]
         response, _ = evaluate_model(self, tensors)
         return {"metrics": {}} if self._call.is_pooled and self._has_stand_in else response, {}
+
+    def _require_test_labels(self) -> None:
+        """Public datasets often have an unlabelled test split, which must be refused before a payment or a round."""
+        train = self._splits.get("train")
+        if train is None or not skips_unlabelled(train.samples, self.network):
+            return
+        try:
+            self.data("test")
+        except UnlabelledSplitError:
+            raise
+        except Exception:  # noqa: BLE001 - a requester's dataset need not have a test split; a round reports the rest
+            return
 
     def _load(self, split: str) -> None:
         if self._loads_data:

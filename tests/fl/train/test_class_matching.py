@@ -178,6 +178,17 @@ def test_labels_that_a_map_may_have_renumbered_are_reported_and_the_advice_works
     assert (set(found), ALERT_PREFIX in capsys.readouterr().err) == ({(0, 0), (1, 1), (2, 2)}, False)
 
 
+def test_an_own_loops_reordered_folder_is_reported_and_the_advice_works(tmp_path):
+    folder, warnings = images(CLASSES, tmp_path), []
+    assert set(pairs(with_loop_labels(folder, tuple(CLASSES), warnings.append))) == {(0, 0), (1, 1), (2, 2)}
+    assert ["set `dataset.classes = None`" in text for text in warnings] == [True]
+    assert with_loop_labels(folder, tuple(sorted(CLASSES)), pytest.fail) is folder
+
+    folder.classes = None
+
+    assert set(pairs(with_loop_labels(folder, tuple(CLASSES), pytest.fail))) == {(0, 2), (1, 1), (2, 0)}
+
+
 def test_a_renumbered_dataset_has_the_tasks_names_and_the_original_keeps_its_own(tmp_path):
     given = on_disk(["blue", "red"], tmp_path)
     given.map(dict)  # leaves a cache file

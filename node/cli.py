@@ -76,6 +76,7 @@ bflnode.add_lazy_section(
             subcommands=(
                 "datasets.tables:data_schema",
                 "datasets.tables:data_check",
+                "datasets._data_mapping:data_mapping",
                 "datasets.data_labels:data_labels",
                 "datasets.data_policy:data_policy",
                 "datasets.data_report:data_report",

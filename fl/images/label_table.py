@@ -7,9 +7,9 @@ from dataclasses import replace
 from pathlib import Path, PurePosixPath
 
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.tables.loading import read_mapping_file
+from bflnode.fl.tables.loading import _load_mapping
 from bflnode.fl.tables.readers.reading import read_table
-from bflnode.fl.tables.schemas.mapping import Answers, answers_beside, parse_answers
+from bflnode.fl.tables.schemas.mapping import Answers, answers_beside
 from bflnode.fl.tables.values.table import PreambleNote, Table
 
 from .file_tree import read_files
@@ -27,8 +27,10 @@ def read_label_table(path: Path, options: LabelOptions) -> tuple[Table, Answers]
     Raises:
         DatasetError: one of the files cannot be read.
     """
-    mapping_file = answers_beside(path)
-    answers = parse_answers(read_mapping_file(mapping_file, is_needed=False), mapping_file)
+    beside = answers_beside(path)
+    place = beside if beside.is_file() else options._stored_mapping or beside
+    text, answers = _load_mapping(place, is_needed=False)
+    answers = replace(answers, _text=text)
     reading = replace(answers.reading, keep_all_rows=True)
 
     def read(header: int | None) -> Table:

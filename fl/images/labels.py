@@ -5,12 +5,13 @@ Columns are chosen by name and cells are read one by one, so no row changes the 
 
 import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
 
 from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.tables.checks.questions import open_questions
 from bflnode.fl.tables.checks.rules import check_row_rules
+from bflnode.fl.tables.schemas._stored_mapping import StoredMapping
 from bflnode.fl.tables.schemas.labels import SEPARATOR, LabelRules, ReadLabels, read_labels
 from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
 from bflnode.fl.tables.schemas.translation import left_out_rows
@@ -61,6 +62,7 @@ class LabelOptions:
         unit: the column that identifies the patient. If it is set, images without patients are refused.
         image_column: the column with the file names.
         task_classes: as `LoadOptions.task_classes`.
+        _stored_mapping: applies to a labels table that has no column mapping file.
     """
 
     table: Path | None = None
@@ -68,6 +70,7 @@ class LabelOptions:
     unit: str = ""
     image_column: str = ""
     task_classes: tuple[str, ...] = ()
+    _stored_mapping: StoredMapping | None = field(default=None, compare=False, repr=False)
 
 
 NO_LABELS = LabelOptions()

@@ -1,8 +1,9 @@
 """Listing a dataset's images with their label, part and patient, before any of them is decoded for use."""
 
+import re
 import unicodedata
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
 
@@ -10,10 +11,12 @@ import numpy as np
 
 from bflnode.fl.data.class_names import number_of, unknown
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.tables.checks.mapped_cells import without_cells
 from bflnode.fl.tables.schemas.labels import LabelRules, read_labels
 from bflnode.fl.tables.schemas.persons import BLANK, hash_identifiers
 from bflnode.fl.tables.values.table import Column, Kind
 
+from ._arrangement import IMAGE_FOLDERS, Arrangement, infer_arrangement
 from .file import IMAGE_SUFFIXES, UnreadableImage, decode_image
 from .file_tree import list_files, read_files
 from .formats import REMEDIES, full_suffix
@@ -27,6 +30,8 @@ TABLE_SUFFIXES = frozenset({".csv", ".csv.gz", ".tsv", ".xlsx", ".xls", ".ods", 
 
 FOLDER_UNIT = "patient"
 """The name of the privacy unit where each patient has a folder."""
+
+_SPLIT_WORD = re.compile(rf"(?<![a-z])(?:{'|'.join(SPLITS)})(?:set|data)?(?![a-z])", re.IGNORECASE)
 
 _Placed = dict[PurePosixPath, Placement]
 
@@ -61,6 +66,7 @@ class ImageListing:
         has_own_classes: whether the class names come from the files instead of from a task.
         unread: unreadable images outside the layout, with the cause.
         notes: warnings for the owner.
+        _mapping: the labels table's column mapping, as in `Shard.answers`.
     """
 
     path: Path
@@ -71,6 +77,7 @@ class ImageListing:
     has_own_classes: bool = False
     unread: dict[PurePosixPath, str] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
+    _mapping: bytes = field(default=b"", repr=False)
 
 
 def list_unlabelled(path: Path) -> ImageListing:
@@ -106,8 +113,13 @@ def list_images(
         names.sort(key=lambda name: [unicodedata.normalize("NFC", part) for part in name.parts])
     listing = ImageListing(path, [], others, class_names or (), has_own_classes=class_names is None)
     labels = replace(labels, task_classes=class_names or labels.task_classes)
-    from_table = _from_table(listing, names, labels)
-    placed = from_table or _with_folder_labels(listing, _from_folders(listing, names), labels.task_classes)
+    layout = infer_arrangement(names, listing.class_names)
+    from_table = _from_table(listing, names, labels, layout)
+    if labels.unit and not from_table and layout.steps and not layout.layout.has_patients:
+        # A dataset that was stored with wrapper folders as its patients keeps that unit, and must stay replaceable.
+        layout = Arrangement(infer_layout(names, listing.class_names), (), (), None)
+        listing.notes.append(f"{labels.unit!r} is the privacy unit, so no folder is skipped")
+    placed = from_table or _with_folder_labels(listing, _from_folders(listing, names, layout), labels.task_classes)
     if labels.unit and not listing.unit:
         raise DatasetError(
             f"{path} does not say which {labels.unit!r} each image belongs to: arrange it as "
@@ -122,10 +134,12 @@ def list_images(
     return listing
 
 
-def _from_table(listing: ImageListing, names: Sequence[PurePosixPath], options: LabelOptions) -> _Placed:
+def _from_table(
+    listing: ImageListing, names: Sequence[PurePosixPath], options: LabelOptions, found: Arrangement
+) -> _Placed:
     """Place the images by a labels table; empty if the folders give the classes."""
-    layout = infer_layout(names, listing.class_names)
-    folder_of = {name: one.class_name for name in names if (one := layout.place(name))}
+    layout, masks = found.layout, set(found.masks)
+    folder_of = {name: one.class_name for name in names if name not in masks and (one := found.place(name))}
     folders = set(folder_of.values())
     is_asked = bool(
         options.table or options.target or options.image_column or (options.unit and not layout.has_patients)
@@ -147,7 +161,7 @@ def _from_table(listing: ImageListing, names: Sequence[PurePosixPath], options: 
             table, answers = read_label_member(listing.path, chosen[0], listing.others, options)
         placed, unit = place_by_table(table, names, options, notes, answers)
     except DatasetError as error:
-        if is_asked or len(folders) < 2:
+        if is_asked or len(folders) < 2 or options._stored_mapping is not None:
             raise
         listing.notes.append(f"the labels table is not used: {error}")
         return {}
@@ -155,7 +169,7 @@ def _from_table(listing: ImageListing, names: Sequence[PurePosixPath], options: 
         return {}
     if not unit and layout.has_patients:
         notes.append("the table has no patient column, so each image is its own privacy unit: name one with --unit")
-    listing.unit, listing.notes = unit, notes
+    listing.unit, listing.notes, listing._mapping = unit, notes, without_cells(answers._text)
     read = (table.path.name, mapping_name(PurePosixPath(table.path.name)).name)
     listing.others = [name for name in listing.others if name.name not in read]
     return placed if any(one.part for one in placed.values()) else _split_by_folders(listing.path, placed)
@@ -187,14 +201,15 @@ def _split_by_folders(path: Path, placed: _Placed) -> _Placed:
     return split if smaller else placed
 
 
-def _from_folders(listing: ImageListing, names: Sequence[PurePosixPath]) -> _Placed:
-    layout = infer_layout(names, listing.class_names)
-    placed = {name: one for name in names if (one := layout.place(name))}
+def _from_folders(listing: ImageListing, names: Sequence[PurePosixPath], layout: Arrangement) -> _Placed:
+    masks = set(layout.masks)
+    placed = {name: one for name in names if name not in masks and (one := layout.place(name))}
+    placed = _without_unlabelled_tests(placed, listing.class_names)
     tables = [name for name in listing.others if full_suffix(name) in TABLE_SUFFIXES]
     hint = f"if {examples(tables) or 'a table'} has the labels or patients, give it with --labels"
     has_labels = any(map(_is_called_labels, tables))
     hint += "" if has_labels else ", or save it as labels.csv"
-    astray = set(names) - placed.keys()
+    astray = set(names) - placed.keys() - masks
     for file in read_files(listing.path, astray):
         try:
             with warnings.catch_warnings(action="ignore"):
@@ -205,9 +220,17 @@ def _from_folders(listing: ImageListing, names: Sequence[PurePosixPath]) -> _Pla
         raise DatasetError(
             f"{listing.path}: {examples([file.path])} doesn't fit the layout {layout}: move or remove it"
             + (f" and {len(astray) - 1} more" if len(astray) > 1 else "")
+            + _training_folder_advice(listing.path, placed, astray)
             + (f"; {hint}" if tables or not placed else "")
         )
     folders = {one.class_name for one in placed.values()}
+    if masks and all(folder.lower() in IMAGE_FOLDERS for folder in folders):
+        raise DatasetError(
+            f"{listing.path} has images and their masks, such as {examples(layout.masks[:1])}, but no class folders: "
+            f"segmentation needs a recipe, which reads folder:{listing.path}. To classify the images, move the masks "
+            "away and give a labels table with --labels"
+        )
+    listing.notes += _layout_notes(layout, placed, listing.class_names)
     are_splits = len(folders) > 1 and all(folder.lower() in SPLITS for folder in folders)
     if has_labels or ((tables or are_splits) and unknown(folders, listing.class_names)):
         listing.notes.append(f"the classes are the folders' names ({examples(sorted(folders))}): {hint}")
@@ -215,8 +238,49 @@ def _from_folders(listing: ImageListing, names: Sequence[PurePosixPath]) -> _Pla
         # A class with only unsupported files must not vanish unnoticed: the reader refuses an empty class.
         unsupported = (layout.place(name) for name in listing.others if full_suffix(name) in REMEDIES)
         listing.class_names = tuple(unknown({one.class_name for one in unsupported if one}, sorted(folders)))
-    listing.unit = FOLDER_UNIT if layout.has_patients else ""
+    listing.unit = FOLDER_UNIT if layout.layout.has_patients else ""
     return placed
+
+
+def _without_unlabelled_tests(placed: _Placed, class_names: Sequence[str]) -> _Placed:
+    """Folders such as `test/images` and `test/test` hold unlabelled images, unless they are a class elsewhere."""
+    trained = {one.class_name for one in placed.values() if one.part != "test"}
+    only_tested = unknown({one.class_name for one in placed.values()}, [*class_names, *sorted(trained)])
+    unlabelled = {name for name in only_tested if name.lower() in IMAGE_FOLDERS or name.lower() in SPLITS}
+    return {name: one for name, one in placed.items() if one.class_name not in unlabelled}
+
+
+def _training_folder_advice(path: Path, placed: _Placed, astray: Collection[PurePosixPath]) -> str:
+    """For a dataset whose held-out images have no class folders, as in competitions and Tiny ImageNet."""
+    first = next((name for name, one in placed.items() if one.part == "train"), None)
+    if first is None or any(part_in_path(name) != "test" for name in astray):
+        return ""
+    end = next(level for level, folder in enumerate(first.parts, 1) if SPLITS.get(folder.lower()) == "train")
+    folder = PurePosixPath(*first.parts[:end])
+    if any(one.part == "train" and not name.is_relative_to(folder) for name, one in placed.items()):
+        return ""
+    step = f"give only {path / folder}" if path.is_dir() else f"unpack the archive and give only {examples([folder])}"
+    return f"; if the test images have no class folders, {step}"
+
+
+def _layout_notes(found: Arrangement, placed: _Placed, class_names: Sequence[str]) -> Iterator[str]:
+    """State each inference beyond `<class>/<image>`, and how to correct it."""
+    if found.layout.has_patients:
+        count = len({one.patient for one in placed.values()})
+        yield (
+            f"the layout is {found}, with {count} {'patient' if count == 1 else 'patients'}: if the folders inside the "
+            "classes are not people, move the images up into the class folders"
+        )
+    elif found.steps:
+        yield f"the layout is {found}, so each image is its own privacy unit"
+    if found.skipped is not None:
+        yield f"folders such as {examples([found.skipped])} count as neither a class nor a patient"
+    if found.masks:
+        yield f"left out {len(found.masks)} masks ({examples(found.masks)}): rename them if they are samples"
+    folders = sorted({one.class_name for one in placed.values()})
+    splits = [folder for folder in unknown(folders, class_names) if _SPLIT_WORD.search(folder)]
+    if found.layout.has_patients and not found.layout.has_splits and len(splits) > 1:
+        yield f"{examples(splits)} count as classes: if they are the split, rename them to train and test"
 
 
 def _with_folder_labels(listing: ImageListing, placed: _Placed, classes: tuple[str, ...]) -> _Placed:
@@ -273,7 +337,7 @@ def _hash_patients(listing: ImageListing, placed: _Placed, *, is_column: bool) -
     shared = sorted({one.patient for one, other in pairs if one.class_name.lower() != other.class_name.lower()})
     if shared and not is_column:
         listing.notes.append(
-            f"the layout is <class>/<patient>/<image>, and {len(shared)} patients are in several classes "
-            f"({examples(shared)}): rename these folders if they are different people"
+            f"{len(shared)} patients are in several classes ({examples(shared)}): rename these folders if they are "
+            "different people"
         )
     return hashes

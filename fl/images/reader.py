@@ -54,6 +54,7 @@ class ImageFolder:
         suggested_intensity: a range for a new task, if images of more than 8 bits were read without one.
         version: the input version that gave the pixels; `ANY_VERSION` if all versions give them.
         rules_out_intensity: whether a range would spoil these images, so that a new task must have none.
+        _mapping: the labels table's column mapping, as in `Shard.answers`.
     """
 
     train: LabelledData
@@ -62,12 +63,13 @@ class ImageFolder:
     suggested_intensity: Intensity | None = None
     version: int = ANY_VERSION
     rules_out_intensity: bool = False
+    _mapping: bytes = b""
 
     def describe(self, shard: Shard) -> Shard:
-        """Add the unit, the suggested range and the input version to a shard of these images."""
+        """Add the unit, the mapping, the suggested range and the input version to a shard of these images."""
         stamp = Preprocessing(version=self.version)
         shard = replace(shard, unit=self.unit, suggested_intensity=self.suggested_intensity, preprocessing=stamp)
-        return replace(shard, rules_out_intensity=self.rules_out_intensity)
+        return replace(shard, rules_out_intensity=self.rules_out_intensity, answers=self._mapping)
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,7 +164,7 @@ class ImageReader:
         if entries[0].part and not (train and test):
             raise DatasetError(
                 f"{listing.path} has only one of train and test: add the other, or put the class folders at the top "
-                "level (in a labels table, remove the split column)"
+                "level, without a train or test folder (in a labels table, remove the split column)"
                 + (f"; left out: {self._left_out()}" if self._copies or self._unread else "")
             )
         shape = max(row.shape for row in rows.values())
@@ -184,7 +186,9 @@ class ImageReader:
         versions = {Remark.MISREAD: FIRST_VERSION, Remark.CORRECTED: LATEST_VERSION}
         version = next((number for remark, number in versions.items() if remark in self._remarks), ANY_VERSION)
         parts = stacked(train), stacked(test) if test else None
-        return ImageFolder(*parts, listing.unit, suggested, version, rules_out_intensity=is_ruled_out)
+        return ImageFolder(
+            *parts, listing.unit, suggested, version, rules_out_intensity=is_ruled_out, _mapping=listing._mapping
+        )
 
     def _collect(self, name: PurePosixPath, job: Future[DecodedImage] | None) -> Iterator[StreamedImage]:
         if job is None:

@@ -49,6 +49,7 @@ from bflnode.fl.images.formats import refuse_unsupported
 from bflnode.fl.images.intensity import FEW_LEVELS, Intensity, to_uint8
 from bflnode.fl.tables.loading import load_table
 
+from ._image_split import split_images
 from .array_labels import read_array_labels
 from .options import DEFAULT_OPTIONS, TEST_SHARE, LoadOptions, split_off_tests
 
@@ -373,12 +374,7 @@ def _load_images(path: Path, options: LoadOptions) -> Shard:
         intensity=options.preprocessing.intensity,
         labels=options.image_labels,
     )
-    with naming(path):
-        if images.test is not None:
-            shard = Shard(images.train, images.test, split=EXPLICIT_SPLIT)
-        else:
-            shard = split_off_tests(images.train, options.seed, options.test_share)
-    return images.describe(shard)
+    return split_images(path, images, options)
 
 
 def _load_table(path: Path, options: LoadOptions) -> Shard:

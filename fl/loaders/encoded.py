@@ -16,7 +16,6 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.manifest import Preprocessing
 from bflnode.fl.data.samples import (
-    EXPLICIT_SPLIT,
     DatasetError,
     LabelledData,
     Shard,
@@ -33,6 +32,7 @@ from bflnode.fl.images.listing import ImageListing, list_images
 from bflnode.fl.images.reader import ImageReader
 from bflnode.fl.support.progress import Progress, silent
 
+from ._image_split import split_images
 from .options import LoadOptions, split_off_tests
 from .texts import classes_of, read_texts
 
@@ -157,13 +157,8 @@ def _file_records(encoder: Encoder, path: Path, options: LoadOptions) -> Records
             held[digest] = image.pixels
             held_bytes += image.pixels.nbytes
     images = reader.labelled(dict.fromkeys(paths, np.zeros((1, 1, 1), np.uint8)))
-    with naming(path):
-        if images.test is None:
-            shard = split_off_tests(images.train, options.seed, options.test_share)
-        else:
-            shard = Shard(images.train, images.test, split=EXPLICIT_SPLIT)
     return Records(
-        images.describe(shard),
+        split_images(path, images, options),
         options.preprocessing,
         partial(_embed_files, encoder, _Files(listing, paths, held), options),
     )

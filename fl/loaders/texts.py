@@ -15,11 +15,11 @@ from bflnode.fl.models.architectures import MAX_CLASSES
 from bflnode.fl.tables.checks.parsing import close_votes
 from bflnode.fl.tables.checks.questions import log_questions, open_questions
 from bflnode.fl.tables.checks.rules import check_row_rules
-from bflnode.fl.tables.loading import check_privacy_unit, read_mapping_file
+from bflnode.fl.tables.loading import _load_mapping, check_privacy_unit
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.findings import Finding
 from bflnode.fl.tables.schemas.labels import LabelRules, ReadLabels, read_labels
-from bflnode.fl.tables.schemas.mapping import Answers, answers_beside, parse_answers
+from bflnode.fl.tables.schemas.mapping import Answers, answers_beside
 from bflnode.fl.tables.schemas.persons import hash_identifiers
 from bflnode.fl.tables.schemas.schema_text import toml_key
 from bflnode.fl.tables.schemas.translation import left_out_rows
@@ -86,8 +86,7 @@ def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
         DatasetError: a column is missing, no row is usable, or a question about the file must be answered first.
     """
     mapping_file = options.table.answers or answers_beside(path)
-    mapping = read_mapping_file(mapping_file, is_needed=options.table.answers is not None)
-    answers = parse_answers(mapping, mapping_file)
+    mapping, answers = _load_mapping(mapping_file, is_needed=options.table.answers is not None)
     names = tuple(answers.column.get(name) or name for name in (options.text, options.table.target))
     table = read_table(path, replace(answers.reading, keep_all_rows=True, known_names=names), options.progress)
     text, target = _columns(table, options, answers)

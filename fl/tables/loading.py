@@ -30,6 +30,7 @@ from .readers.in_memory import MemoryTable
 from .readers.kinds import CATEGORY_QUESTION
 from .readers.limits import MAX_DRAFT_COLUMNS
 from .readers.reading import SharedRead, read_source
+from .schemas._stored_mapping import StoredMapping
 from .schemas.columns import DATE, CategoryColumn, NumberColumn
 from .schemas.derived import can_derive
 from .schemas.findings import Finding, UnitFinding
@@ -54,7 +55,7 @@ class TableOptions:
     Attributes:
         schema: of the network; None drafts one from the file.
         target: the column to predict, by its name in the file; needed without a schema.
-        answers: the site's file of answers; None takes the one beside the data, if there is one.
+        answers: the column mapping file, or a dataset's stored mapping; None takes the file beside the data, if any.
         unit: the column that identifies the person (the privacy unit); empty takes `unit` from the answers file.
         draft: how to draft the schema if there is none.
         schema_file: the file that has the schema, for advised commands; None if it is unknown.
@@ -64,7 +65,7 @@ class TableOptions:
 
     schema: Schema | None = None
     target: str = ""
-    answers: Path | None = None
+    answers: Path | StoredMapping | None = None
     unit: str = ""
     draft: DraftOptions = AUTOMATIC
     schema_file: Path | None = field(default=None, compare=False)
@@ -322,8 +323,7 @@ def _draft(
 def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for_draft: bool = False) -> SiteTable:
     """Read the answers and all rows, with the hashes of the privacy unit."""
     place = options.answers or answers_beside(path)
-    text = read_mapping_file(place, is_needed=options.answers is not None)
-    answers = parse_answers(text, place)
+    text, answers = _load_mapping(place, is_needed=options.answers is not None)
     if options.schema is not None:
         answers = _without_columns(answers, options.unoffered)
     if options.schema is not None and options.target:
@@ -421,6 +421,8 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     else:
         site = _select_rows(site, schema)
     findings = site.check(schema).findings
+    if isinstance(options.answers, StoredMapping):
+        findings += tuple(_ignored_columns(site, schema))
     serious = [finding for finding in findings if finding.is_serious]
     if serious:
         questions = "this" if len(serious) == 1 else f"this and {len(serious) - 1} more"
@@ -449,6 +451,14 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     return SiteData(data, schema, site.answers_text, site.table.unit, unlabelled)
 
 
+def _ignored_columns(site: SiteTable, schema: Schema) -> Iterator[Finding]:
+    """Columns that an earlier export may have lacked. They stay unused, since the mapping may also withhold them."""
+    for column in schema.columns:
+        if site.answers.column.get(column.name) == "" and site.table.has(column.name):
+            rule = f'column.{toml_key(column.name)} = ""'
+            yield Finding(column.name, f"is in the file, but counts as missing: the stored column mapping has {rule}")
+
+
 def prediction_mapping(text: bytes, schema: Schema) -> str:
     """The part of a site's column mapping that `load_rows` applies to later tables; empty if there is none.
 
@@ -469,7 +479,7 @@ def prediction_mapping(text: bytes, schema: Schema) -> str:
 
 def _check_advice(path: Path, options: TableOptions) -> str:
     """The command that checks the table with the same options, after one that drafts the schema if there is none."""
-    given = {"--answers": options.answers, "--unit": options.unit}
+    given = {"--answers": options.answers if isinstance(options.answers, Path) else None, "--unit": options.unit}
     kept = [word for option, value in given.items() if value for word in (option, str(value))]
     place = "schema.toml" if options.schema is None else str(options.schema_file or "SCHEMA_FILE")
     check = f"`bflnode data check {shlex.join([str(path), '--schema', place, *kept])}`"
@@ -477,6 +487,12 @@ def _check_advice(path: Path, options: TableOptions) -> str:
         return check
     draft = [str(path), "--outcome", options.target, *options.draft.arguments(), *kept, "-o", place]
     return f"after `bflnode data schema {shlex.join(draft)}`, {check}"
+
+
+def _load_mapping(place: Path | StoredMapping, *, is_needed: bool) -> tuple[bytes, Answers]:
+    """The text and the entries of a column mapping file, or of a dataset's stored mapping."""
+    text = place.read() if isinstance(place, StoredMapping) else read_mapping_file(place, is_needed=is_needed)
+    return text, parse_answers(text, Path(str(place)))
 
 
 def read_mapping_file(place: Path, *, is_needed: bool) -> bytes:

@@ -21,6 +21,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError, make_home, read_secret_key
 from bflnode.node.config.settings import PeerToPeer, initialise_settings
+from bflnode.node.data._replacement import Replacement
 from bflnode.node.data.datasets import TABLE, shown, summary
 from bflnode.node.data.ingest import Learnt, Source, fitting_task, learnt_by, own_folder, read_own_data, read_shard
 from bflnode.node.data.label_mapping import own_names
@@ -116,13 +117,17 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
     learnt = learnt_first(agreement.task)
     listening, address = _addresses(wanted)
     key = None if wanted.account_key is None else read_secret_key(wanted.account_key)
-    shard, names = founders_data(network, learnt, wanted.source, progress, agreement.task.schema)
+    store, folder = DatasetStore(Home(wanted.root)), own_folder(wanted.source, [learnt])
+    earlier = store.path(FIRST)
+    replacement = Replacement(FIRST, earlier, wanted.source)
+    with replacement.explaining():
+        source = wanted.source if folder else replacement.source
+        shard, names = founders_data(network, learnt, source, progress, agreement.task.schema)
+    changes = () if shard is None else replacement.warnings(shard)
     if wanted.source.class_names is None and learnt.model is not None:
         _check_classes(wanted.network, learnt, shard)
-    store, folder = DatasetStore(Home(wanted.root)), own_folder(wanted.source, [learnt])
     if shard is None and folder is None and learnt.model is None and FIRST in store.folders():
         folder = FolderDataset(store.folders()[FIRST])
-    earlier = store.path(FIRST)
     if folder is not None:
         store.check_folder(folder)
     elif shard is None and earlier.is_file():
@@ -159,7 +164,7 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
         sync_tree(home.root)
     except OSError as error:
         raise HomeError(f"cannot initialise the home {wanted.root}: {error.strerror}: {error.filename}") from error
-    return Introduced(home, file, member, agreement, shard, names, warnings)
+    return Introduced(home, file, member, agreement, shard, names, (*changes, *warnings))
 
 
 def _store(

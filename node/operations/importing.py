@@ -7,15 +7,14 @@ from pathlib import Path
 from typing import Any
 
 from bflnode.fl.data.folder_dataset import FolderDataset
-from bflnode.fl.data.samples import DatasetError, Shard, load_shard
+from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.readers.reading import SharedRead
-from bflnode.fl.tables.schemas.mapping import parse_answers
 from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import Home
+from bflnode.node.data._replacement import Replacement
 from bflnode.node.data.dataset_choice import choice_note
-from bflnode.node.data.datasets import IMAGES, TABLE
 from bflnode.node.data.ingest import Source, own_folder
 from bflnode.node.data.offers import NoDictionaryError, with_offered_columns
 from bflnode.node.privacy.datasets.offered_columns import load_offers, withheld_column_warnings
@@ -124,10 +123,12 @@ def _check_arguments(new: NewDataset) -> None:
 
 def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Callable[[str], bool] | None) -> Imported:
     store, context, warnings = open_datasets(home)
-    name, policy, replaced = new.name, new.policy or store.policy(new.name), _replaced(path)
-    source = _with_default_unit(new.source, (replaced and replaced.unit) or policy.unit)
+    name, policy = new.name, new.policy or store.policy(new.name)
+    replacement = Replacement(name, path, new.source, policy.unit)
+    source, replaced = replacement.source, replacement.replaced
+    is_chosen = source.table.schema is not None and not new.keeps_dictionary
     if new.stored is None and not new.task:
-        is_chosen = source.table.schema is not None and not new.keeps_dictionary
+        source = replacement.with_stored_schema(source)
         recorded = _recorded_offer(store, name, source)
         source, unoffered = with_offered_columns(source, replaced, is_chosen=is_chosen, recorded=recorded)
         warnings += unoffered
@@ -145,9 +146,11 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
         dataset, lacking = stored_table(store, new.stored, source)
         warnings += lacking
     else:
-        dataset = read_dataset(home, source, task, new.encoder, replaced, progress)
-        if replaced is not None and source.data is not None and source.data[0] == TABLE:
-            warnings += _lost_rules(replaced, dataset, path)
+        with replacement.explaining():
+            dataset = read_dataset(home, source, task, new.encoder, replaced, progress)
+        warnings += replacement.warnings(dataset)
+        if not (new.task or new.encoder or is_chosen):
+            warnings += replacement.changed_inputs(dataset)
         if not source.columns:
             warnings += withheld_column_warnings(home, name, dataset.schema)
 
@@ -177,29 +180,12 @@ def _recorded_offer(store: DatasetStore, name: str, source: Source) -> set[str]:
     return set().union(*missing)
 
 
-def _with_default_unit(source: Source, unit: str) -> Source:
-    kind = source.data and source.data[0]
-    if kind == TABLE:
-        return replace(source, table=replace(source.table, unit=source.table.unit or unit))
-    if kind == IMAGES:
-        return replace(source, labels=replace(source.labels, unit=source.labels.unit or unit))
-    return source
-
-
 def _needs_protection(dataset: Shard | FolderDataset, replaced: Shard | None, is_private: bool) -> bool:
     """Whether the policy must require differential privacy explicitly: only a schema protects a dataset by default."""
     was_table = replaced is not None and bool(replaced.schema)
     if isinstance(dataset, FolderDataset):
         return is_private or was_table
     return not dataset.schema and (is_private or (was_table and bool(dataset.preprocessing)))
-
-
-def _replaced(path: Path) -> Shard | None:
-    """The dataset that is being replaced: reading it again must keep its privacy unit and its preprocessing."""
-    try:
-        return load_shard(path, exact=False)
-    except DatasetError:
-        return None
 
 
 def _ended_registration(name: str, before: Shard | None, now: Shard | FolderDataset) -> list[str]:
@@ -211,14 +197,4 @@ def _ended_registration(name: str, before: Shard | None, now: Shard | FolderData
     return [
         f"dataset {name} is no longer a registered table: {effect} cannot use it. To register it again, run "
         f"`bflnode data add {name} FILE --schema DICTIONARY --force` with its earlier --columns or --exclude"
-    ]
-
-
-def _lost_rules(before: Shard, now: Shard, path: Path) -> list[str]:
-    old, new = (set(parse_answers(text, path).leave_out) for text in (before.answers, now.answers))
-    if old <= new:
-        return []
-    return [
-        f"the replaced dataset left out rows by {', '.join(sorted(old - new))}, and this one does not: "
-        "if the file still has such rows, add it again with --answers FILE"
     ]

@@ -50,6 +50,7 @@ class Answers:
         value: by a column of the schema, what values from here are called there.
         leave_out: by a column from here, values whose rows are never used.
         unit: the column that identifies the person (the privacy unit); empty if each row is its own unit.
+        _text: the source text of a labels table's mapping, for the dataset to store.
     """
 
     reading: Reading = field(default_factory=Reading)
@@ -59,6 +60,7 @@ class Answers:
     value: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     leave_out: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     unit: str = ""
+    _text: bytes = field(default=b"", compare=False, repr=False)
 
     def after(self, earlier: "Answers") -> "Answers":
         """These, and where they say nothing, what was said about an earlier file of the same site.

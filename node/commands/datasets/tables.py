@@ -36,7 +36,9 @@ if TYPE_CHECKING:
 FILE = OwnPath()
 
 answers_option = click.option(
-    "--answers", type=FILE, help="Column mapping file of the table; default: NAME.toml beside the table."
+    "--answers",
+    type=FILE,
+    help="Column mapping file of the table, or /dev/null for none; default: NAME.toml beside the table.",
 )
 
 unit_option = click.option(
@@ -297,6 +299,8 @@ def data_check(
     Suggests a fix for each mismatch: your column names, units and category labels may differ from the schema's. In a
     terminal you confirm each suggestion. Accepted suggestions are saved in the column mapping file beside the table,
     which `init` and `data add` read and the node never sends. Exit code 4 if a mismatch must be resolved first.
+
+    For a later export of a stored table, first save the dataset's mapping beside it with `bflnode data mapping`.
 
     If the network file has a text encoder instead of a schema, checks the labels and counts truncated and unreadable
     texts.

@@ -17,9 +17,10 @@ from bflnode.fl.dp.former_people import Former
 from bflnode.fl.dp.linkage import Tokens, linked_rows
 from bflnode.fl.dp.people import People
 from bflnode.fl.dp.row_matching import is_renumbered
-from bflnode.fl.tables.loading import UNKNOWN, TableOptions, known_columns, read_mapping_file
+from bflnode.fl.tables.loading import UNKNOWN, TableOptions, _load_mapping, known_columns
 from bflnode.fl.tables.readers.reading import SharedRead
-from bflnode.fl.tables.schemas.mapping import answers_beside, parse_answers
+from bflnode.fl.tables.schemas._stored_mapping import StoredMapping
+from bflnode.fl.tables.schemas.mapping import answers_beside
 from bflnode.fl.tables.schemas.translation import without_left_out
 from bflnode.fl.tables.values.table import Table, name_key
 from bflnode.node.data.datasets import TABLE, summary
@@ -135,7 +136,10 @@ def file_people(kind: str, path: Path | None, options: TableOptions, labels: Pat
 
 
 def source_table(
-    path: Path | None, mapping: Path | None, shared_read: SharedRead | None = None, options: TableOptions = UNKNOWN
+    path: Path | None,
+    mapping: Path | StoredMapping | None,
+    shared_read: SharedRead | None = None,
+    options: TableOptions = UNKNOWN,
 ) -> Table | None:
     """A file with all its columns, without the rows that its column mapping leaves out.
 
@@ -145,7 +149,7 @@ def source_table(
         return None
     place = mapping or answers_beside(path)
     try:
-        answers = parse_answers(read_mapping_file(place, is_needed=False), place)
+        answers = _load_mapping(place, is_needed=False)[1]
         names = known_columns(options.schema, answers, options.unit, options.target)
         reading = replace(answers.reading, known_names=names)
         table = without_left_out((shared_read or SharedRead()).first(path, reading), answers)

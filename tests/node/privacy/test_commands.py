@@ -103,7 +103,9 @@ def test_a_report_file_above_the_size_limit_is_refused_for_its_size(tmp_path, mo
 def test_replacing_a_table_without_its_exclusion_rule_gives_a_warning(tmp_path):
     (tmp_path / "north.toml").write_text('leave_out.patient = ["north3"]')
     [home] = founded(tmp_path)
-    said = run("data", "add", "shard", patients(tmp_path, "new"), "--force", "--home", home.root)
+    said = run(
+        "data", "add", "shard", patients(tmp_path, "new"), "--answers", "/dev/null", "--force", "--home", home.root
+    )
     assert "left out rows by patient" in said.stderr
 
 

@@ -1,0 +1,86 @@
+"""The column mapping that a dataset has stored, as the mapping of a later import and as text for its owner."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from bflnode.fl.data.samples import DatasetError, printable
+from bflnode.fl.support.text_file import decode, parse_toml_text
+
+from .schema_text import toml_key, toml_value
+
+LEAVE_OUT = "leave_out"
+
+
+@dataclass(slots=True)
+class StoredMapping:
+    """Stands in for a column mapping file.
+
+    Attributes:
+        text: as in `Shard.answers`.
+        is_used: whether a reader has asked for it. Images need it only if they turn out to have a labels table.
+    """
+
+    text: bytes
+    is_used: bool = False
+
+    def __str__(self) -> str:
+        return "the stored column mapping"
+
+    def read(self) -> bytes:
+        """The text; raises `DatasetError` if it would let through rows that the original mapping left out."""
+        self.is_used = True
+        if erased := erased_entry_names(self.text):
+            raise DatasetError(
+                f"the values of {printable(', '.join(erased))} are not stored, because they may identify people, so "
+                "the rows to leave out are unknown"
+            )
+        return self.text
+
+
+def entry_names(text: bytes) -> list[str]:
+    """Names such as `value.smoker` and `decimal` for a mapping's entries. They quote no cell."""
+    return list(dict.fromkeys(_name(path[:2]) for path, _ in _entries(text)))
+
+
+def column_entry_names(text: bytes) -> list[str]:
+    """Those `entry_names` that concern one column, and not the format of the file."""
+    return [name for name in entry_names(text) if "." in name]
+
+
+def erased_entry_names(text: bytes) -> list[str]:
+    """The `leave_out` entries without values."""
+    return [_name(path) for path, value in _entries(text) if _is_erased(path, value)]
+
+
+def editable_lines(text: bytes) -> list[str]:
+    """A mapping with one line per entry, to which further lines can be appended.
+
+    An erased `leave_out` entry is invalid TOML, so that the file cannot be used until its values are filled in.
+    """
+    return [
+        f"{_name(path)} = {'[FILL IN THE VALUES]' if _is_erased(path, value) else toml_value(value)}"
+        for path, value in _entries(text)
+    ]
+
+
+def _entries(text: bytes) -> Iterator[tuple[tuple[str, ...], Any]]:
+    """Each value with its dotted key."""
+
+    def below(path: tuple[str, ...], value: Any) -> Iterator[tuple[tuple[str, ...], Any]]:
+        if isinstance(value, Mapping):
+            for key, inner in value.items():
+                yield from below((*path, key), inner)
+        else:
+            yield path, value
+
+    return below((), parse_toml_text(decode(text)))
+
+
+def _is_erased(path: tuple[str, ...], value: object) -> bool:
+    """Registered tables, labels tables and withdrawals keep only the column of a `leave_out` entry."""
+    return path[0] == LEAVE_OUT and not value
+
+
+def _name(path: tuple[str, ...]) -> str:
+    return ".".join(map(toml_key, path))

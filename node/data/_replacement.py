@@ -1,0 +1,140 @@
+"""What an import takes over from the dataset that it replaces, and the warnings about what it does not."""
+
+import os
+import shlex
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+from bflnode.fl.data.folder_dataset import stored_folder
+from bflnode.fl.data.samples import DatasetError, Shard, load_shard
+from bflnode.fl.tables.schemas._stored_mapping import (
+    LEAVE_OUT,
+    StoredMapping,
+    column_entry_names,
+    entry_names,
+    erased_entry_names,
+)
+from bflnode.fl.tables.schemas.mapping import answers_beside
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.node.config.home import HomeError
+
+from .datasets import IMAGES, TABLE, shown
+from .ingest import Source
+
+
+class Replacement:
+    """One import under a name that may be in use.
+
+    Attributes:
+        replaced: the stored dataset; None if there is none, or it is a folder or unreadable.
+        source: the given source, with the stored privacy unit and column mapping unless it has its own.
+    """
+
+    def __init__(self, name: str, path: Path, source: Source, unit: str = "") -> None:
+        """`path` is the dataset's file, and `unit` the privacy unit of its policy."""
+        self._name, self._is_damaged = name, False
+        self.replaced: Shard | None = None
+        try:
+            if path.is_file() and stored_folder(path) is None:
+                self.replaced = load_shard(path, exact=False)
+        except DatasetError:
+            self._is_damaged = True
+        self._mapping = StoredMapping(self.replaced.answers if self.replaced else b"")
+        self._kind, self._file = source.data or ("", None)
+        self.source = self._with_mapping(self._with_unit(source, (self.replaced and self.replaced.unit) or unit))
+
+    def _with_unit(self, source: Source, unit: str) -> Source:
+        if self._kind == TABLE:
+            return replace(source, table=replace(source.table, unit=source.table.unit or unit))
+        if self._kind == IMAGES:
+            return replace(source, labels=replace(source.labels, unit=source.labels.unit or unit))
+        return source
+
+    def _with_mapping(self, source: Source) -> Source:
+        if self._file is None or not entry_names(self._mapping.text):
+            return source
+        if self._kind == TABLE and source.table.answers is None and not answers_beside(self._file).is_file():
+            return replace(source, table=replace(source.table, answers=self._mapping))
+        if self._kind == IMAGES:
+            return replace(source, labels=replace(source.labels, _stored_mapping=self._mapping))
+        return source
+
+    def with_stored_schema(self, source: Source) -> Source:
+        """A table without any schema or target gets the schema of the replaced dataset."""
+        is_open = self._kind == TABLE and not (source.table.schema or source.table.target or source.text)
+        if not is_open or self.replaced is None or not self.replaced.schema or self.replaced.is_table:
+            return source
+        return replace(source, table=replace(source.table, schema=Schema.from_bytes(self.replaced.schema)))
+
+    @contextmanager
+    def explaining(self) -> Iterator[None]:
+        """Add the next steps to an error of reading, if the stored mapping was applied."""
+        try:
+            yield
+        except (DatasetError, HomeError) as error:
+            if not self._mapping.is_used:
+                raise
+            kind = DatasetError if isinstance(error, DatasetError) else HomeError
+            raise kind(f"{str(error).rstrip('.')}. {self._advice()}") from error
+
+    def _advice(self) -> str:
+        table = self._file if self._kind == TABLE else self.source.labels.table
+        file = "LABELS.toml" if table is None else shlex.quote(str(answers_beside(table)))
+        save = f"`bflnode data mapping {self._name} -o {file}`"
+        if self._kind == TABLE:
+            other = f"Or give --answers with your own mapping file, or with {os.devnull} for none"
+        else:
+            other = "The file must be beside the labels table, with its name; an empty one means no mapping"
+        is_erased = bool(erased_entry_names(self._mapping.text))
+        step = "and fill in the values" if is_erased else "before you edit it or check the table"
+        return f"The stored column mapping of dataset {self._name} applies: save it with {save} {step}. {other}"
+
+    def warnings(self, dataset: Shard) -> list[str]:
+        """Whether the stored mapping was applied, or which of its entries the new dataset lacks."""
+        if self._is_damaged:
+            return [f"the replaced dataset {self._name} was unreadable, so any column mapping of it was not applied"]
+        if self._mapping.is_used and dataset.answers:
+            entries = shown(tuple(entry_names(self._mapping.text)))
+            return [f"the stored column mapping of dataset {self._name} was applied ({entries})"]
+        if self._kind not in (TABLE, IMAGES):
+            return []
+        kept = set(column_entry_names(dataset.answers))
+        lost = [name for name in column_entry_names(self._mapping.text) if name not in kept]
+        rules = [name.partition(".")[2] for name in lost if name.startswith(f"{LEAVE_OUT}.")]
+        others = tuple(name for name in lost if not name.startswith(f"{LEAVE_OUT}."))
+        remedy = "add it again with --answers FILE" if self._kind == TABLE else "add it again with its mapping file"
+        warnings = []
+        if rules:
+            warnings.append(
+                f"the replaced dataset left out rows by {', '.join(rules)}, and this one does not: "
+                f"if the file still has such rows, {remedy}"
+            )
+        if others:
+            warnings.append(
+                f"the replaced dataset's column mapping had {shown(others)}, and this one does not: "
+                f"if the file still has the earlier codes and units, {remedy}"
+            )
+        return warnings
+
+    def changed_inputs(self, dataset: Shard) -> list[str]:
+        """For an import that names no task, schema or encoder: how it differs from one that may have named them."""
+        before = self.replaced
+        if before is None or before.is_table:  # a registered table keeps its dictionary
+            return []
+        if before.schema or dataset.schema:
+            if not (before.schema and dataset.schema) or before.schema == dataset.schema:
+                return []
+            now = "is now a registered table" if dataset.is_table else "now has another schema"
+            return [f"dataset {self._name} {now}: to keep its earlier schema, add it again with --schema or --task"]
+        warnings = []
+        if before.train.class_names != dataset.train.class_names and self.source.class_names is None:
+            warnings.append(
+                f"the classes were {shown(before.train.class_names)}, and are now {shown(dataset.train.class_names)}: "
+                "to keep the earlier names and order, add the data again with --classes or --task"
+            )
+        if before.input_shape != dataset.input_shape:
+            was, now = ("x".join(map(str, shard.input_shape)) for shard in (before, dataset))
+            warnings.append(f"the shape was {was}, and is now {now}: to fit a task, add the data again with --task")
+        return warnings

@@ -1,0 +1,186 @@
+"""A dataset keeps its column mapping when it is replaced, and says what else changes."""
+
+import os
+import shlex
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from bflnode.fl.data.samples import concatenated, load_shard, save_shard
+from bflnode.node.config.home import Home
+from tests.fl.images.test_folder import picture, write_tree
+from tests.node.command_line import complaint, read, run
+
+pytestmark = pytest.mark.slow
+
+DICTIONARY = """
+[schema]
+version = 2
+[schema.columns]
+age = { centre = 60, scale = 20 }
+smoker = { levels = [1, 2] }
+ill = { levels = ["no", "yes"] }
+"""
+
+NETWORK = 'name = "clinics"\nfounders = ["north"]\nschema = "dictionary.toml"\noutcome = "ill"\n'
+
+SWAP = 'value.smoker.1 = "2"\nvalue.smoker.2 = "1"\n'
+
+CONSENT = 'leave_out.consent = ["no"]\n'
+
+APPLIED = "the stored column mapping of dataset shard was applied (value.smoker)"
+
+
+def export(name, rows=120, age="age"):
+    """A third of the people have the code 1, and a tenth gave no consent."""
+    lines = [f"patient,{age},smoker,ill,consent"]
+    for row in range(rows):
+        answers = ("no", "yes")[row % 2], "yes" if row % 10 else "no"
+        lines.append(f"P{row},{30 + row * 7 % 61 + row / 1000},{2 if row % 3 else 1},{','.join(answers)}")
+    write(name, "\n".join(lines) + "\n")
+    return name
+
+
+def write(name, text):
+    Path(name).write_text(text)
+
+
+@pytest.fixture
+def found(tmp_path, monkeypatch):
+    """Makes the default home, with June's table and this mapping."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("BFLNODE_HOME", str(tmp_path / "home"))
+    write("dictionary.toml", DICTIONARY)
+
+    def make(mapping=SWAP):
+        write("june.toml", mapping)
+        data = ("--data", export("june.csv", 90), "--unit", "patient")
+        read("found", "--name", "north", "--schema", "dictionary.toml", *data, "--yes")
+        return Home(tmp_path / "home")
+
+    return make
+
+
+def add(*words, name="shard"):
+    return ("data", "add", name, *words, "--force")
+
+
+def stored(home):
+    """The number of rows, and of those with the level 1 of `smoker`."""
+    shard = load_shard(home.shard)
+    exact = concatenated([shard.train, shard.test]).exact
+    return len(exact), int(np.sum(exact[:, 1] == 0))
+
+
+def follow(message):
+    """Run the first command that a message advises about the stored mapping."""
+    command = next(part for part in message.split("`") if part.startswith("bflnode data mapping"))
+    assert run(*shlex.split(command)[1:]).exit_code == 0
+
+
+def test_the_second_and_third_import_apply_the_stored_mapping(found):
+    home = found()
+    assert stored(home) == (90, 60)
+    for name, rows in (("december.csv", 120), ("march.csv", 150)):
+        assert read(*add(export(name, rows)))["warnings"] == [APPLIED]
+        assert stored(home) == (rows, rows * 2 // 3)
+    assert load_shard(home.shard).unit == "patient"
+    assert run("data", "mapping", "shard").stdout == SWAP
+
+
+def test_another_mapping_replaces_the_stored_one_with_a_warning(found):
+    home = found()
+    [warning] = read(*add(export("december.csv"), "--answers", os.devnull))["warnings"]
+    assert "had value.smoker, and this one does not" in warning
+    assert read(*add("december.csv"))["warnings"] == []
+    assert read(*add("december.csv", "--answers", "june.toml"))["warnings"] == []
+    write("december.toml", 'decimal = "."\n')
+    assert read(*add("december.csv"))["warnings"] == [warning]
+    assert stored(home) == (120, 40)
+
+
+def test_changed_columns_are_refused_and_the_advice_keeps_the_other_entries(found):
+    home = found()
+    follow(complaint(run(*add(export("december.csv", age="Alter"))), 1))
+    assert stored(home) == (90, 60)
+    read("data", "check", "december.csv", "--schema", "dictionary.toml", "--accept")
+    assert read(*add("december.csv"))["warnings"] == []
+    assert stored(home) == (120, 80)
+    assert "Alter" in complaint(run(*add(export("march.csv"))), 1)
+
+
+def test_a_consent_filter_without_its_values_is_refused_until_they_are_filled_in(found, tmp_path):
+    home = found(SWAP + CONSENT)
+    message = complaint(run(*add(export("december.csv"))), 1)
+    assert "the values of leave_out.consent are not stored" in message
+    follow(message)
+    assert "not valid TOML" in complaint(run(*add("december.csv")), 1)
+    write("december.toml", (tmp_path / "december.toml").read_text().replace("FILL IN THE VALUES", '"no"'))
+    assert read(*add("december.csv"))["warnings"] == []
+    assert stored(home) == (108, 72)
+
+
+def test_a_whole_stored_mapping_of_an_older_release_keeps_its_consent_filter(found):
+    home = found(SWAP + CONSENT)
+    save_shard(home.shard, replace(load_shard(home.shard), answers=(SWAP + CONSENT).encode()))
+    read(*add(export("december.csv")))
+    assert stored(home) == (108, 72)
+
+
+def test_the_mapping_and_a_withdrawal_both_hold_in_a_later_export(found):
+    home = found()
+    read("data", "withdraw", "P1", "--yes")
+    answer = read(*add(export("december.csv")))
+    assert (answer["withdrawn_rows"], APPLIED in answer["warnings"], stored(home)) == (1, True, (119, 79))
+
+
+def test_a_column_that_the_stored_mapping_hides_is_reported(found, caplog):
+    found('column.age = ""\n')
+    read(*add(export("december.csv")))
+    assert "age is in the file, but counts as missing" in caplog.text
+
+
+@pytest.mark.usefixtures("found")
+def test_a_founder_who_repeats_init_keeps_the_mapping_and_the_unit(tmp_path):
+    write("network.toml", NETWORK)
+    write("june.toml", SWAP)
+    init = ("init", "--network", "network.toml", "--name", "north", "--data")
+    read(*init, export("june.csv", 90), "--unit", "patient")
+    assert APPLIED in run(*init, export("december.csv")).stderr
+    home = Home(tmp_path / "home")
+    assert (stored(home), load_shard(home.shard).unit) == ((120, 80), "patient")
+    follow(complaint(run(*init, export("march.csv", age="Alter")), 1))
+    assert (tmp_path / "march.toml").read_text() == SWAP
+
+
+def test_a_change_of_an_unnamed_schema_is_reported(found):
+    found()
+    read("data", "schema", "june.csv", "--outcome", "ill", "--columns", "age,smoker", "-o", "one.toml")
+    read(*add("june.csv", "--schema", "one.toml", name="own"))
+    assert any("to keep its earlier schema" in one for one in read(*add("june.csv", name="own"))["warnings"])
+
+
+def test_images_keep_the_mapping_of_their_labels_table(found, tmp_path):
+    found()
+    write_tree(tmp_path / "scans", {f"{number}.png": picture(number) for number in range(20)})
+    for name in ("june", "december", "march"):
+        write(f"{name}-labels.csv", "image,label\n" + "".join(f"{number}.png,{number % 2}\n" for number in range(20)))
+    write("june-labels.toml", 'value.label.0 = "sound"\nvalue.label.1 = "crack"\n')
+    for name in ("june", "december", "march"):
+        answer = read(*add("scans", "--labels", f"{name}-labels.csv", name="scans"))
+        assert answer["class_names"] == ["crack", "sound"]
+    assert answer["warnings"][0] == "the stored column mapping of dataset scans was applied (value.label)"
+    write("june-labels.toml", 'leave_out.image = ["3.png"]\n')
+    read(*add("scans", "--labels", "june-labels.csv", name="scans"))
+    follow(complaint(run(*add("scans", "--labels", "march-labels.csv", name="scans")), 1))
+    assert (tmp_path / "march-labels.toml").read_text() == "leave_out.image = [FILL IN THE VALUES]\n"
+
+
+def test_a_lost_class_order_is_reported(found, tmp_path):
+    found()
+    write_tree(tmp_path / "pets", {f"{('cat', 'dog')[one % 2]}/{one}.png": picture(one) for one in range(20)})
+    read(*add("pets", "--classes", "dog,cat", name="pets"))
+    assert read(*add("pets", name="pets"))["warnings"][0].startswith("the classes were dog, cat, and are now cat, dog")
+    assert "the classes were" not in run(*add("pets", "--classes", "dog,cat", name="pets")).stderr

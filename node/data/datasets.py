@@ -42,6 +42,8 @@ from bflnode.fl.tables.readers.formats import is_table
 from bflnode.node.config.home import expanded
 from bflnode.node.task_profile import task_profile
 
+from ._examples import EXAMPLES, PREFIX, explicit_source
+
 SUFFIX = ".npz"
 
 TABLE = "table"
@@ -282,6 +284,8 @@ def kind_of(path: Path) -> str:
 def kind_and_place(source: str, folder: Path = Path()) -> tuple[str, Path | None]:
     """What a person names as data: a kind, a kind with its place such as `mnist:FOLDER`, or a file or folder.
 
+    A file or folder that holds data wins over a kind of the same name; `example:digits` is always the example.
+
     Args:
         source: a relative place is one in `folder`.
         folder: where the person is, or the file in which this is named.
@@ -289,13 +293,18 @@ def kind_and_place(source: str, folder: Path = Path()) -> tuple[str, Path | None
     Raises:
         DatasetError: it is none of these.
     """
+    source = explicit_source(source, folder)
     kind, colon, place = source.partition(":")
+    if source.startswith(PREFIX) and place in EXAMPLES:
+        return place, None
     if kind in KINDS or (kind == FOLDER and colon):
         if colon and not place:
             raise DatasetError(f"{source!r} has no path: write KIND:PATH")
         return kind, folder / expanded(place) if place else None
     path = folder / expanded(source)
     if not path.exists():
+        if source.startswith(PREFIX):
+            raise DatasetError(f"there is no example {place!r}: use one of {', '.join(EXAMPLES)}")
         raise DatasetError(f"{path} does not exist, and {kind!r} is not a dataset kind: use one of {', '.join(KINDS)}")
     if path.is_file() and kind_of(path) == TABLE and not is_table(path):
         refuse_unsupported(path)

@@ -22,7 +22,6 @@ from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, joined, n
 from bflnode.fl.dp.people import People, sample_people
 from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.loaders.array_evidence import array_evidence
-from bflnode.fl.loaders.datasets import KINDS
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import ALL_NAMES, Architecture, UnknownArchitecture, architecture
 from bflnode.fl.models.forest import DEFAULT_DEPTH, TREES
@@ -34,6 +33,7 @@ from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.readers.reading import SharedRead
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import expanded
+from bflnode.node.data._examples import explicit_source, split_source
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, kind_and_place
 from bflnode.node.formatting import duration
 from bflnode.node.keys.sealing import seal
@@ -264,8 +264,7 @@ def _sample_paths(settings: TaskSettings, folder: Path) -> list[tuple[str, Path]
     """The sample sets that are read from a path, by setting. The others, such as `digits`, are public."""
     paths = []
     for key, source in (("probe", settings.probe), ("validation", settings.validation)):
-        kind, _, place = source.partition(":")
-        if path := place if kind in KINDS else source:
+        if path := split_source(source, folder)[1]:
             paths.append((key, folder / expanded(path)))
     return paths
 
@@ -375,10 +374,11 @@ def with_absolute_paths(table: Mapping[str, Any], folder: Path) -> dict[str, Any
         resolved["recipe"] = str(folder.absolute() / expanded(code))
     for key in ("initial", "evaluate", "probe", "validation"):
         if (source := table.get(key)) and isinstance(source, str):
-            kind, separator, path = source.partition(":")
-            if key in ("initial", "evaluate") or kind not in KINDS:
-                kind, separator, path = "", "", source
-            resolved[key] = f"{kind}{separator}{folder.absolute() / expanded(path)}" if path else source
+            kind, path = "", source
+            if key in ("probe", "validation"):
+                source = explicit_source(source, folder)
+                kind, path = split_source(source, folder)
+            resolved[key] = f"{kind and f'{kind}:'}{folder.absolute() / expanded(path)}" if path else source
     return resolved
 
 

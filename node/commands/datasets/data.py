@@ -163,7 +163,7 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
         "bflnode data add shard patients.csv --force",
         "bflnode data add patients table:patients.csv --schema schema.toml",
         "bflnode data add march visits.csv --unit patient_id --disjoint",
-        "bflnode data add clothes fashion-mnist --json",
+        "bflnode data add clothes example:fashion-mnist --json",
     ),
 )
 @click.argument("name")
@@ -199,11 +199,15 @@ def data_add(
     """Import a dataset and preprocess it for training.
 
     The source is an .npz file with arrays x and y, a folder or archive with one image folder per class, a table, or a
-    dataset kind such as digits or mnist:FOLDER. With automatic approval, a running node then registers for the tasks
-    that the dataset fits. folder:PATH registers a folder in any format for recipes: it is neither read nor copied.
+    public dataset such as example:digits or mnist:FOLDER. With automatic approval, a running node then registers for
+    the tasks that the dataset fits. folder:PATH registers a folder in any format for recipes: it is neither read nor
+    copied.
 
     With a data dictionary as --schema, a table is registered once for all tasks: the node derives each task's view by
     itself. dataset:NAME registers a table from a stored dataset, and keeps its train/test split.
+
+    With --force, the replaced dataset's column mapping applies, unless you give --answers or the table has a mapping
+    file beside it.
 
     The dataset inherits the privacy unit and the restrictions of every dataset that holds some of the same people.
     """

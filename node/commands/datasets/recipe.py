@@ -165,7 +165,12 @@ def recipe_check(
     training = load_configuration(home).training
     settings |= {"loader_workers": training.loader_workers, "precision": training.precision}
     trial = RecipeStore(home).trial(folder, python, node_config, sandbox=sandbox, readable=readable)
-    with recipe_errors(), trial as plain, _trial_data(home, source, is_sandboxed=plain.sandbox is not None) as data:
+    is_default = click.get_current_context().get_parameter_source("source") is click.core.ParameterSource.DEFAULT
+    with (
+        recipe_errors(),
+        trial as plain,
+        _trial_data(home, source, is_sandboxed=plain.sandbox is not None, is_default=is_default) as data,
+    ):
         installation = replace(plain, settings=json.dumps(recipe_settings or {}))
         report = check_recipe(installation, data, RecipeConfig(**settings), lambda step: click.echo(step, err=True))
         if verbose:
@@ -410,20 +415,26 @@ def _show_output(output: str) -> None:
 
 
 @contextmanager
-def _trial_data(home: "Home", source: str, *, is_sandboxed: bool) -> Iterator[Path]:
+def _trial_data(home: "Home", source: str, *, is_sandboxed: bool, is_default: bool = False) -> Iterator[Path]:
     """The path that the recipe would get for this data on a node. Nothing leaves a trial in the sandbox."""
     from bflnode.fl.loaders.datasets import save_shard
     from bflnode.fl.loaders.options import LoadOptions
     from bflnode.node.config.home import expanded
+    from bflnode.node.data._examples import EXAMPLES, PREFIX, announce_own_data, is_node_folder
     from bflnode.node.data.datasets import SUFFIX, read_data, recipe_input
     from bflnode.node.operations.datasets import require_code_access
     from bflnode.node.privacy.datasets.store import DatasetStore
 
-    path = expanded(source.removeprefix("folder:"))
     is_registered = home.configuration_file.is_file() and source in DatasetStore.of(home).names()
+    if source in EXAMPLES and not is_registered:  # a recipe reads any format, so any other folder is data
+        if is_default or is_node_folder(Path(source)):
+            source = f"{PREFIX}{source}"
+        elif Path(source).is_dir():
+            announce_own_data(source, Path(source).absolute())
+    path = expanded(source.removeprefix("folder:"))
     if is_registered:
         path = recipe_input(DatasetStore.of(home).path(source))
-    place = path if path.exists() else expanded(source.partition(":")[2] or source)
+    place = path if path.exists() or source.startswith(PREFIX) else expanded(source.partition(":")[2] or source)
     if not is_sandboxed and home.configuration_file.is_file() and place.exists():
         require_code_access(home, place, is_published=False)
     if is_registered or path.is_dir():

@@ -76,10 +76,10 @@ _FOR_FILES = frozenset(
 @click.option(
     "--draft",
     is_flag=False,
-    flag_value="digits",
+    flag_value="example:digits",
     metavar="[DATA]",
     help="Print a draft network.toml instead of creating a genesis. DATA is a dataset such as imagefolder:PATH, or a "
-    "table schema file; default: digits.",
+    "table schema file; default: example:digits.",
 )
 @click.option("--founders", metavar="NAME,NAME", help="Names of the founders, for --draft or --continue.")
 @click.option(
@@ -183,6 +183,7 @@ def _write(output: Path, text: str) -> None:
 def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.loaders.options import LoadOptions
+    from bflnode.node.data._examples import explicit_source
     from bflnode.node.data.datasets import TABLE, kind_and_place, read_data
     from bflnode.node.founding.network_file import (
         SOME_FOUNDERS,
@@ -194,7 +195,7 @@ def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
     from bflnode.node.tasks.initial_model import default_model
     from bflnode.node.tasks.inputs import drafted_intensity
 
-    founders = given["founders"]
+    data, founders = explicit_source(data), given["founders"]
     names = SOME_FOUNDERS if founders is None else tuple(name.strip() for name in founders.split(","))
     try:
         labels = _label_options(data, model, given)

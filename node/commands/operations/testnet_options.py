@@ -25,6 +25,7 @@ from bflnode.node.commands.console.spellings import RenamedOption
 from bflnode.node.commands.datasets.tables import EVENT_HELP, REFERENCE_HELP
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import parse_table, read_bytes
+from bflnode.node.data._examples import PREFIX
 from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_and_place, kind_of
 from bflnode.node.founding.network_file import NetworkFile
 from bflnode.node.founding.sites import sites_in
@@ -75,7 +76,9 @@ class _DataSource(OwnPath):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """The path, or the text of a source that names its kind."""
         kind, colon, _ = str(value).partition(":")
-        if (kind in KINDS or (kind == FOLDER and colon)) and not Path(value).exists():
+        if isinstance(value, str) and value in KINDS:  # `kind_and_place` chooses between the kind and a path
+            return value
+        if (kind in KINDS or (f"{kind}{colon}" in (f"{FOLDER}:", PREFIX))) and not Path(value).exists():
             return value
         return super().convert(value, param, ctx)
 
@@ -428,6 +431,8 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
     }
     if "dataset_path" in given and not given.keys() & {"dataset", "sites"}:
         given |= _data_fields(given.pop("dataset_path"), given.get("alpha", 0.0))
+    elif given.get("dataset_path") in KINDS:  # --dataset names the kind, so this is a path
+        given["dataset_path"] = str(Path(given["dataset_path"]).absolute())
     source = next((key for key in ("sites", "data") if key in given), "dataset")
     is_founded = source != "dataset"
     if source == "sites" and "validators" in given:

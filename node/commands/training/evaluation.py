@@ -148,12 +148,13 @@ def model_eval(
             samples = _registered_test_set(home, found, source) if source and not (text or target) else None
             is_file = bool(source) and samples is None
             is_test_split = data == "own" and not is_file
+            file = _explicit(source) if is_file else ""
             if samples is None:
-                samples = _read_labelled(home, found, source, text, target) if source else _test_set(home, found, data)
+                samples = _read_labelled(home, found, file, text, target) if file else _test_set(home, found, data)
             predictor = make_predictor()
             warn_of_absent_classes(predictor)
             if is_file:
-                _warn_of_differences(predictor, source)
+                _warn_of_differences(predictor, file)
             measured = _measure(home, found, predictor, samples, is_test_split=is_test_split)
     except MisfitError as error:
         show_findings([asdict(finding) for finding in error.findings], is_error=True)
@@ -207,18 +208,26 @@ def _test_set(home: "Home", found: "learning_types.Model", data: str) -> "Labell
 
 
 def _registered_test_set(home: "Home", found: "learning_types.Model", name: str) -> "LabelledData | None":
-    """The test split of a registered dataset; None if `name` is no dataset's, or is also a path or a public dataset."""
+    """The test split of a registered dataset; None if `name` is no dataset's, or is also a path to data."""
     from bflnode.fl.data.samples import load_shard
-    from bflnode.fl.loaders.datasets import KINDS
     from bflnode.node.commands.datasets.data import fitting_data
+    from bflnode.node.data._examples import EXAMPLES, PREFIX, split_source
     from bflnode.node.operations.predictor import require_fit
     from bflnode.node.privacy.datasets.store import DatasetStore
 
-    if name not in DatasetStore.of(home).names() or name in KINDS or Path(name).exists():
+    if name not in DatasetStore.of(home).names() or (split_source(name, Path())[1] and Path(name).exists()):
         return None
+    if name in EXAMPLES:
+        click.echo(f"{name!r} is this node's dataset. For the example dataset, write {PREFIX}{name}", err=True)
     with reading(home) as reader:
         path = fitting_data(home, reader.task(reference=found["task"]), name)
     return require_fit(load_shard(path, exact=False), path, found).test
+
+
+def _explicit(source: str) -> str:
+    from bflnode.node.data._examples import explicit_source
+
+    return explicit_source(source)
 
 
 def _read_labelled(home: "Home", found: "learning_types.Model", source: str, text: str, target: str) -> "LabelledData":

@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Any
 
 from bflnode.fl.loaders.arrays import as_array
-from bflnode.fl.loaders.datasets import KINDS
 from bflnode.fl.models.model_file import digest_without_status
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import Home, expanded
+from bflnode.node.data._examples import PREFIX, split_source
 from bflnode.node.tasks.task_file import flatten
 from bflnode.storage.durable import sync_folder
 from bflnode.storage.errors import disk_errors
@@ -47,10 +47,10 @@ def _content(key: str, value: object, folder: Path) -> object:
         return [_array_digest(one) for one in value]
     if not value or not isinstance(value, str):
         return value
-    kind, _, place = value.partition(":")
-    if key not in _SAMPLE_KEYS or kind not in KINDS:
-        kind, place = "", value
-    if not place or key not in (*_FILE_KEYS, *_FOLDER_DIGESTS):
+    kind, place = split_source(value, folder) if key in _SAMPLE_KEYS else ("", value)
+    if not place:
+        return value.removeprefix(PREFIX)
+    if key not in (*_FILE_KEYS, *_FOLDER_DIGESTS):
         return value
     with suppress(OSError, RecipeError):  # drafting reports a file that the task needs and that cannot be read
         path = folder / expanded(place)

@@ -505,3 +505,12 @@ def test_init_says_which_folder_became_which_of_the_networks_classes(
 def test_a_model_is_evaluated_on_a_dataset_given_by_name(learned: Path) -> None:
     evaluate = ("model", "eval", "--home", learned)
     assert read(*evaluate, "--data", "shard") == {**read(*evaluate), "on": "shard"}
+
+
+def test_a_dataset_with_an_examples_name_wins_in_an_evaluation(learned: Path, tmp_path: Path) -> None:
+    home = Home(shutil.copytree(learned, tmp_path / "home"))
+    home.data_sets.mkdir(exist_ok=True)
+    shutil.copy(home.shard, home.data_sets / "digits.npz")
+    evaluate = ("model", "eval", "--home", home.root, "--data")
+    assert read(*evaluate, "digits") == {**read(*evaluate, "shard"), "on": "digits"}
+    assert "example:digits" in run(*evaluate, "digits").stderr

@@ -157,3 +157,13 @@ def test_embeddings_inherit_the_protection_of_their_images(tmp_path, monkeypatch
     assert site.command("data", "add", "encoded", tmp_path / source, "--encoder", encoder.name)["policy"][
         "requires_privacy"
     ]
+
+
+def test_a_later_export_of_texts_keeps_the_column_mapping(tmp_path):
+    (tmp_path / "messages.toml").write_text(f'value.intent."{CLASSES[7]}" = "{CLASSES[8]}"\n', encoding="utf-8")
+    site = TextSite(tmp_path)
+    later = messages(tmp_path, 70).rename(tmp_path / "later.csv")
+    assert (
+        "was applied (value.intent)" in site.command("data", "add", "shard", later, *COLUMNS, "--force")["warnings"][0]
+    )
+    assert set(load_shard(site.home.shard).train.labels) == {8, 900}

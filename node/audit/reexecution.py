@@ -37,6 +37,7 @@ from bflnode.node.workers.worker_protocol import (
     ScreenResult,
     UnsettledResult,
 )
+from bflnode.storage.blob_files import StagedBlob
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import CorruptBlobError, MissingError, from_os_error
 
@@ -186,8 +187,10 @@ class AggregationAudit(_Audit):
     aggregation: Aggregation
     scheme: RoundScheme
 
-    def run(self) -> tuple[BlobId, ...]:
+    def run(self, on_output: Callable[[StagedBlob], None] = lambda _: None) -> tuple[BlobId, ...]:
         """Check as much as the stored files allow; returns the files that are missing.
+
+        `on_output` gets each recomputed output, before its temporary file is deleted.
 
         Raises:
             FaultError: the first fault.
@@ -197,7 +200,7 @@ class AggregationAudit(_Audit):
         paths, missing = self._find([*inputs.updates, *self.scheme.input_files(inputs)])
         if not missing:
             inputs = self._check_screening(inputs, paths)
-            self._check_outputs(inputs, paths)
+            self._check_outputs(inputs, paths, on_output)
         # A pruned output is no gap, but a changed one is a fault.
         self._find([output for output in self.aggregation.outputs if self.blobs.has(output)])
         probe = self.scheme.probe_file(inputs)
@@ -242,13 +245,15 @@ class AggregationAudit(_Audit):
         # The ledger derived its verdicts from these measurements, and from earlier sketches that it does not keep.
         return replace(inputs, triangle=measured.triangle).with_verdicts(self.aggregation.screened or screened.verdicts)
 
-    def _check_outputs(self, inputs: RoundInputs, paths: Paths) -> None:
+    def _check_outputs(self, inputs: RoundInputs, paths: Paths, on_output: Callable[[StagedBlob], None]) -> None:
         scheme, claim = self.scheme, self.aggregation
         with tempfile.TemporaryDirectory(prefix="bflnode-verify-") as folder:
             plan = scheme.plan_outputs(
                 inputs, paths, claim.triangle, claim.labels, lambda name: Path(folder, f"output{name}")
             )
-            computed, _ = scheme.collect(inputs, plan, self._run(plan.job, Path(folder)))
+            computed, outputs = scheme.collect(inputs, plan, self._run(plan.job, Path(folder)))
+            for output in outputs:
+                on_output(output)
         if wrong := scheme.wrong_output(computed, claim):
             subject = f"{self._name()}, {wrong.subject}"
             raise self._found(Check.OUTPUT, "level-2", subject, wrong.computed, wrong.claimed)

@@ -2,10 +2,12 @@
 
 import time
 from functools import partial
+from pathlib import Path
 
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.learning_types import Model, Result
 from bflnode.node.api.wait_types import progress_text
+from bflnode.node.config._testnet_homes import repair_advice
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import printable
 from bflnode.node.privacy.outputs.stored_models import RESTORE_ADVICE, DamagedModelError, StoredModel, read_latest_model
@@ -17,22 +19,33 @@ from .waiting import POLL_S, Notify, PhaseLines, ignore
 RESULT_WAIT_S = 300.0
 """How long a result is looked for among the peers."""
 
+_TESTNET_WAIT_S = 45.0
+"""The same in a testnet, unless a download is running. Its peers are on this machine, and answer within seconds."""
+
 
 def fetch_result(
     reader: Reader, reference: str, number: str = "", notify: Notify = ignore, cluster: int | None = None
 ) -> Result:
     """The result, or a cluster's model, with its file, once the node has found it among its peers."""
-    deadline = time.monotonic() + RESULT_WAIT_S
+    started_s = time.monotonic()
     while True:
         found = reader.result(task=reference, number=number, cluster=cluster)
         if found["is_stored"]:
             return found
-        if not reader.is_running:
-            raise OperationError(f"the {found['origin']} is not on this disk: start the node, which will fetch it")
-        if time.monotonic() > deadline:
-            raise NotReadyError(f"no peer has the {found['origin']} ({found['id']}): try again later")
-        download = download_progress(reader, found["id"])
+        download = _check_search(reader, f"the {found['origin']}", found["id"], started_s)
         notify(f"fetching the {found['origin']}: {download}" if download else f"looking for the {found['origin']}")
+
+
+def _check_search(reader: Reader, what: str, identifier: str, started_s: float) -> str:
+    """Raise if waiting for a missing file is of no use; otherwise return its `download_progress`."""
+    repair = repair_advice(Path(reader.status()["home"]))
+    if not reader.is_running:
+        raise OperationError(f"{what} is not on this disk: {repair or 'start the node, which will fetch it'}")
+    download = download_progress(reader, identifier)
+    if time.monotonic() - started_s > (_TESTNET_WAIT_S if repair and not download else RESULT_WAIT_S):
+        advice = repair if repair and not download else "try again later"
+        raise NotReadyError(f"no peer has {what} ({identifier}): {advice}")
+    return download
 
 
 def download_progress(reader: Reader, identifier: str) -> str:
@@ -46,13 +59,10 @@ def fetch_analysis(reader: Reader, task: str = "", notify: Notify = ignore) -> A
     Raises:
         OperationError: it is still running, or the files do not arrive.
     """
-    deadline, steps = time.monotonic() + RESULT_WAIT_S, PhaseLines(notify)
+    started_s, steps = time.monotonic(), PhaseLines(notify)
     while (found := reader.analysis(task))["status"] == "unavailable":
         result = f"the result of {printable(found['task_name'])}"
-        if not reader.is_running:
-            raise OperationError(f"{result} is not on this disk: start the node, which will fetch it")
-        if time.monotonic() > deadline:
-            raise NotReadyError(f"no peer has {result} ({found['state']}): try again later")
+        _check_search(reader, result, found["state"], started_s)
         steps.update(result, partial(str, f"looking for {result}"))
         time.sleep(POLL_S)
     if found["status"] == "running":

@@ -27,11 +27,12 @@ from bflnode.node.api.errors import (
 from bflnode.node.api.learning_types import ENDED, NO_CLIENT, Rewards, RoundPayout, SettledRound, Task
 from bflnode.node.api.methods import Questions
 from bflnode.node.api.pending.work import PERSONALISATION
+from bflnode.node.config._testnet_homes import repair_advice
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.formatting import printable
 from bflnode.node.reports.statement import Statement
 from bflnode.node.wait_notices import Notify, long_step, print_to_stderr
-from bflnode.storage.errors import InUseError
+from bflnode.storage.errors import CorruptBlobError, InUseError
 from bflnode.storage.home_lock import find_holder, is_node, is_read_only, lock_to_read, running_pid
 from bflnode.storage.known_process import KnownProcess
 
@@ -422,7 +423,12 @@ class HomeReader(Reader):
         if function is None:
             raise UnreachableError(f"no node runs on {self._home.root}: {self._home.how_to_start}")
         values = bind(function, params)
-        return self._status() if method == "status" else function(self._inspector, **values)
+        try:
+            return self._status() if method == "status" else function(self._inspector, **values)
+        except CorruptBlobError as error:
+            if advice := repair_advice(self._home.root):  # its other homes may have the same file
+                raise CorruptBlobError(error.path, error.cause, advice) from error
+            raise
 
     def close(self) -> None:
         """Close the files, and let go of the home."""

@@ -52,6 +52,7 @@ from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import InUseError
 from bflnode.storage.home_lock import HomeLock
 
+from ._repair import Repair, open_stopped, repair_results
 from .checks import Check, CommonChain, StoppedNode, check_analysis
 from .earnings import earnings_of
 from .faulty_nodes import ScreeningLine, faulty_names, screening_lines
@@ -217,7 +218,7 @@ class ReportError(Exception):
 
 
 def make_report(testnet: Testnet) -> Report:
-    """Check a stopped testnet. Imports torch, to aggregate every round again.
+    """Check a stopped testnet, after repairing its results. Imports torch, to aggregate every round again.
 
     Raises:
         HomeError: a home can't be used.
@@ -226,39 +227,31 @@ def make_report(testnet: Testnet) -> Report:
         ReportError: the nodes have no blocks.
     """
     with ExitStack() as stack:
-        nodes = tuple(_open(home, stack) for home in testnet.homes)
+        nodes = tuple(open_stopped(home, stack) for home in testnet.homes)
         height = min(node.store.tip().height for node in nodes)
         if height == 0:
             behind = next(node.name for node in nodes if node.store.tip().height == 0)
             raise ReportError(
                 f"{behind} has no blocks: see its log with `bflnode testnet logs {shlex.quote(str(testnet.directory))}`"
             )
+        repair = repair_results(nodes, is_live=testnet.options.is_live)
         chain = CommonChain(nodes, height, is_live=testnet.options.is_live)
         chain.names |= {home.load_account(): name for name, home in testnet.guests.items()}
-        return _Reporter(testnet, chain).report()
-
-
-def _open(home: Home, stack: ExitStack) -> StoppedNode:
-    try:
-        stack.enter_context(HomeLock(home.require().root))
-    except InUseError as error:
-        remedy = f"stop the nodes with `bflnode testnet down {shlex.quote(str(home.root.parent))}`"
-        raise InUseError(home.root, f"this home is in use by {error.holder}", remedy, error.holder) from error
-    account = home.load_account()
-    store = stack.enter_context(open_store(home))
-    return StoppedNode(home.root.name, account, store, BlobStore(home.blobs), Journal(home.rounds), home)
+        return _Reporter(testnet, chain, repair).report()
 
 
 class _Reporter:
     """Collects the figures of a testnet's chain."""
 
-    def __init__(self, testnet: Testnet, chain: CommonChain) -> None:
+    def __init__(self, testnet: Testnet, chain: CommonChain, repair: Repair) -> None:
+        self._repair = repair
         self._testnet = testnet
         self._chain = chain
 
     def report(self) -> Report:
         header = self._chain.reference.header(self._chain.height)
         transactions, checks = self._chain.verify()
+        checks += self._repair.failures
         result, models = self._analysis(), self._final_models()
         sites = {name: _judged(own, models.get(name)) for name, own in self._final_comparisons().items()}
         options = self._testnet.options
@@ -316,7 +309,8 @@ class _Reporter:
             "selection": selection_json(self._chain.state, first),
             "remarks": task_remarks(self._chain.state, first)
             + self._group_cautions(first)
-            + validation_remarks(self._testnet),
+            + validation_remarks(self._testnet)
+            + list(self._repair.remarks),
             "strategy": "" if options_suffice else strategy_text(first),
             "adapts_clusters": first.terms is not None and first.terms.adapts_clusters,
             "epsilon": epsilon_asked(first.terms),

@@ -11,7 +11,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -30,8 +30,10 @@ from bflnode.node.wait_notices import long_step
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
 from bflnode.storage.blob_links import can_link, link_equal_blobs
+from bflnode.storage.errors import CorruptStore
 
 from . import processes
+from ._repair import open_stopped, repair_results
 from .folder import Testnet, TestnetOptions, nothing_half_made, require_unused
 from .homes import make_testnet
 from .processes import NodeStatus, TestnetError
@@ -120,12 +122,24 @@ def resume_testnet(testnet: Testnet, view: View) -> dict[str, Any]:
         raise HomeError(f"this testnet is made to keep running: start it with `bflnode testnet up {folder}`")
     if processes.launcher_client(testnet).is_alive() or processes.is_up(testnet):
         raise HomeError(f"this testnet is running: let it finish, or first run `bflnode testnet down {folder}`")
+    _repair(testnet, view)
     _link_blobs(testnet)
     settled = _settled_rounds(processes.statuses(testnet))
     view.step(f"resuming after {settled} of {testnet.options.rounds * testnet.options.tasks} rounds")
     view.step(require_space(testnet, "and run this command again", settled))
     with _with_launcher(testnet.directory, lambda: testnet, timings) as (_, client):
         return _run_to_report(testnet, client, view, timings)
+
+
+def _repair(testnet: Testnet, view: View) -> None:
+    """Nodes would wait for ever for a base model that all of them have lost."""
+    with ExitStack() as stack:
+        nodes = []
+        for home in (home for home in testnet.homes if home.chain.exists()):
+            with suppress(CorruptStore):  # its node replaces that from its peers
+                nodes.append(open_stopped(home, stack))
+        for remark in repair_results(nodes).remarks if nodes else ():
+            view.step(remark)
 
 
 def _run_to_report(testnet: Testnet, client: LauncherClient, view: View, timings: Timings) -> dict[str, Any]:

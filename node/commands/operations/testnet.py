@@ -596,9 +596,11 @@ def _show_run(report: dict[str, Any], keep: Path | None, *, as_json: bool, is_fu
 
 def _show_export(report: dict[str, Any], folder: Path) -> bool:
     """End the report on a user's dataset with the export command; False if it has none."""
+    from bflnode.node.testnets._repair import RESULT_CHECK
     from bflnode.node.testnets.trial_summary import export_command
 
-    command = export_command(report, folder) if report["options"]["data"] else ""
+    is_lost = any(check["id"] == RESULT_CHECK for check in report["checks"])
+    command = export_command(report, folder) if report["options"]["data"] and not is_lost else ""
     if command:
         details = f"`bflnode testnet report {shlex.quote(str(folder))} --full` shows all details"
         paragraph(f"{folder} keeps the nodes' homes, with a copy of the data; {details}. Export the model:")
@@ -621,6 +623,8 @@ def _interrupt(_number: int, _frame: object) -> NoReturn:
 @full_option
 def report(directory: Path, as_json: bool, is_full: bool = False) -> None:
     """Verify a stopped testnet from its genesis and report.
+
+    A damaged or missing result is first restored, from another home or from the stored updates.
 
     Exit code 0 if every check passes, 4 if one fails.
     """

@@ -1,0 +1,52 @@
+"""Tells a testnet's own homes from those of members, and gives the advice that applies only to them."""
+
+import json
+import shlex
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from bflnode.fl.support.text_file import read_text
+
+MAX_FILE_BYTES = 1024 * 1024
+"""The limit of `testnet_file`, which cannot be imported here, since it imports `home`."""
+
+_being_made: list[Path] = []
+
+
+@contextmanager
+def making_testnet(folder: Path) -> Iterator[None]:
+    """Count the homes in a folder as a testnet's, although its testnet.json does not list them yet."""
+    _being_made.append(resolved := folder.resolve())
+    try:
+        yield
+    finally:
+        _being_made.remove(resolved)
+
+
+def is_testnet_home(root: Path) -> bool:
+    """Whether a testnet has made this home. A guest's home is not one, even inside the testnet's folder."""
+    root = root.resolve()
+    with suppress(OSError, ValueError, KeyError, TypeError, RecursionError):
+        return root.parent in _being_made or root.name in _listed_nodes(root.parent)
+    return False
+
+
+def is_testnet_key(path: Path) -> bool:
+    """Whether a key file is a testnet's admission key, or lies in one of its homes."""
+    path = path.resolve()
+    if path.name == "admission.key":
+        return path.parent in _being_made or (path.parent / "testnet.json").is_file()
+    return is_testnet_home(path.parent.parent)
+
+
+def repair_advice(root: Path) -> str:
+    """How to restore a lost result in a testnet's home; empty for any other home."""
+    if not is_testnet_home(root):
+        return ""
+    folder = shlex.quote(str(root.resolve().parent))
+    return f"`bflnode testnet report {folder}` restores a task's result, once the testnet is stopped"
+
+
+def _listed_nodes(folder: Path) -> list[str]:
+    return list(json.loads(read_text(folder / "testnet.json", MAX_FILE_BYTES))["nodes"])

@@ -1,0 +1,75 @@
+"""A damaged result in a trial's linked homes is recomputed, or else reported."""
+
+import pytest
+
+from bflnode.consensus.codec.types import BlobId
+from bflnode.node.operations import results
+from bflnode.node.operations.errors import NotReadyError
+from bflnode.node.queries.reader import open_reader
+from bflnode.node.testnets.report import make_report
+from bflnode.storage.blob_links import link_equal_blobs
+from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.errors import CorruptBlobError
+
+from .test_report import check, failed, finished, finished_chain, settled_rounds  # noqa: F401 - fixtures
+
+
+@pytest.fixture
+def linked(finished):  # noqa: F811 - the imported fixture
+    link_equal_blobs([home.blobs for home in finished.homes])
+    return finished
+
+
+def result_of(testnet):
+    with open_reader(testnet.homes[0]) as reader:
+        return BlobId(bytes.fromhex(reader.result(task="0")["id"]))
+
+
+def damage(home, blob):
+    path = BlobStore(home.blobs).path(blob)
+    content = path.read_bytes()
+    with path.open("r+b") as file:
+        file.write(content[:-4] + bytes([content[-4] ^ 1]) + content[-3:])
+    return content
+
+
+def test_a_result_that_is_damaged_in_all_homes_is_recomputed_by_the_advised_command(linked):
+    result = result_of(linked)
+    content = damage(linked.homes[0], result)
+    for blob in set(settled_rounds(linked)[-2].aggregation.outputs):  # the last round's bases too
+        damage(linked.homes[0], blob)
+    with open_reader(linked.homes[1]) as reader:
+        for error in (CorruptBlobError, results.OperationError):  # the first attempt moves the file aside
+            with pytest.raises(error, match=f"`bflnode testnet report {linked.directory}`"):
+                results.fetch_result(reader, "0")
+
+    report = make_report(linked)
+
+    assert failed(report) == []
+    assert any("round 3 of task 0 was damaged" in remark for remark in report.chain["remarks"])
+    assert {BlobStore(home.blobs).get(result) for home in linked.homes} == {content}
+    assert not any("damaged" in remark for remark in make_report(linked).chain["remarks"])
+
+
+def test_a_result_that_cannot_be_recomputed_fails_a_check(linked):
+    result = result_of(linked)
+    for blob in (result, settled_rounds(linked)[-1].clients[0].revealed.model):
+        damage(linked.homes[0], blob)
+
+    report = make_report(linked)
+
+    assert not check(report, "result").ok
+    assert result.hex()[:12] in check(report, "result").detail
+
+
+def test_a_running_node_of_a_testnet_gives_up_its_search_early(linked, monkeypatch):
+    result = result_of(linked)
+    BlobStore(linked.homes[0].blobs).delete(result)
+    monkeypatch.setattr(results, "_TESTNET_WAIT_S", 0)
+    with open_reader(linked.homes[0]) as reader:
+        reader.is_running = True
+        with pytest.raises(NotReadyError, match="no peer has .* `bflnode testnet report"):
+            results.fetch_result(reader, "0")
+
+    assert make_report(linked).passed
+    assert BlobStore(linked.homes[0].blobs).has(result)

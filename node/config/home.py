@@ -16,9 +16,11 @@ from typing import TYPE_CHECKING, Self
 
 from bflnode.consensus.codec.types import AccountId, Signature
 from bflnode.fl.support.text_file import TextFileError, read_text
+from bflnode.node.keys._open_disks import CAUSE, closing_advice, lacks_permissions
 from bflnode.node.keys.private_files import make_private_folder, rights_of_others
 from bflnode.storage.durable import write_durably
 
+from ._testnet_homes import is_testnet_home, is_testnet_key
 from .home_layout import HomeLayout
 
 if TYPE_CHECKING:
@@ -280,13 +282,18 @@ def make_home(root: Path, *, account_seed: bytes | None = None, remote_key: "Rem
         remote_key: an account's key that is at a signer, instead.
 
     Raises:
-        HomeError: there is a home already, or another key, or the folder can't be written.
+        HomeError: there is a home already, or another key, or the folder can't be written or kept private.
     """
     from bflnode.consensus.codec.keys import SecretKey
 
     home = Home(root)
     if home.genesis_file.exists():
         raise HomeError(f"{root} already holds a node's keys: use another --home, or continue with this one")
+    if not is_testnet_home(root) and lacks_permissions(root):
+        raise HomeError(
+            f"cannot make a home in {root}: its disk {CAUSE}, so other users could read the keys and data. Give --home "
+            "a folder on a disk that has them, such as one in your Linux home directory"
+        )
     try:
         home.configuration_file.parent.mkdir(parents=True, exist_ok=True)
         for folder in (home.rounds.parent, home.run):
@@ -389,7 +396,7 @@ def read_account(path: Path) -> AccountId:
 
 
 def read_key_file(path: Path) -> str:
-    """Read the text of a key file that nobody else can read.
+    """Read the text of a key file that nobody else can read, or a testnet's key on a disk without permissions.
 
     Raises:
         HomeError: unreadable, readable by others, or no text.
@@ -401,8 +408,9 @@ def read_key_file(path: Path) -> str:
         raise HomeError(f"cannot read the key {path}: {error.strerror}") from error
     except TextFileError as error:
         raise HomeError(f"the key {path} {error}; or restore it from a backup") from error
-    if others:
-        raise HomeError(f"the key {path} can be read by others (mode {others:o}): run `chmod 600 {path}`")
+    if others and not (is_testnet_key(path) and lacks_permissions(path)):
+        advice = closing_advice(path, f"chmod 600 {path}", "the home" if path.parent.name == "config" else "it")
+        raise HomeError(f"the key {path} can be read by others (mode {others:o}): {advice}")
     return text
 
 

@@ -12,6 +12,7 @@ from bflnode.node.config.proxy import choose_proxy
 from bflnode.node.config.settings import Configuration, shard_path
 from bflnode.node.formatting import split_credentials
 from bflnode.node.founding.safeguards import safeguard_warnings
+from bflnode.node.keys._open_disks import CAUSE, lacks_permissions
 from bflnode.node.keys.private_files import is_open_to_all
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.notifications.delivery import DeliveryError, Sender
@@ -155,7 +156,8 @@ def private_data_check(home: Home, configuration: Configuration) -> Check:
             "private-files", THIS_NODE, CheckResult.OK, "only this user, or a group, can read its data and keys"
         )
     text = f"every user of this machine can read {found}"
-    return Check("private-files", THIS_NODE, CheckResult.WARNING, text, f"`chmod go= {found}`")
+    advice = f"the home's disk {CAUSE}: use another" if lacks_permissions(home.root) else f"`chmod go= {found}`"
+    return Check("private-files", THIS_NODE, CheckResult.WARNING, text, advice)
 
 
 def _missing_safeguards(home: Home) -> list[list[str]]:

@@ -25,6 +25,7 @@ from bflnode.consensus.codec.keys import SecretKey, account_text, parse_account
 from bflnode.consensus.codec.types import AccountId
 from bflnode.fl.support.text_file import TextFileError, decode
 
+from ._open_disks import closing_advice
 from .private_files import rights_of_others
 from .remote_signer import is_elsewhere
 
@@ -205,7 +206,8 @@ def _passphrase_file() -> bytes | None:
     except OSError as error:
         raise ProtectedKeyError(f"cannot be opened: no passphrase in {name}: {error.strerror}") from error
     if others:
-        raise ProtectedKeyError(f"cannot be opened: others can read {name} (mode {others:o}): run `chmod 600 {name}`")
+        advice = closing_advice(Path(name), f"chmod 600 {name}")
+        raise ProtectedKeyError(f"cannot be opened: others can read {name} (mode {others:o}): {advice}")
     return content
 
 

@@ -13,12 +13,17 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from ._open_disks import CAUSE, lacks_permissions
+
 _log = logging.getLogger(__name__)
 
 CREDENTIALS_VARIABLE = "CREDENTIALS_DIRECTORY"
 """Where systemd says in which folder a service's credentials are."""
 
 _OF_EVERYBODY, _OF_GROUP_AND_EVERYBODY = 0o007, 0o077
+
+_warned_disks: set[int] = set()
+"""The devices without permissions of which this process has warned."""
 
 
 def make_private_folder(path: Path) -> None:
@@ -35,15 +40,26 @@ def close_to_others(paths: Iterable[Path]) -> None:
     """Take the rights of all but the owner from what every user may open, and say so in the log.
 
     What everybody may open was made so by the umask. A group that may and others that may not is somebody's intention
-    and stays. What isn't there or isn't ours is left alone.
+    and stays. What isn't there or isn't ours is left alone. A disk without permissions gets one warning.
     """
     closed = []
     for path in paths:
         with contextlib.suppress(OSError):
-            mode = stat.S_IMODE(path.stat().st_mode)
-            if mode & _OF_EVERYBODY:
-                path.chmod(mode & ~_OF_GROUP_AND_EVERYBODY)
+            status = path.stat()
+            if not status.st_mode & _OF_EVERYBODY:
+                continue
+            with contextlib.suppress(OSError):
+                path.chmod(stat.S_IMODE(status.st_mode) & ~_OF_GROUP_AND_EVERYBODY)
+            if not path.stat().st_mode & _OF_EVERYBODY:
                 closed.append(str(path))
+            elif status.st_dev not in _warned_disks and lacks_permissions(path):
+                _warned_disks.add(status.st_dev)
+                _log.warning(
+                    "Warning: the disk of %s %s, so other users of this machine may be able to read and change the "
+                    "keys, data and models there. Use it only for throw-away trials.",
+                    path.parent,
+                    CAUSE,
+                )
     if closed:
         _log.warning("every user of this machine could open %s: now only the owner can", ", ".join(closed))
 
@@ -73,7 +89,8 @@ def rights_of_others(path: Path) -> int:
     if mode & stat.S_IWGRP:
         with contextlib.suppress(OSError):
             path.chmod(mode & ~_OF_GROUP_AND_EVERYBODY)
-            _log.info("the group could open %s (mode %o): now only the owner can", path, mode)
+            if not path.stat().st_mode & _OF_GROUP_AND_EVERYBODY:
+                _log.info("the group could open %s (mode %o): now only the owner can", path, mode)
             return 0
     return mode
 

@@ -12,6 +12,7 @@ from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.splitting import subkey
 from bflnode.node.clock import now_ms
 from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.config._testnet_homes import making_testnet
 from bflnode.node.config.home import Home, HomeError, make_home, write_seed
 from bflnode.node.config.settings import change_settings, initialise_settings, load_configuration
 from bflnode.node.data.recipes import RecipeStore
@@ -53,7 +54,7 @@ def make_consortium(
     testnet = Testnet(directory, options, tuple(datasets))
     warn_of_memory(options.nodes)
     try:
-        with nothing_half_made(directory):
+        with making_testnet(directory), nothing_half_made(directory):
             homes = _make_homes(testnet, seed)
             genesis = _genesis(testnet, seed)
             testnet.genesis_file.write_text(format_genesis(genesis), encoding="utf-8")

@@ -56,6 +56,7 @@ from bflnode.fl.recipes.module_samples import pack_samples
 from bflnode.fl.recipes.validation import pack_arrays
 from bflnode.fl.simulation import population
 from bflnode.fl.support.progress import Progress, silent
+from bflnode.node.config._testnet_homes import making_testnet
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, HomeError, expanded, make_home, read_secret_key, write_seed
 from bflnode.node.config.settings import load_configuration
@@ -171,6 +172,11 @@ def make_testnet(
     """
     directory = directory.absolute()
     require_unused(directory)
+    with making_testnet(directory):
+        return _make(directory, options, progress, notify)
+
+
+def _make(directory: Path, options: TestnetOptions, progress: Progress, notify: Notify) -> Testnet:
     options = with_model_settings(options)
     check_series(options)
     if options.is_founded:
@@ -239,7 +245,7 @@ def add_node(testnet: Testnet) -> tuple[Testnet, Home]:
     taken = [int(name.removeprefix("node")) for name in testnet.nodes]
     root = directory / f"node{max(taken) + 1}"
     try:
-        with nothing_half_made(root):
+        with making_testnet(directory), nothing_half_made(root):
             home = make_home(root)
             ports = free_ports(0, 2)
             _fill_home(directory, home, peer_addresses(testnet), (ports[0], ports[1]), testnet.options)

@@ -22,11 +22,11 @@ from bflnode.node.api.chain_types import Status
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import ElsewhereError, RpcError, UnreachableError
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.config.testnet_file import LAUNCHER_SOCKET
 from bflnode.node.keys.private_files import close_to_others
 from bflnode.node.log_reading import LOG_TAIL_LINES as LOG_TAIL_LINES
 from bflnode.node.log_reading import log_tail as log_tail
 from bflnode.node.queries.reader import RunningNode, find_node, find_running, open_reader
+from bflnode.node.workers._sockets import launcher_socket
 from bflnode.node.workers.launcher_client import LauncherClient, start_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
 from bflnode.storage.errors import StorageError
@@ -107,7 +107,7 @@ def poll(find: Callable[[], Found | None], deadline_s: float) -> Found | None:
 
 def launcher_client(testnet: "Testnet") -> LauncherClient:
     """The testnet's launcher, alive or not."""
-    return LauncherClient(testnet.run.resolve() / LAUNCHER_SOCKET)
+    return LauncherClient(launcher_socket(testnet.run))
 
 
 def run_child(client: LauncherClient, request: StartProcess) -> None:

@@ -232,6 +232,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--tied", action="store_true", help="exit when standard input closes, as it does when the parent process dies"
     )
+    parser.add_argument("--address-file", type=Path, help="file that names the socket; exit when it is deleted")
     options = parser.parse_args(arguments)
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s", force=True)
 
@@ -258,10 +259,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     signal.set_wakeup_fd(wake_sender.fileno())
     for number in HANDLED_SIGNALS:
         signal.signal(number, _note_signal)
+
+    def is_reachable() -> bool:
+        return has_socket_file() and (options.address_file is None or options.address_file.exists())
+
     os.write(sys.stdout.fileno(), READY_LINE)
     forked_for: StartProcess | None = None
     try:
-        _Server(listener, wake, has_socket_file, sys.stdin.fileno() if options.tied else None).serve()
+        _Server(listener, wake, is_reachable, sys.stdin.fileno() if options.tied else None).serve()
     except _ChildExit as child:
         forked_for = child.request
     if forked_for is not None:  # not above: it would be the context of each exception that the child logs

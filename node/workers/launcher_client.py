@@ -12,6 +12,7 @@ from pathlib import Path
 
 from bflnode.storage.known_process import KnownProcess
 
+from ._sockets import ADDRESS_FILE, new_launcher_socket
 from .launcher_messages import (
     LAUNCHER_MESSAGES,
     NODE_ENTRY,
@@ -169,11 +170,12 @@ def begin_launcher(directory: Path, *, is_tied: bool = False) -> StartingLaunche
     Children find it if the caller hands `LAUNCHER_VARIABLE` on; those it forks itself have it set.
 
     Args:
-        directory: made if it doesn't exist.
+        directory: made if it doesn't exist. If its disk cannot hold a socket, that is among the temporary files.
         is_tied: whether it ends, with all its children, when this process does, however that dies.
     """
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-    socket_path, log_path = directory.resolve() / "launcher.sock", directory.resolve() / "launcher.log"
+    socket_path, log_path = new_launcher_socket(directory), directory.resolve() / "launcher.log"
+    is_elsewhere = socket_path.parent != log_path.parent
     environment = {**os.environ, LAUNCHER_VARIABLE: os.fspath(socket_path)}
     environment |= dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"), "1")
     with log_path.open("wb") as log:
@@ -185,6 +187,7 @@ def begin_launcher(directory: Path, *, is_tied: bool = False) -> StartingLaunche
                 "bflnode.node.workers.launcher",
                 os.fspath(socket_path),
                 *(["--tied"] if is_tied else []),
+                *(["--address-file", os.fspath(log_path.with_name(ADDRESS_FILE))] if is_elsewhere else []),
             ],
             stdin=subprocess.PIPE if is_tied else subprocess.DEVNULL,
             stdout=subprocess.PIPE,

@@ -258,8 +258,8 @@ def add_node(testnet: Testnet) -> tuple[Testnet, Home]:
     except OSError as error:
         raise HomeError(f"cannot add a node to {directory}: {error.strerror}: {error.filename}") from error
     grown = replace(testnet, nodes=(*testnet.nodes, home.root.name))
+    save_testnet(grown)  # first: on a disk without permissions, only a listed node's key can be read
     share_names(grown)
-    save_testnet(grown)
     return grown, home
 
 

@@ -6,16 +6,32 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.node.operations import results
 from bflnode.node.operations.errors import NotReadyError
 from bflnode.node.queries.reader import open_reader
+from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.report import make_report
 from bflnode.storage.blob_links import link_equal_blobs
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import CorruptBlobError
+from tests.compat.archives import unpack
+from tests.node.command_line import run
+from tests.node.valued_chain import ValuedChain
 
-from .test_report import check, failed, finished, finished_chain, settled_rounds  # noqa: F401 - fixtures
+from .test_report import check, failed, homes_of, settled_rounds
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def chain(tmp_path_factory):
+    made = ValuedChain(folder := tmp_path_factory.mktemp("chain"))
+    made.learn()
+    made.value()
+    made.store.close()
+    return folder
 
 
 @pytest.fixture
-def linked(finished):  # noqa: F811 - the imported fixture
+def linked(chain, tmp_path):
+    finished = homes_of(tmp_path / "net", chain)
     link_equal_blobs([home.blobs for home in finished.homes])
     return finished
 
@@ -46,7 +62,7 @@ def test_a_result_that_is_damaged_in_all_homes_is_recomputed_by_the_advised_comm
     report = make_report(linked)
 
     assert failed(report) == []
-    assert any("round 3 of task 0 was damaged" in remark for remark in report.chain["remarks"])
+    assert any(f"round {len(report.rounds)} of task 0 was damaged" in remark for remark in report.chain["remarks"])
     assert {BlobStore(home.blobs).get(result) for home in linked.homes} == {content}
     assert not any("damaged" in remark for remark in make_report(linked).chain["remarks"])
 
@@ -68,8 +84,28 @@ def test_a_running_node_of_a_testnet_gives_up_its_search_early(linked, monkeypat
     monkeypatch.setattr(results, "_TESTNET_WAIT_S", 0)
     with open_reader(linked.homes[0]) as reader:
         reader.is_running = True
-        with pytest.raises(NotReadyError, match="no peer has .* `bflnode testnet report"):
+        with pytest.raises(NotReadyError, match=r"no peer has .* `bflnode testnet report"):
             results.fetch_result(reader, "0")
 
     assert make_report(linked).passed
     assert BlobStore(linked.homes[0].blobs).has(result)
+
+
+def test_an_earlier_trial_of_a_table_gets_its_model_back_and_a_schema_per_home(tmp_path):
+    trial = load_testnet(unpack("9/trial", tmp_path))
+    link_equal_blobs([home.blobs for home in trial.homes])
+    schema, result = trial.homes[0].load_genesis().tasks[0].terms.schema, result_of(trial)
+    assert BlobStore(trial.homes[0].blobs).path(schema).stat().st_nlink > 1
+    content = damage(trial.homes[0], result)
+    assert make_report(trial).passed
+
+    damage(trial.homes[0], schema)
+
+    assert make_report(trial).passed
+    assert BlobStore(trial.homes[0].blobs).get(result) == content
+    for home in trial.homes:
+        damage(home, schema)
+    lost = run("testnet", "report", trial.directory)
+    assert lost.exit_code == 4, lost.output
+    assert "the result of every task is stored: file" in " ".join(lost.stdout.split())
+    assert "model export" not in lost.stdout

@@ -118,7 +118,8 @@ def mapped_array(archive: ZipFile, name: str, folder: Path) -> NDArray[Any] | No
             return _mapped_in_place(archive, info)
         with archive.open(name) as member, TemporaryFile(dir=folder) as file:
             # A full disk would stop the node's chain too.
-            is_tight = shutil.disk_usage(folder).free < 2 * archive.getinfo(name).file_size
+            usage = shutil.disk_usage(folder)  # all 0 on a disk without a size limit
+            is_tight = usage.free < 2 * archive.getinfo(name).file_size and usage.total > 0
             if is_tight or np.lib.format.read_magic(member) != (1, 0):
                 return None
             shape, is_fortran, dtype = np.lib.format.read_array_header_1_0(member)

@@ -2,7 +2,6 @@
 
 import re
 import resource
-import shutil
 from collections.abc import Iterator
 from contextlib import suppress
 
@@ -19,6 +18,7 @@ from bflnode.node.notifications.delivery import DeliveryError, Sender
 from bflnode.node.notifications.outbox import read_outbox
 from bflnode.node.p2p.transport.tunnel import describe_proxy
 from bflnode.node.runtime.health import NEARLY_FULL_BYTES
+from bflnode.storage._free_space import UNLIMITED_BYTES, free_bytes
 from bflnode.storage.errors import StorageError
 from bflnode.storage.home_lock import find_holder, running_pid
 
@@ -113,7 +113,9 @@ def _files_check(patient: Patient) -> Check:
 
 
 def _disk_check(home: Home) -> Check:
-    free = shutil.disk_usage(home.root).free
+    free = free_bytes(home.root)
+    if free == UNLIMITED_BYTES:
+        return ok("disk", THIS_NODE, f"the disk of {home.root} reports no size limit")
     text = f"{free / 1e9:.1f} GB are free on the disk of {home.root}"
     if free < FREE_DISK_FAILED_BYTES:
         return failed(

@@ -26,6 +26,7 @@ from bflnode.node.duties.failures import is_enrolled, is_learning
 from bflnode.node.queries.validators import validators_away
 from bflnode.node.runtime.duty_health import was_expelled
 from bflnode.node.runtime.health import OWNER_ONLY, Cause
+from bflnode.storage._free_space import free_bytes
 
 if TYPE_CHECKING:
     from bflnode.node.runtime.node import Node
@@ -54,10 +55,8 @@ def vital_signs(
     """
     yield from _readiness(node, is_owner)
     yield from _stake(node)
-    usage = shutil.disk_usage(node.home.root)
-    yield _gauge(
-        "disk_free_bytes", "Free space on the home's disk", usage.free - (usage.free % COARSE_BYTES if is_coarse else 0)
-    )
+    usage, free = shutil.disk_usage(node.home.root), free_bytes(node.home.root)
+    yield _gauge("disk_free_bytes", "Free space on the home's disk", free - (free % COARSE_BYTES if is_coarse else 0))
     yield _gauge("disk_size_bytes", "Total size of the home's disk", usage.total)
     parts = {name: used["bytes"] for name, used in disk_use.items() if name in PUBLIC_PARTS or not is_coarse}
     yield _labelled("home_bytes", "Disk usage of each part of the home", "part", parts)

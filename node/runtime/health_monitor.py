@@ -7,7 +7,6 @@ the facts is in `health` and `duty_health`.
 import logging
 import math
 import random
-import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import cached_property
@@ -40,6 +39,7 @@ from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.stewardship.decision_relay import DecisionRelay
 from bflnode.node.sync.following import Follower
 from bflnode.node.sync.synchroniser import Synchroniser
+from bflnode.storage._free_space import free_bytes
 from bflnode.storage.blob_store import BlobStore
 
 from .duty_health import (
@@ -359,7 +359,7 @@ class Watch:
             is_syncing=node.synchroniser.is_syncing,
             missing_blocks=node.synchroniser.problem,
             shortage=node.blobs.shortage,
-            free_bytes=shutil.disk_usage(node.home.root).free,
+            free_bytes=free_bytes(node.home.root),
         )
 
     def _late_s(self, now_s: float) -> float:

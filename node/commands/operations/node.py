@@ -2,7 +2,6 @@
 
 import logging
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -540,11 +539,11 @@ def _with_known_names(text: str, home: "Home") -> str:
 def _how_to_start(home: "Home") -> str:
     """What to do where no node runs. One that stopped since its disk was full could write no line about it."""
     from bflnode.node.runtime.health import NEARLY_FULL_BYTES
+    from bflnode.storage._free_space import free_bytes
 
-    free_bytes = shutil.disk_usage(home.root).free
-    if free_bytes >= NEARLY_FULL_BYTES:
+    if (free := free_bytes(home.root)) >= NEARLY_FULL_BYTES:
         return home.how_to_start
     return (
-        f"only {free_bytes / 1e6:.0f} MB of disk are free there; free some space (`bflnode chain prune --home "
+        f"only {free / 1e6:.0f} MB of disk are free there; free some space (`bflnode chain prune --home "
         f"{home.root}`), then {home.how_to_start}"
     )

@@ -1,7 +1,6 @@
 """Estimates the disk space that a testnet's remaining rounds need, and refuses to start without it."""
 
 import logging
-import shutil
 
 from bflnode.consensus.chain.terms import selection_of
 from bflnode.node.config.home import HomeError
@@ -10,6 +9,7 @@ from bflnode.node.runtime.health import NEARLY_FULL_BYTES
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.sizing import footprint
 from bflnode.node.testnets.folder import Testnet
+from bflnode.storage._free_space import UNLIMITED_BYTES, free_bytes
 from bflnode.storage.blob_links import can_link
 
 _log = logging.getLogger(__name__)
@@ -50,10 +50,11 @@ def require_space(testnet: Testnet, advice: str, settled_rounds: int = 0) -> str
     Raises:
         HomeError: the disk would fill up; the message ends with `advice`.
     """
-    is_linked, free = can_link(testnet.directory), shutil.disk_usage(testnet.directory).free
+    is_linked, free = can_link(testnet.directory), free_bytes(testnet.directory)
     needed = needed_bytes(testnet, settled_rounds, is_linked=is_linked)
     cause = "" if is_linked else " (equal files cannot be hard-linked here)"
-    text = f"the rounds need about {size_text(needed)} of disk space{cause}, and {size_text(free)} are free"
+    room = "the disk reports no size limit" if free == UNLIMITED_BYTES else f"{size_text(free)} are free"
+    text = f"the rounds need about {size_text(needed)} of disk space{cause}, and {room}"
     if (missing := needed + NEARLY_FULL_BYTES - free) > 0:
         shortage = (
             f"{text} in {testnet.directory.parent}, of which nodes need {size_text(NEARLY_FULL_BYTES)} in reserve: "

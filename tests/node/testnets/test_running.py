@@ -44,6 +44,14 @@ def test_the_estimate_counts_only_remaining_rounds_and_all_copies_without_links(
         disk.require_space(net, "")
 
 
+def test_a_disk_without_a_size_limit_is_not_full(net, monkeypatch):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0, total=0))
+    assert disk.require_space(net, "").endswith("the disk reports no size limit")
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0, total=2**30))
+    with pytest.raises(HomeError, match="are free"):
+        disk.require_space(net, "")
+
+
 def test_a_failed_report_leaves_the_earlier_one(net, monkeypatch):
     (earlier := net.directory / "report.json").write_text("{}")
     monkeypatch.setattr(processes, "run_child", lambda _, request: Path(request.arguments[1]).write_text("{"))

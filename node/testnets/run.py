@@ -33,6 +33,7 @@ from bflnode.storage.blob_links import can_link, link_equal_blobs
 from bflnode.storage.errors import CorruptStore
 
 from . import processes
+from ._refusing_sites import require_willing_sites
 from ._repair import open_stopped, repair_results
 from .folder import Testnet, TestnetOptions, nothing_half_made, require_unused
 from .homes import make_testnet
@@ -123,6 +124,7 @@ def resume_testnet(testnet: Testnet, view: View) -> dict[str, Any]:
     if processes.launcher_client(testnet).is_alive() or processes.is_up(testnet):
         raise HomeError(f"this testnet is running: let it finish, or first run `bflnode testnet down {folder}`")
     _repair(testnet, view)
+    require_willing_sites(testnet)
     _link_blobs(testnet)
     settled = _settled_rounds(processes.statuses(testnet))
     view.step(f"resuming after {settled} of {testnet.options.rounds * testnet.options.tasks} rounds")

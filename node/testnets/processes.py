@@ -33,6 +33,8 @@ from bflnode.storage.errors import StorageError
 from bflnode.storage.home_lock import running_pid
 from bflnode.storage.known_process import KnownProcess
 
+from ._ports import port_obstacle
+
 if TYPE_CHECKING:
     from .folder import Testnet
 
@@ -137,23 +139,44 @@ def up(
 ) -> tuple[NodeStatus, ...]:
     """Start nodes, all of them unless named, and wait until each answers. Those that run already are left alone.
 
+    After a `TestnetError`, no process that this call has started is left.
+
     Raises:
         HomeError: there is no node of that name.
         LauncherError: no process can be started.
-        TestnetError: the task needs torch and it is missing; a node ended, or did not respond in time.
+        TestnetError: the task needs torch and it is missing; a port is taken; a node ended, or did not respond in time.
     """
     homes = [testnet.home(name) for name in names] or list(testnet.homes)
     close_to_others(testnet.private)
     stopped = [home for home in homes if running_pid(home.root) is None]
     started: dict[Path, int] = {}
+    had_launcher = launcher_client(testnet).is_alive()
     if stopped:
         _require_packages(stopped[0])
+        if obstacle := port_obstacle(stopped):
+            raise TestnetError(obstacle)
         client = ensure_launcher(testnet)
         for home in stopped:
             home.address_file.unlink(missing_ok=True)  # what a killed node left: its port may be another's now
             started[home.root] = client.start_node(home.root, (), home.log_file)
     end = time.monotonic() + deadline_s
-    return tuple(_wait_until_ready(home, started.get(home.root), end - time.monotonic()) for home in homes)
+    try:
+        return tuple(_wait_until_ready(home, started.get(home.root), end - time.monotonic()) for home in homes)
+    except TestnetError:
+        _end_started(started)
+        if not had_launcher:
+            stop_launcher(testnet)
+        raise
+
+
+def _end_started(started: Mapping[Path, int]) -> None:
+    """By process id, since a node that is still starting may not hold its home's lock yet."""
+    with contextlib.ExitStack() as stack:
+        running = {}
+        for root, pid in started.items():
+            with contextlib.suppress(ProcessLookupError):
+                running[root.name] = stack.enter_context(KnownProcess(pid))
+        _end(running, STOP_DEADLINE_S)
 
 
 def _require_packages(home: Home) -> None:

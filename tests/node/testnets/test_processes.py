@@ -12,6 +12,8 @@ from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.testnets import homes as testnet_homes
 from bflnode.node.testnets import processes
+from bflnode.node.testnets.folder import free_ports
+from bflnode.node.workers import _sockets
 from bflnode.node.workers.launcher import LauncherError, StartProcess
 from bflnode.storage.home_lock import HomeLock, running_pid
 from tests.ready_python import starting_at_once
@@ -100,16 +102,34 @@ def test_stopping_one_of_several_by_an_unknown_name_is_refused(testnet: testnet_
         processes.up(testnet, ("node7",))
 
 
-def test_a_node_that_cannot_start_is_named_with_the_end_of_its_log(testnet: testnet_homes.Testnet) -> None:
-    home = the_home(testnet)
-    with (
-        socket.create_server(("127.0.0.1", load_configuration(home).p2p.port)),
-        pytest.raises(processes.TestnetError, match=f"node0 ended while starting: see {home.log_file}") as caught,
-    ):
-        processes.up(testnet)
+@pytest.mark.slow
+def test_a_failed_start_leaves_no_process_and_the_advice_on_a_taken_port_works(short_path, monkeypatch):
+    monkeypatch.setattr(_sockets, "takes_sockets", lambda _: False)  # as on exFAT
+    net = testnet_homes.make_testnet(short_path / "net", replace(OPTIONS, validators=2))
+    port, key = load_configuration(net.homes[0]).p2p.port, net.homes[1].peer_key_file
+    try:
+        with socket.create_server(("127.0.0.1", port)):
+            with pytest.raises(processes.TestnetError, match=rf"port {port} \(node0\) is in use.*config.toml"):
+                processes.up(net)
+            free = str(free_ports(0, 1)[0])
+            for file in net.directory.glob("*/config/config.toml"):
+                file.write_text(file.read_text().replace(str(port), free))
 
-    assert any("bflnode:" in line for line in caught.value.log)
-    assert running_pid(home.root) is None
+            content = key.read_text()
+            key.write_text("damaged")
+            with pytest.raises(processes.TestnetError, match="node1 ended while starting: see") as caught:
+                processes.up(net)
+            assert any("bflnode:" in line for line in caught.value.log)
+            assert not processes.is_up(net)
+            assert not processes.launcher_client(net).is_alive()
+
+            key.write_text(content)
+            processes.up(net)
+            assert processes.poll(lambda: processes.status_of(net.homes[0]).status["peers"] or None, 60) == 1
+            assert (path := processes.launcher_client(net).socket_path).parent != net.run
+    finally:
+        processes.down(net)
+    assert processes.poll(lambda: not path.exists() or None, 10)
 
 
 def test_a_node_that_does_not_answer_in_time_is_named(testnet: testnet_homes.Testnet) -> None:

@@ -11,8 +11,8 @@ from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.splitting import subkey
 from bflnode.node.clock import now_ms
-from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config._testnet_homes import making_testnet
+from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError, make_home, write_seed
 from bflnode.node.config.settings import change_settings, initialise_settings, load_configuration
 from bflnode.node.data.recipes import RecipeStore

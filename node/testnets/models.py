@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -96,7 +97,8 @@ def start_with_dataset(
 ) -> tuple[RecipeStart, Declared]:
     """Run the recipe with one node's dataset, which some clients read before they build their model; logs the notes."""
     with dataset_path(data) as path:
-        start = start_recipe(settings, Path(), RecipeSite(options.python, path, options.node_config))
+        notify = partial(_log.warning, "%s", extra={"is_progress": True})  # shown, but not kept as a note on the data
+        start = start_recipe(settings, Path(), RecipeSite(options.python, path, options.node_config, notify=notify))
     declared = declared_settings(start.declaration, settings, flag_spelling, is_given)
     for text in (*start.warnings, *declared.notes):
         _log.warning("%s", text)

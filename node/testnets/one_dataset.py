@@ -180,7 +180,7 @@ class _Recorder(logging.Handler):
         self.lines: list[str] = []
 
     def emit(self, record: logging.LogRecord) -> None:
-        if (line := record.getMessage()) not in self.lines:
+        if (line := record.getMessage()) not in self.lines and not getattr(record, "is_progress", False):
             self.lines.append(line)
         if not logging.getLogger().handlers and logging.lastResort:  # Python uses it only without any handler
             logging.lastResort.handle(record)

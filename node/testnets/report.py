@@ -43,14 +43,10 @@ from bflnode.node.queries.selection import selection_json
 from bflnode.node.queries.sum_tasks import strategy_text
 from bflnode.node.queries.task_remarks import task_remarks
 from bflnode.node.reports.statement import Statement
-from bflnode.node.state.journal import EVALUATIONS, Journal, RoundEntry
+from bflnode.node.state.journal import EVALUATIONS, RoundEntry
 from bflnode.node.state.result_groups import last_group_cautions
-from bflnode.node.state.stored_chain import open_store
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.notes import privacy_note
-from bflnode.storage.blob_store import BlobStore
-from bflnode.storage.errors import InUseError
-from bflnode.storage.home_lock import HomeLock
 
 from ._repair import Repair, open_stopped, repair_results
 from .checks import Check, CommonChain, StoppedNode, check_analysis

@@ -20,6 +20,7 @@ from bflnode.node.testnets import one_dataset, trial_summary
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.site_data import partition_dataset
 from tests.node.command_line import complaint, run
+from tests.node.tasks.test_modules import IMAGE_MODEL, module_recipe
 
 pytestmark = pytest.mark.slow
 
@@ -88,6 +89,16 @@ def test_a_spreadsheet_is_read_below_its_title_and_its_losses_are_recorded(caplo
     lines = trial_summary.warning_lines(testnet.samples, testnet.options.data)
     assert len(lines) == len(caplog.messages)
     assert {"120 rows; left out: 1 without age", "left out: patient_id identifies a person"} <= set(lines)
+
+
+def test_a_recipes_progress_is_shown_but_is_no_note_on_the_data(caplog):
+    module_recipe(Path("code"), IMAGE_MODEL)
+    write_photos(lambda number: f"photos/{'abc'[number % 3]}", 60)
+
+    init("--data", "photos", "--recipe", "code", "-v", 1)
+
+    assert "running the recipe" in caplog.text
+    assert [note for note in load_testnet(Path("net")).samples["notes"] if "recipe" in note] == []
 
 
 def test_recorded_warnings_are_still_printed(monkeypatch, capsys):

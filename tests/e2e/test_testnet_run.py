@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from bflnode.node.state.results import description_files
 from bflnode.node.testnets.processes import kill, launcher_client
 from bflnode.node.testnets.running.restarts import MAX_RESTARTS
 from tests.e2e.network import DEADLINE_S, Network, checks, command, eventually, run_program
@@ -115,6 +116,8 @@ def test_an_interrupted_trial_resumes_by_the_printed_command_with_all_scores(
     assert report["passed"]
     assert [line["number"] for line in report["rounds"] if line["control_accuracy"]] == list(range(1, 9))
     assert [site["status"] for site in report["models"].values()] == ["scored"] * 3
-    files = list(Path("visits-trial").glob("node*/data/blobs/??/*"))
+    task = Network(short_path / "visits-trial").testnet.homes[0].load_genesis().tasks[0]
+    own_copies = {blob.hex() for blob in description_files(task)}  # these cannot be recomputed
+    files = [path for path in Path("visits-trial").glob("node*/data/blobs/??/*") if path.name not in own_copies]
     assert len({path.stat().st_ino for path in files}) == len({path.name for path in files})
     assert Network(short_path / "visits-trial").pids() == {}

@@ -26,6 +26,7 @@ from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY, cpu_fallback
 
 from ._causes import Cause
+from ._sockets import takes_sockets
 from .gpus import GPU_ATTEMPTS, GPU_IDLE_S, Gpu, Gpus
 from .learners import has_external_learner, may_use_gpu
 from .process_messages import MAX_SOCKET_PATH_BYTES, RECEIVE_BYTES, FrameReader, ProcessMessageError
@@ -538,9 +539,11 @@ def make_trainer(run_directory: Path, start: StartWorker, stack: AsyncExitStack,
 def _socket_path(run_directory: Path) -> Iterator[Path]:
     """A path to bind a socket to, in a directory for this user alone; the socket is removed afterwards."""
     run_directory.mkdir(parents=True, exist_ok=True)
-    run_directory.chmod(0o700)
+    with suppress(PermissionError):  # as on FAT
+        run_directory.chmod(0o700)
     path = run_directory.resolve() / "trainer.sock"
-    if len(os.fsencode(path)) <= MAX_SOCKET_PATH_BYTES:
+    is_private = not path.parent.stat().st_mode & 0o077
+    if is_private and len(os.fsencode(path)) <= MAX_SOCKET_PATH_BYTES and takes_sockets(path.parent):
         path.unlink(missing_ok=True)
         try:
             yield path

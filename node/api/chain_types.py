@@ -11,6 +11,7 @@ What belongs here: the keys of answers, and what their names don't say. Those ab
 from collections.abc import Sequence
 from typing import Literal, NotRequired, TypeAlias, TypedDict
 
+from ._dataset_choice import ChoiceFacts
 from .learning_types import Disclosure, JournalEntry, Json
 from .query_types import Query
 from .round_view import BlockRound, ElectionMethod
@@ -106,6 +107,8 @@ class PendingTask(TypedDict):
     """Estimated micro-tokens for all remaining rounds, after fees."""
     obstacle: str
     """Why the policy or the budget forbids the task; empty if it can be approved."""
+    dataset_choice: NotRequired[ChoiceFacts]
+    """Only for the owner, and only if other datasets fit too."""
     model_label: NotRequired[str]
     """The encoder and head, the recipe, or the architecture id."""
     is_exact: NotRequired[bool]

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from bflnode.node.formatting import short
 
+from . import _dataset_choice
 from .comparison_text import verdict_text
 from .named_metrics import format_metric
 from .site_model_types import GLOBAL, LOCAL_ONLY, AppliedModel, NextStep, SiteModels
@@ -118,12 +119,26 @@ def choice_text(site: SiteModels) -> str:
     return f"{leads} on this site's {_test_split(best['samples'])}: {', '.join(pairs)}."
 
 
+def _dataset_text(site: SiteModels) -> str:
+    """The choice among several datasets, unless it is among the site's warnings."""
+    choice = site.get("dataset_choice")
+    return (
+        f" {_dataset_choice.choice_text(choice)}"
+        if choice and choice["reason"] != _dataset_choice.FIRST_ALLOWED
+        else ""
+    )
+
+
 def _test_split(samples: int) -> str:
     return f"{samples} test samples" if samples else "test data"
 
 
 def status_text(site: SiteModels) -> str:
-    """The model in service and the reason for it, or the reason why there are no scores."""
+    """The model in service and the reason for it, or the reason why there are no scores; then the task's dataset."""
+    return _service_text(site) + _dataset_text(site)
+
+
+def _service_text(site: SiteModels) -> str:
     if site["status"] == "pending" and (text := baseline_text(site)):
         return f"{text} Its scores follow, and it may then replace the model in service."
     if site["status"] != "scored":

@@ -2,6 +2,8 @@
 
 from typing import Final, Literal, NotRequired, TypedDict
 
+from ._dataset_choice import ChoiceFacts
+
 GLOBAL: Final = "global"
 """The task's result."""
 
@@ -129,6 +131,8 @@ class SiteModels(TypedDict):
     """The one of `warnings` that has the label check's finding. It concerns all of the site's models."""
     dataset: NotRequired[str]
     """The name of the task's dataset; empty if there is none, or if this home does not know it."""
+    dataset_choice: NotRequired[ChoiceFacts]
+    """Present if other datasets fitted too. If only their order decided, `warnings` says so."""
     has_new_split: NotRequired[bool]
     """The task may have trained on samples that are in that dataset's test split today."""
     prefers_boosting: NotRequired[bool]

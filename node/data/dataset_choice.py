@@ -15,14 +15,14 @@ def choice_note(name: str, datasets: Mapping[str, Path]) -> str:
     for one, path in datasets.items():
         with suppress(DatasetError):
             known = summary(path)
-            kinds[one] = known.input_shape, known.class_names, known.schema, known.preprocessing
+            kinds[one] = known.input_shape, len(known.class_names), known.schema, known.preprocessing
     alike = [one for one, kind in kinds.items() if kind == kinds.get(name)]
     if len(alike) < 2:
         return ""
     other = alike[1] if alike[0] == name else alike[0]
-    default = f"new tasks use {name}" if alike[0] == name else f"{name} is not used where {other} is allowed"
     return (
-        f"Dataset {other} fits the same tasks, and a task trains on one dataset: running tasks keep theirs, and by "
-        f"default {default}. Choose with `bflnode task approve TASK --data NAME`, or put all records into one source "
-        f"and run `bflnode data add {other} SOURCE --force`."
+        f"Dataset {other} can fit the same tasks, and a task trains on one dataset. Running tasks keep theirs. A new "
+        f"task gets the dataset that you name with --data, or one with the task's name; otherwise automatic approval "
+        f"prefers {alike[0]}. To use all records, put them into one source and run "
+        f"`bflnode data add {other} SOURCE --force`."
     )

@@ -36,6 +36,7 @@ from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.fl.train.interpolation import INTERPOLATION, share_of_training
 from bflnode.fl.train.momentum import share_of_last_round
+from bflnode.node.api._dataset_choice import FIRST_ALLOWED, choice_text
 from bflnode.node.data.task_dependencies import training_obstacle
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.new_splits import sources_with_other_split, split_warning
@@ -47,6 +48,7 @@ from bflnode.node.privacy.held import ensure_folder, own_model_path
 from bflnode.node.privacy.outputs.personal_models import discard_averages, discard_averages_before, latest_average
 from bflnode.node.privacy.outputs.step_counts import record_steps
 from bflnode.node.privacy.owner.enrolment import register_by_node, registered_dataset
+from bflnode.node.state._dataset_choices import recorded_choice
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.model_sources import may_have_trained
 from bflnode.node.state.privacy_ledger import Event
@@ -101,7 +103,7 @@ class ClientWork(Work):
         }
 
     async def register(self, duty: Register) -> TaskRegister:
-        """Register with the approved dataset, or else the first one that fits and whose policy allows the task.
+        """Register with the dataset of `choose_dataset`.
 
         Raises:
             CannotFulfilError: there is none, or the task needs torch and it is missing.
@@ -115,6 +117,9 @@ class ClientWork(Work):
         context, task = self._task(duty.task, duty.specification, duty.terms)
         enrol = partial(register_by_node, self._gate, context, task, self._old_salt(task.id))
         registration = await look_at_data(duty.specification, enrol, may_hang=task.profile.needs_code_approval)
+        if choice := await look_at_data(duty.specification, partial(recorded_choice, self._gate.ledger, task.key)):
+            level = logging.WARNING if choice["reason"] == FIRST_ALLOWED else logging.INFO
+            _log.log(level, "registering for task %r: %s", task.specification.name, choice_text(choice))
         await self._log_new_split(context, task)
         return registration
 

@@ -33,7 +33,9 @@ from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.node.exception_groups import unwrapped_errors
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
 from bflnode.node.privacy.gate import Plan
-from bflnode.node.privacy.owner.enrolment import registered_dataset, usable_datasets
+from bflnode.node.privacy.owner._binding import choose_dataset, require_usable
+from bflnode.node.privacy.owner.enrolment import registered_dataset
+from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import profile_of, task_profile
 from bflnode.node.workers.aggregation_jobs import shares_by_steps
 from bflnode.node.workers.job_files import remove_results
@@ -116,11 +118,17 @@ class ValidatorWork(Work):
         context, task = self._task(slot.task, specification, None)
 
         def prepare() -> Plan:
-            if task.participant is None and self._gate.ledger.binding(task.key) is None:
-                name = usable_datasets(self._gate, context, task)[0]  # a validator that is no client
-            else:
-                name = registered_dataset(self._gate, context, task, self._old_salt(task.id))
-            return self._gate.plan_probe(context, task, name, slot.number)
+            gate = self._gate
+            if task.participant is not None or gate.ledger.binding(task.key) is not None:
+                name = registered_dataset(gate, context, task, self._old_salt(task.id))
+                return gate.plan_probe(context, task, name, slot.number)
+            # A validator that is no client keeps the dataset of its earlier probes.
+            earlier = [one.dataset for one in gate.ledger.entries(task.key) if one.event is Event.PROBE]
+            if earlier and earlier[-1] in gate.store.names():
+                return gate.plan_probe(context, task, earlier[-1], slot.number)
+            choice = require_usable(gate, context, task, choose_dataset(gate, context, task))
+            plan = gate.plan_probe(context, task, choice.dataset, slot.number)
+            return replace(plan, entry=replace(plan.entry, note=choice.note))
 
         plan = await look_at_data(specification, prepare)
         await self._tools.trainer.run(OwnProbeJob(str(plan.path), seed, specification.psi, str(output)))

@@ -25,7 +25,7 @@ REMEDIES = {
 }
 
 
-def outlook_notes(home: Home, order: Draft) -> Iterator[str]:
+def outlook_notes(home: Home, order: Draft, dataset: str = "") -> Iterator[str]:
     """A warning if a linear or spline task is unlikely to beat training alone, judged by the requester's dataset."""
     specification, terms = order.body.specification, order.body.terms
     kind = specification.architecture.partition("/")[0]
@@ -34,7 +34,7 @@ def outlook_notes(home: Home, order: Draft) -> Iterator[str]:
     if terms.selection is not None and not terms.selection.trains:
         return
     schema = Schema.from_bytes(order.schema)
-    if (found := next(fitting_data(home, order), None)) is None:
+    if (found := next(fitting_data(home, order, dataset), None)) is None:
         yield NO_DATASET
         return
     name, train = found.name, found.rows.train

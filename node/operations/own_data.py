@@ -25,10 +25,13 @@ class OwnData:
     derived: Derivation | None = None
 
 
-def fitting_data(home: Home, order: Draft) -> Iterator[OwnData]:
-    """The datasets with rows for a draft on tables. A view is derived in memory, as the schema is not stored yet."""
+def fitting_data(home: Home, order: Draft, preferred: str = "") -> Iterator[OwnData]:
+    """The datasets with rows for a draft on tables; first the `preferred` one, or the one with the task's name.
+
+    A view is derived in memory, as the schema may not be stored yet.
+    """
     store = DatasetStore.of(home)
-    for name in store.names():
+    for name in sorted(store.names(), key=lambda name: name != (preferred or order.body.specification.name)):
         with suppress(DatasetError):
             known = summary(path := store.path(name))
             if known.is_table:

@@ -28,8 +28,8 @@ JOINT = (
 )
 
 
-def trial_notes(home: Home, order: Draft) -> Iterator[str]:
-    """The analyses of a draft that the disclosure checks would or might stop, judged by the first dataset that fits."""
+def trial_notes(home: Home, order: Draft, dataset: str = "") -> Iterator[str]:
+    """The analyses of a draft that the disclosure checks would or might stop, judged by the requester's dataset."""
     profile = profile_of(order.body)
     if profile.has_model or not profile.needs_exact_consent or not order.schema:
         return
@@ -39,7 +39,7 @@ def trial_notes(home: Home, order: Draft) -> Iterator[str]:
         return
     overlaps = Overlaps([member.task for member in member_tasks(task)])
     yield from [JOINT] * overlaps.is_joint
-    if (own := next(fitting_data(home, order), None)) is None:
+    if (own := next(fitting_data(home, order, dataset), None)) is None:
         yield NO_DATASET
         return
     try:

@@ -3,6 +3,7 @@
 from typing import NotRequired
 
 from bflnode.node.api import chain_types, learning_types
+from bflnode.node.api._dataset_choice import ChoiceFacts
 from bflnode.node.api.record_text import chain_facts
 from bflnode.node.formatting import class_list, fact_lines, plain_tokens, printable, short, size_text, tokens_text
 
@@ -40,6 +41,8 @@ class Plan(learning_types.Publishing):
     files_bytes: int
     edition: int
     privacy: str
+    dataset_choice: NotRequired[ChoiceFacts]
+    """The requester's own dataset, if others fit too."""
     method: NotRequired[str]
     training: NotRequired[str]
     """The resolved training settings; empty if sites take no gradient steps."""

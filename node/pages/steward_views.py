@@ -10,6 +10,7 @@ from typing import Any
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import format_record
 from bflnode.fl.data.samples import DatasetError
+from bflnode.node.api._dataset_choice import choice_text
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import ENDED, OPEN, Result, Task, TaskLine
 from bflnode.node.api.methods import Questions
@@ -24,6 +25,7 @@ from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner.overview import budget_json
 from bflnode.node.privacy.owner.report import policy_json, signed_report
 from bflnode.node.reports.analysis_files import result_files
+from bflnode.node.state._dataset_choices import recorded_choice
 from bflnode.node.state.decision_file import DecisionFile
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.stewardship import decisions
@@ -88,6 +90,7 @@ class StewardViews:
             "is_founding": task is not None and task.is_founding,
             "has_ended": found["status"] in ENDED,
             "review": None,
+            "dataset_choice": choice_text(choice) if (choice := recorded_choice(gate.ledger, found["id"])) else "",
             "objections": own_objections(self._home, found["id"]),
             "analysis": None if found["has_model"] else _maybe(lambda: self._reader.analysis(found["id"])),
             "result": _maybe(lambda: self._reader.result(found["id"])) if found["has_model"] else None,

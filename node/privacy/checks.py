@@ -58,6 +58,7 @@ def check_policy(release: Release) -> None:
             check(release)
         return
     _not_rejected(release)
+    _not_overruled(release)
     _allowed_requester(release)
     _supported_terms(release)
     _label_report(release)
@@ -70,6 +71,16 @@ def _not_rejected(release: Release) -> None:
     is_owners = entry.approval is Approval.MANUAL or entry.event is Event.COUNT  # a count precedes a registration
     if not is_owners and release.store.ledger.decision(release.task.key) is Event.REJECTED:
         raise PolicyError("the owner has rejected it; `bflnode task approve` reverses that")
+
+
+def _not_overruled(release: Release) -> None:
+    """The owner may approve another dataset while the node prepares its automatic registration."""
+    entry = release.entry
+    if (entry.event, entry.approval) != (Event.REGISTRATION, Approval.AUTOMATIC):
+        return
+    binding = release.store.ledger.binding(release.task.key)
+    if binding is not None and binding.approval is Approval.MANUAL and binding.dataset != entry.dataset:
+        raise PolicyError(f"the owner has just chosen dataset {binding.dataset} for it: trying again")
 
 
 def _allowed_requester(release: Release) -> None:

@@ -22,6 +22,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.class_rates import SITE
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.fl.train.interpolation import MEMORY
+from bflnode.node.api import _dataset_choice
 from bflnode.node.api.learning_types import Memory, Model, ModelLine
 from bflnode.node.api.site_model_text import (
     NEW_SPLIT_WARNING,
@@ -52,6 +53,7 @@ from bflnode.node.privacy.outputs.lost_records import unscored_reason
 from bflnode.node.privacy.outputs.personal_models import personal_memory
 from bflnode.node.privacy.outputs.postponement import is_postponed
 from bflnode.node.privacy.outputs.step_counts import with_steps
+from bflnode.node.state._dataset_choices import recorded_choice
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.results import result_cautions
 from bflnode.node.state.served_task import has_stopped_training, was_cancelled
@@ -352,6 +354,10 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         site["warnings"].append(site["label_warning"])
     if has_new_split and scores.models:
         site["warnings"].append(NEW_SPLIT_WARNING)
+    if files.dataset and (choice := recorded_choice(store.ledger, task.id.hex(), files.dataset)):
+        site["dataset_choice"] = choice
+        if choice["reason"] == _dataset_choice.FIRST_ALLOWED:
+            site["warnings"].append(_dataset_choice.choice_text(choice))
     return {**found, "cautions": [*found["cautions"], *site["cautions"]], "site": site}
 
 

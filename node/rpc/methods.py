@@ -195,6 +195,7 @@ class RpcMethods:
             local = self._tasks_with_local_reasons() if answer.get("pending_tasks") else set()
             for pending in answer.get("pending_tasks", ()):
                 pending["obstacle"] = LOCAL_REASON if pending["task"] in local else pending["obstacle"]
+                pending.pop("dataset_choice", None)
         if method == "status" and answer["accuracy"]:
             return {**answer, "accuracy": next(iter(await self._shareable([answer["accuracy"]])), None)}
         return answer

@@ -10,6 +10,7 @@ from bflnode.consensus.chain.transaction import TaskAbstain
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.frozen_names import consent_text, declared_names
 from bflnode.fl.recipes.in_process import defined_names
+from bflnode.node.api._dataset_choice import TASK_NAME
 from bflnode.node.api.chain_types import PendingTask
 from bflnode.node.api.methods import Questions
 from bflnode.node.config.home import Home
@@ -27,6 +28,7 @@ from bflnode.node.privacy.disclosure.differencing import EmptyCellsError
 from bflnode.node.privacy.disclosure.exact import other_analyses
 from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS, OTHER_SITES, RISKS, SMALL_FILTER
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.owner._binding import DatasetChoice, SeveralDatasetsError, choose_dataset, require_usable
 from bflnode.node.privacy.owner.enrolment import (
     Consent,
     approval_entry,
@@ -36,7 +38,6 @@ from bflnode.node.privacy.owner.enrolment import (
     register_command,
     reject,
     require_built,
-    usable_datasets,
 )
 from bflnode.node.privacy.owner.overview import offer
 from bflnode.node.privacy.owner.query import task_query
@@ -59,7 +60,7 @@ _OTHER_DATASET = ", or name another dataset with --data"
 
 @dataclass(frozen=True, slots=True)
 class Choices:
-    """The owner's choices in an approval. Without a dataset, it is the task's bound or only usable one."""
+    """The owner's choices in an approval. Without a dataset, `choose_dataset` decides."""
 
     dataset: str = ""
     consent: Consent = Consent.NONE
@@ -102,7 +103,8 @@ class PreparedApproval:
             self.check()
             require_built(self.gate, self.task, self.entry.dataset)
         with self._listing_risks():
-            approve(self.gate, self.context, self.task, self.entry.dataset, consent, named=named, reviewed=reviewed)
+            name, note = self.entry.dataset, self.entry.note
+            approve(self.gate, self.context, self.task, name, consent, named=named, reviewed=reviewed, note=note)
 
     def next_step(self, when: str) -> str:
         """The result of `descriptions.next_step`, or the sites that the node is going to wait for."""
@@ -148,15 +150,18 @@ def prepare_approval(gate: Gate, context: Context, task: TaskView, choices: Choi
     """Choose the dataset, and compute the cost and the query of an approval. Records nothing."""
     require_room(context, task, choices, bound_dataset(gate.store.home, task.key))
     choices = _with_empty_cells(gate, context, task, choices)
-    name = _chosen_dataset(gate, context, task, choices)
+    choice = _chosen_dataset(gate, context, task, choices)
+    name = choice.dataset
     try:
         risks = task_risks(gate, context, task, name)
     except PolicyError:
         risks = []  # `check` and `record` give the reason
     else:
         _require_known(choices, risks)
-    entry = approval_entry(gate, context, task, name, choices.consent, named=choices.named)
+    entry = replace(approval_entry(gate, context, task, name, choices.consent, named=choices.named), note=choice.note)
     answer = offer(gate, context, task, name)
+    if choice.others:
+        answer["dataset_choice"] = choice.facts
     if query := task_query(gate, context, task, name, choices.consent, named=choices.named):
         answer["query"] = query
         query["refusal"] = ""  # the gate decides, with the owner's overrides
@@ -263,7 +268,7 @@ def _with_empty_cells(gate: Gate, context: Context, task: TaskView, choices: Cho
     if choices.consent or not task.profile.counts_in_pins:
         return choices
     covered: dict[str, Consent] = {}
-    for name in candidates(gate, context, task):
+    for name in (fitting := candidates(gate, context, task)):
         try:
             gate.check(context, task, approval_entry(gate, context, task, name))
             covered[name] = Consent.NONE
@@ -271,31 +276,24 @@ def _with_empty_cells(gate: Gate, context: Context, task: TaskView, choices: Cho
             covered[name] = Consent.EXACT
         except PolicyError:
             continue
-    binding = gate.ledger.binding(task.key)
-    only = next(iter(covered)) if len(covered) == 1 else ""
-    name = choices.dataset or (binding.dataset if binding else only)
-    return replace(choices, dataset=name, consent=Consent.EXACT) if covered.get(name) else choices
+    found = {name: "" if name in covered else "refused" for name in fitting}
+    choice = choose_dataset(gate, context, task, choices.dataset, found=found)
+    is_covered = not choice.options and covered.get(choice.dataset)
+    return replace(choices, dataset=choice.dataset, consent=Consent.EXACT) if is_covered else choices
 
 
-def _chosen_dataset(gate: Gate, context: Context, task: TaskView, choices: Choices) -> str:
-    """The named or bound dataset, or else the only one that the task can use."""
-    binding = gate.ledger.binding(task.key)
-    if name := choices.dataset or (binding.dataset if binding else ""):
-        if name not in gate.store.names():
-            raise PolicyError(f"there is no dataset {name!r}: `bflnode data list` shows them")
-        return name
-    if task.takes_part and len(gate.store.names()) > 1:
+def _chosen_dataset(gate: Gate, context: Context, task: TaskView, choices: Choices) -> DatasetChoice:
+    """The result of `choose_dataset`, unless only the order of the datasets would decide."""
+    found = {} if choices.dataset else candidates(gate, context, task, choices.consent, named=choices.named)
+    choice = choose_dataset(gate, context, task, choices.dataset, found=found)
+    if task.takes_part and not choice.is_fixed and len(gate.store.names()) > 1:
         known = ", ".join(gate.store.names())
         raise PolicyError(f"this node is registered for the task: give its dataset with --data NAME, one of {known}")
-    try:
-        names = usable_datasets(gate, context, task, choices.consent, named=choices.named)
-    except PolicyError:
-        if len(names := list(candidates(gate, context, task))) == 1:
-            _refuse_with_risks(gate, context, task, replace(choices, dataset=names[0]))
-        raise
-    if len(names) > 1:
-        raise PolicyError(f"the datasets {', '.join(names)} all fit the task: choose one with --data NAME")
-    return names[0]
+    if choice.refusal and choice.dataset in found and (len(found) == 1 or choice.reason == TASK_NAME):
+        _refuse_with_risks(gate, context, task, replace(choices, dataset=choice.dataset))
+    if choice.options:
+        raise SeveralDatasetsError(choice.options)
+    return require_usable(gate, context, task, choice, choices.consent, named=choices.named)
 
 
 def _refuse_with_risks(gate: Gate, context: Context, task: TaskView, choices: Choices) -> None:

@@ -13,6 +13,7 @@ from bflnode.node.privacy.disclosure.consent import needed_consents
 from bflnode.node.privacy.disclosure.exact import other_analyses
 from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS, OTHER_SITES
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.owner._binding import choose_dataset
 from bflnode.node.privacy.owner.enrolment import Consent, approval_entry, candidates, usable_datasets
 from bflnode.node.privacy.owner.risk_list import EXACT as EXACT
 from bflnode.node.privacy.owner.risk_list import Risk as Risk
@@ -53,17 +54,16 @@ class TaskReview:
 
 
 def review_task(gate: Gate, context: Context, task: TaskView, dataset: str = "") -> TaskReview:
-    """Review an open task for a dataset: by default the bound one, or else the first that it may use."""
+    """Review an open task for a dataset: by default that of `choose_dataset`."""
     review = TaskReview(task.key)
     try:
         named = tuple(needed_consents(gate.store, task))
         consent = Consent.EXACT if task.profile.needs_exact_consent else Consent.NONE
-        found, binding = candidates(gate, context, task, consent, named=named), gate.ledger.binding(task.key)
-        if not found:
+        found = candidates(gate, context, task, consent, named=named)
+        choice = choose_dataset(gate, context, task, found=found)
+        if not choice.dataset:
             usable_datasets(gate, context, task, consent, named=named)  # raises with the next step
-        if dataset not in found:
-            is_bound = binding is not None and binding.dataset in found
-            dataset = binding.dataset if binding and is_bound else min(found, key=lambda name: bool(found[name]))
+        dataset = dataset if dataset in found else choice.dataset
         review = replace(review, dataset=dataset, datasets=tuple(found))
         plain = prepare_approval(gate, context, task, Choices(dataset, consent, named))
         review = replace(review, offer=plain.offer)

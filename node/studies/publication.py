@@ -19,6 +19,7 @@ from bflnode.node.api.learning_types import Task, TaskLine
 from bflnode.node.config.home import Home
 from bflnode.node.config.toml_file import first_fault
 from bflnode.node.formatting import moment, tokens_text
+from bflnode.node.operations._own_dataset import DataRequest, OwnDataset, other_binding_text, review_dataset
 from bflnode.node.operations.drafting import draft_task
 from bflnode.node.operations.plan_trial import trial_notes
 from bflnode.node.operations.publishing import publish_draft, require_publishable
@@ -26,6 +27,7 @@ from bflnode.node.operations.quote import Plan, plan_text
 from bflnode.node.operations.review import has_settings_of, review_draft
 from bflnode.node.privacy.disclosure.on_chain import chain_notice
 from bflnode.node.queries.reader import Reader, open_reader
+from bflnode.node.state.unconfirmed import IsAttempt
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.recipe_task import RecipeSite
@@ -87,6 +89,8 @@ class Request:
     """The caller's part of the settings; by default those of the analyses."""
     resolved: Mapping[str, str] = field(default_factory=dict, kw_only=True)
     """Settings in which a task's id replaces its name for drafting. The request's identity keeps the name."""
+    _table: str = field(default="", kw_only=True)
+    """The registered table after which the study is named, if the home has other datasets too."""
 
     _REPEATING = "To run the same analyses again"
 
@@ -95,10 +99,12 @@ class Request:
         order = self._draft()
         with translated(), open_reader(self.home) as reader:
             plan, earlier = review_draft(reader, self.home, order), self._earlier_task(reader, order)
+            own = OwnDataset() if earlier else self._own_dataset(reader, order)
+        own.amend(plan)
         if earlier is not None:
             return Quote(plan["name"], 0.0, "", AnalysisTask(self.home, earlier, self.report), plan)
         with translated():
-            plan["notes"] += trial_notes(self.home, order)
+            plan["notes"] += trial_notes(self.home, order, own.dataset)
         return Quote(plan["name"], plan["cost"] / TOKEN, plan["obstacle"], None, plan)
 
     def publish(self) -> AnalysisTask:
@@ -117,6 +123,14 @@ class Request:
             else:
                 self._report_reuse(reader, found, order)
         return found
+
+    def _own_dataset(self, reader: Reader, order: Draft, is_attempt: IsAttempt | None = None) -> OwnDataset:
+        named = self.call.data if self.call is not None else ""
+        is_approving = self.sites is not None and self.sites._approves_tasks
+        if is_approving and not named:  # its sites choose and report when they approve
+            return OwnDataset()
+        request = DataRequest(named or self._table, is_approving, accepted=None, is_optional=not named)
+        return review_dataset(reader, self.home, order, request, is_attempt)
 
     def _repetition(self, order: Draft) -> Repetition:
         return Repetition(self.home, self.call or self._analysis_call(order), order)
@@ -146,6 +160,8 @@ class Request:
         )
         for warning in filter(None, (repetition.weights_warning(found), self._difference(found, order))):
             self.report(warning)
+        if self.call is not None and (text := other_binding_text(self.home, found["id"], self.call.data)):
+            self.report(f"Warning: {text}.")
 
     def _difference(self, found: Task, order: Draft) -> str:
         """A warning if a reused task has other settings than the draft; otherwise empty."""
@@ -158,6 +174,12 @@ class Request:
         is_attempt = partial(self._is_attempt, reader, order, repetition)
         plan = review_draft(reader, self.home, order, is_attempt)
         require_publishable(reader, self.home, order, plan, is_attempt)
+        own = self._own_dataset(reader, order, is_attempt)
+        if own.obstacle:
+            raise SettingsError(own.obstacle)
+        for note in own.notes:
+            self.report(note)
+        record = own.recording(self.home, repetition.record_attempt)
         for note in plan["notes"]:
             if note.startswith("Warning") or note in order.warnings:
                 self.report(note)
@@ -166,9 +188,7 @@ class Request:
         if self.sites is not None:
             self.sites.prepare(order, self.recipe_site.readable if self.recipe_site else ())
         try:
-            sent = publish_draft(
-                reader, self.home, order, notify=self.report, is_attempt=is_attempt, record=repetition.record_attempt
-            )
+            sent = publish_draft(reader, self.home, order, notify=self.report, is_attempt=is_attempt, record=record)
         except KeyboardInterrupt:
             self.report("Interrupted. The task may have been published: repeat the call, which does not pay twice.")
             raise

@@ -30,6 +30,9 @@ class Sites:
     baseline_switch = BASELINE_SETTING
     """How the user turns local-only baselines off."""
 
+    _approves_tasks = False
+    """Whether `approve` makes the sites take part."""
+
     def __init__(self, home: Home, report: Report) -> None:
         self.home, self._report = home, report
         self.returned_tasks: set[str] = set()

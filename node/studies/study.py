@@ -106,7 +106,8 @@ class Plan(_Analyses["Plan"]):
         (first, *others), study = self._analyses, self._study
         analyses = {"analyses": self._analyses} if others or "name" in first else first
         table = {**self._settings, **analyses, "schema": study.dictionary, "name": self._name or study.name}
-        return Request(study.node.home, table, study.node.report, is_named=bool(self._name), sites=study.node.sites)
+        node, registered = study.node, study._table
+        return Request(node.home, table, node.report, is_named=bool(self._name), sites=node.sites, _table=registered)
 
     def __repr__(self) -> str:
         lines = (", ".join(f"{key}={value!r}" for key, value in one.items()) for one in self._analyses)
@@ -121,6 +122,9 @@ class Study(_Analyses[AnalysisTask]):
 
     def __init__(self, node: "Node", name: str, dictionary: Schema, settings: Mapping[str, Any]) -> None:
         self.node, self.name, self.dictionary = node, name, dictionary
+        with translated():
+            store = DatasetStore.of(node.home)
+            self._table = name if store.names()[1:] and name in store.table_names() else ""
         self._settings = {"reward": DEFAULT_REWARD, **node.sites.defaults, **_task_settings(settings)}
 
     def plan(self, name: str = "", **settings: Any) -> Plan:
@@ -150,7 +154,8 @@ class Node:
         Args:
             model: a built-in architecture such as "cnn", your `torch.nn.Module` class, or a function that builds the
                 module. By default, the settings or the dataset choose a built-in one.
-            data: this home's dataset that gives the input shape and the classes; needed if there are several.
+            data: this home's dataset that gives the input shape and the classes, and that this site trains on. In a
+                testnet, every site that has a dataset of this name trains on it.
             settings: keys of a task file, such as `rounds`, `outcome` or `recipe`; `epochs`, `batch_size` and
                 `learning_rate`; and for your own model, a recipe's `load_data`, `loss`, `collate`, `step`,
                 `optimiser`, `evaluate`, `head` and `input_shape`. `train` is your own training loop: a function of
@@ -220,7 +225,7 @@ class Node:
         """A study. Nothing is published yet.
 
         Args:
-            name: begins the default names of its tasks.
+            name: begins the default names of its tasks. If a registered table has this name, this site uses it.
             dictionary: the file of a data dictionary or a schema, or its content. By default, the dictionary of this
                 home's registered table: of the one called `name`, or else of the only one.
             settings: keys of a task file for all its tasks, such as `reward`, `participants` or `epsilon`.

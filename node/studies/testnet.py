@@ -52,10 +52,13 @@ class _AllSites(Sites):
     """The owner of a testnet acts for every site. Tasks and results refer to this object, which keeps the testnet."""
 
     baseline_switch = 'give start_testnet() config={"training": {"control": False}}'
+    _approves_tasks = True
 
     def __init__(self, testnet: folder.Testnet, report: Report, stack: ExitStack, scratch: ExitStack) -> None:
         super().__init__(testnet.homes[0], report)
         self.testnet = testnet
+        self.dataset = ""
+        """The `data` of the call of `train` that is under way."""
         self.stop = stack.close
         scratch.push(stack)
         weakref.finalize(self, scratch.close)
@@ -75,7 +78,8 @@ class _AllSites(Sites):
                 "out, or use `bflnode testnet run`"
             )
         if order.settings is not None and order.settings.needs_code_approval:
-            approve_code(self.testnet, expanded(order.settings.recipe), readable)
+            preferred = self.dataset, order.body.specification.name
+            approve_code(self.testnet, expanded(order.settings.recipe), readable, preferred)
             if self.home.load_testnet_seed() and order.model.manifest.module is None:
                 self._report("`seed` does not apply to a recipe's own training loop, which may draw privacy noise.")
         for home in self.testnet.homes:  # an approval reads these, possibly before the node has fetched them
@@ -88,7 +92,7 @@ class _AllSites(Sites):
                 continue
             try:
                 with translated():
-                    approve_task(home, task.id, self._report)
+                    approve_task(home, task.id, self._report, self.dataset)
             except StudyError as error:
                 task.cancel()
                 raise StudyError(f"task {task.name} was cancelled, because {name} cannot take part: {error}") from None
@@ -120,7 +124,12 @@ class Testnet(Node):
 
     def train(self, model: str | Callable[[], Any] | None = None, *, data: str = "", **settings: Any) -> TrainingTask:
         """As `Node.train`. Any `DataLoader`s of the sites give the defaults of `batch_size` and `collate`."""
-        return super().train(model, data=data, **settings | self._loaders.task_settings(model, settings, self.report))
+        settings |= self._loaders.task_settings(model, settings, self.report)
+        self._all_sites.dataset = data
+        try:
+            return super().train(model, data=data, **settings)
+        finally:
+            self._all_sites.dataset = ""
 
     def close(self) -> None:
         """Stop all nodes. Results stay readable, so their baselines finish first, unless you interrupt that."""

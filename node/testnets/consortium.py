@@ -30,6 +30,7 @@ from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.stewardship.approvals import Choices, load_gate, prepare_approval
 from bflnode.node.tasks.recipe_task import recipe_errors
 
+from ._dataset_choice import recipe_dataset, settle_dataset
 from .folder import Testnet, TestnetOptions, free_ports, nothing_half_made, save_testnet, warn_of_memory
 from .homes import local_parameters, node_settings, peer_address, share_names
 from .processes import TestnetError, poll
@@ -116,16 +117,19 @@ def _genesis(testnet: Testnet, seed: int | None) -> Genesis:
     )
 
 
-def approve_code(testnet: Testnet, folder: Path, readable: tuple[Path, ...] = ()) -> None:
-    """Approve a recipe at every site, for training and for validation; raises `OrderError`."""
+def approve_code(
+    testnet: Testnet, folder: Path, readable: tuple[Path, ...] = (), datasets: tuple[str, ...] = ()
+) -> None:
+    """Approve a recipe at every site, for validation and for its `recipe_dataset`; raises `OrderError`."""
     for index, home in enumerate(testnet.homes):
         place = {"partition-id": index, "num-partitions": len(testnet.nodes)}
         with recipe_errors(f"{home.root.name}: "):
-            RecipeStore(home).add(folder, [FIRST], validates=True, node_config=place, readable=readable)
+            name = recipe_dataset(home, *datasets)
+            RecipeStore(home).add(folder, [name], validates=True, node_config=place, readable=readable)
 
 
-def approve_task(home: Home, identifier: str, notify: Notify) -> None:
-    """Approve a task with all its risks, unless the site has decided on it.
+def approve_task(home: Home, identifier: str, notify: Notify, dataset: str = "") -> None:
+    """Approve a task with all its risks, unless the site has decided on it. `dataset` is as in `settle_dataset`.
 
     Raises:
         DatasetError, HomeError: the site's dataset does not fit, or its policy refuses the task.
@@ -138,9 +142,10 @@ def approve_task(home: Home, identifier: str, notify: Notify) -> None:
     task = context.task(identifier)
     if task is None or not task.is_open or gate.ledger.decision(identifier) is not None:
         return
-    risks = [risk for risk in task_risks(gate, context, task, FIRST) if risk.is_required]
+    name = settle_dataset(gate, context, task, dataset, notify)
+    risks = [risk for risk in task_risks(gate, context, task, name) if risk.is_required]
     consent = Consent.EXACT if task.profile.needs_exact_consent else Consent.NONE
     named = tuple(risk.name for risk in risks if risk.name != EXACT)
-    prepare_approval(gate, context, task, Choices(FIRST, consent, named)).record()
+    prepare_approval(gate, context, task, Choices("", consent, named)).record()
     if named:
         notify(f"{home.root.name} accepted risks that a real site may refuse: {', '.join(named)}")

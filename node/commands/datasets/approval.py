@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.api._dataset_choice import choice_text
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import (
     CommandError,
@@ -26,6 +27,7 @@ from bflnode.node.stewardship.descriptions import next_step as next_step
 from bflnode.node.stewardship.query_report import queries_of, query_facts, risk_facts
 from bflnode.node.wait_notices import long_step
 
+from ._dataset_question import ask_dataset
 from .data_inheritance import has_terminal
 
 if TYPE_CHECKING:
@@ -82,7 +84,14 @@ def task_pending(home: "Home", as_json: bool) -> None:
     ),
 )
 @click.argument("reference", metavar="TASK")
-@click.option("--data", "name", default="", metavar="NAME", help="The dataset to use; needed if several are usable.")
+@click.option(
+    "--data",
+    "name",
+    default="",
+    metavar="NAME",
+    help="The dataset to use. Default: the one named at publication, a fitting one with the task's name, or the only "
+    "usable one. If there are several, a terminal asks.",
+)
 @click.option(
     "--exact",
     is_flag=True,
@@ -130,6 +139,7 @@ def task_approve(
     from bflnode.node.privacy.disclosure.consent import FEW_TEST_SAMPLES, METRICS_CONSENTS, needed_consents
     from bflnode.node.privacy.disclosure.on_chain import chain_facts
     from bflnode.node.privacy.disclosure.risks import CHANGED_DATA, REPEATED_QUERY, SMALL_FILTER
+    from bflnode.node.privacy.owner._binding import SeveralDatasetsError
     from bflnode.node.privacy.owner.enrolment import Consent, check_base_model
     from bflnode.node.privacy.owner.query import risk_json
     from bflnode.node.privacy.preparation import manifest_model
@@ -153,7 +163,12 @@ def task_approve(
             raise CommandError(f"task {printable(task.specification.name)} pools no metrics: omit --share-metrics")
         allow = tuple(dict.fromkeys((*allow, *shared)))
     with refusals(f"cannot approve task {task.specification.name}"):
-        prepared = prepare_approval(gate, context, task, Choices(dataset_name(home, name), consent, allow))
+        try:
+            prepared = prepare_approval(gate, context, task, Choices(dataset_name(home, name), consent, allow))
+        except SeveralDatasetsError as several:
+            if yes or as_json or not has_terminal():
+                raise
+            prepared = prepare_approval(gate, context, task, Choices(ask_dataset(several.names), consent, allow))
         answer = prepared.offer
         if task.profile.needs_code_approval and not task.takes_part and manifest_model(home, task) is not None:
             prepared.check()
@@ -176,6 +191,7 @@ def task_approve(
     risks = list(map(risk_json, prepared.risks))
     lines = [
         ("approved", offer),
+        *_choice_facts(answer),
         *(query_facts({**query, "risks": [], "consents": {}}) if query else ()),
         *warnings,
         *kept,
@@ -295,6 +311,8 @@ def pending_facts(home: "Home", status: "chain_types.Status") -> list[tuple[str,
     lines: list[tuple[str, object]] = []
     for one in status["pending_tasks"]:
         lines += [("pending", offer_text(home, one)), *(query_facts(one["query"], "  ") if "query" in one else ())]
+        if choice := one.get("dataset_choice"):
+            lines.append(("  also fitting", f"{', '.join(choice['others'])}: choose with --data NAME"))
         lines += [("  warning", warning) for warning in one.get("warnings", ())]
         lines += chain_facts(one.get("on_chain"), "  ")
     return [*lines, ("", "decide with `bflnode task approve ID` or `bflnode task reject ID`")]
@@ -342,6 +360,10 @@ def approval_facts(answer: dict[str, Any]) -> list[tuple[str, str]]:
     from bflnode.node.privacy.guarantee import APPROVALS, limit_text
 
     return [("approval", APPROVALS[answer["approval"]]), ("limit", limit_text(answer["limit"], answer["limit_delta"]))]
+
+
+def _choice_facts(offer: "chain_types.PendingTask") -> list[tuple[str, str]]:
+    return [("dataset", choice_text(offer["dataset_choice"]))] if "dataset_choice" in offer else []
 
 
 def _send(home: "Home", body: "Body") -> None:

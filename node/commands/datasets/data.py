@@ -53,8 +53,8 @@ if TYPE_CHECKING:
 def data(context: click.Context, home: "Home", as_json: bool) -> None:
     """Manage this node's datasets and their privacy policies.
 
-    Without a subcommand, lists the datasets. Unless you choose a dataset for a task, the node uses the first one that
-    fits the task and whose policy allows it.
+    Without a subcommand, lists the datasets. A task uses the dataset that you name for it with --data, or else a
+    fitting one with the task's name, or else the first that fits and whose policy allows it.
     """
     if context.invoked_subcommand is None:
         _list_data(home, as_json)

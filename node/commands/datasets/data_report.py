@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.api._dataset_choice import choice_text
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import (
     VERIFICATION_FAILED,
@@ -131,6 +132,11 @@ def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool
         for use in report["uses"]
         if use.get("cohort")
     ]
+    choices = [
+        ("dataset choice", f"task {short(use['task'])}: {choice_text(use['dataset_choice'])}")
+        for use in report["uses"]
+        if "dataset_choice" in use
+    ]
     recovered: dict[str, list[str]] = {}
     for use in report["uses"]:
         if note := use.get("recovery_note"):
@@ -144,7 +150,7 @@ def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool
         for one in report.get("actions", ())
         if one["actor"]
     ]
-    facts([*notes, *cohorts, *changes, *found, ("signature", document["signature"]), ("", remark)])
+    facts([*choices, *notes, *cohorts, *changes, *found, ("signature", document["signature"]), ("", remark)])
 
 
 def _change_text(change: dict[str, Any]) -> str:

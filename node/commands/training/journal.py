@@ -1,12 +1,15 @@
 """The command `journal`: this node's metrics by learning round."""
 
 import math
+from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from bflnode.node.api._dataset_choice import ChoiceFacts, choice_text
 from bflnode.node.api.comparison_text import score, steps_text, verdict_text, worth
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.named_metrics import (
@@ -30,6 +33,7 @@ from bflnode.node.commands.console.options import (
     full_option,
     reading,
     reading_options,
+    rpc_url,
 )
 from bflnode.node.commands.console.output import emit, paragraph, table
 from bflnode.node.formatting import percent, short
@@ -97,7 +101,12 @@ def journal(
     if only and not answer and not as_json:
         paragraph(f"this node has no learning round of task {titles[only]} to show")
         return
-    emit(answer, as_json, partial(_render_journal if is_full else _render_summary, titles=titles, verdicts=verdicts))
+    choices = _dataset_choices(home, by_task if is_full or as_json else _summarised(answer) or list(by_task)[-1:])
+    render = partial(_render_journal if is_full else _render_summary, answer, titles, verdicts)
+    entries = [{**one, "dataset_choice": choices[one["task"]]} if one["task"] in choices else one for one in answer]
+    emit(entries, as_json, lambda _: render())
+    for task, choice in () if as_json else choices.items():
+        paragraph(f"task {titles[task]}: {choice_text(choice)}")
     if served is not None:
         site = served.get("site")
         kind = site["served"] if site and (site["status"] != "none" or serves_last_model(served)) else SHARED
@@ -106,6 +115,19 @@ def journal(
         print_next_step(site)
     elif served is not None:
         paragraph(with_home("Next step: see its scores with `bflnode model`."))
+
+
+def _dataset_choices(home: "Home", tasks: Iterable[str]) -> dict[str, ChoiceFacts]:
+    """The choices among several datasets, by task. A node at --rpc has another ledger than this home."""
+    from bflnode.node.config.home import HomeError
+    from bflnode.node.state._dataset_choices import recorded_choice
+    from bflnode.node.state.privacy_ledger import Ledger
+
+    if rpc_url() is None:
+        with suppress(HomeError):  # `status` reports a damaged ledger
+            ledger = Ledger(home.privacy_ledger)
+            return {task: choice for task in tasks if (choice := recorded_choice(ledger, task))}
+    return {}
 
 
 def _current_model(reader: "Reader", task: str) -> "learning_types.Model | None":

@@ -46,6 +46,8 @@ if TYPE_CHECKING:
     from bflnode.consensus.codec.types import Hash
     from bflnode.node.api import chain_types, learning_types
     from bflnode.node.config.home import Home
+    from bflnode.node.operations._own_dataset import OwnDataset
+    from bflnode.node.privacy.owner._binding import DatasetChoice
     from bflnode.node.queries.reader import Reader
     from bflnode.node.studies.repeats.matching import Repetition
     from bflnode.node.tasks.publish import Draft
@@ -204,7 +206,8 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
     "dataset",
     default="",
     metavar="NAME",
-    help="Dataset for --approve and for the default dictionary; needed if this node has several.",
+    help="The dataset that this node uses for the task, and whose dictionary is the default. Default: a fitting "
+    "dataset with the task's name, or the only one that fits. If several fit, a terminal asks.",
 )
 @new_option
 @sending_options
@@ -223,12 +226,14 @@ def task_publish(
     If the file names a recipe's folder, this command runs that code to build the initial model, also with --dry-run.
     """
     from bflnode.node.commands.console.task_report import render_plan
+    from bflnode.node.operations._own_dataset import review_dataset
     from bflnode.node.operations.publishing import require_publishable
     from bflnode.node.operations.quote import unprotected_text
     from bflnode.node.operations.review import review_draft
     from bflnode.node.privacy.disclosure.on_chain import chain_notice
     from bflnode.node.studies.repeats.matching import Repetition
 
+    from ._data_request import data_request
     from .publish_settings import file_table, publish_call, publish_settings
 
     if as_json and not (yes or dry_run):
@@ -244,11 +249,14 @@ def task_publish(
     is_attempt = (lambda _: False) if is_new else repetition.is_attempt
     with reading(home) as reader:
         plan = review_draft(reader, home, order, is_attempt)
+        request = data_request(approval, is_approving=options["approve"], may_ask=not (yes or dry_run or as_json))
+        own = review_dataset(reader, home, order, request, is_attempt)
+        own.amend(plan)
         if dry_run:
             from bflnode.node.operations.outlook import outlook_notes
             from bflnode.node.operations.plan_trial import trial_notes
 
-            plan["notes"] += [*outlook_notes(home, order), *trial_notes(home, order)]
+            plan["notes"] += [*outlook_notes(home, order, own.dataset), *trial_notes(home, order, own.dataset)]
             emit(plan, as_json, render_plan)
             return
         require_publishable(reader, home, order, plan, is_attempt)
@@ -261,9 +269,10 @@ def task_publish(
             for line in (*unprotected, *chain_notice(plan["on_chain"]), *plan["notes"]):
                 click.echo(line, err=True)
             click.echo(plan["start"], err=True)
-        answer = _publish(reader, home, order, repetition, wait=wait, is_new=is_new)
+        answer = _publish(reader, home, order, repetition, own=own, wait=wait, is_new=is_new)
     answer |= {"start": plan["start"], "on_chain": plan["on_chain"]}
     answer |= {"notes": plan["notes"]} if plan["notes"] else {}
+    answer |= {"dataset_choice": own.facts} if own.facts else {}
     if options["approve"]:
         _emit_and_approve(answer, home, as_json, yes=yes, **approval)
     else:
@@ -271,7 +280,14 @@ def task_publish(
 
 
 def _publish(
-    reader: "Reader", home: "Home", order: "Draft", repetition: "Repetition", *, wait: bool, is_new: bool
+    reader: "Reader",
+    home: "Home",
+    order: "Draft",
+    repetition: "Repetition",
+    *,
+    own: "OwnDataset",
+    wait: bool,
+    is_new: bool,
 ) -> dict[str, Any]:
     """Pay or resume, and wait for the validators. An interrupt of that wait leaves the payment unconfirmed."""
     from bflnode.node.operations.publishing import publish_draft, wait_for_acceptance
@@ -291,7 +307,7 @@ def _publish(
         wait_s=wait_seconds(wait),
         notify=notify,
         is_attempt=repetition.is_attempt,
-        record=repetition.record_attempt,
+        record=own.recording(home, repetition.record_attempt),
         follow=follow if wait else None,
         is_new=is_new,
     )
@@ -410,7 +426,8 @@ def task_cancel(reference: str, wait: bool, home: "Home", as_json: bool) -> None
     "name",
     default="",
     metavar="NAME",
-    help="Dataset to train on; default: the dataset already bound to the task, or else the first usable one.",
+    help="Dataset to train on. Default: the task's bound dataset, a fitting one with its name, or the first usable "
+    "one. If several are usable, a terminal asks.",
 )
 @sending_options
 @command_errors()
@@ -430,20 +447,30 @@ def task_register(reference: str, name: str, wait: bool, home: "Home", as_json: 
             advice = f": to change its dataset, run `bflnode task leave {short(found['id'])}` first"
             is_changeable = bool(name) and not found.get("cohort")
             raise CommandError(f"this node already takes part in task {found['name']}{advice * is_changeable}")
-        answer = send(reader, home, _registration(home, reader, found, dataset_name(home, name)), own, wait=wait)
-    emit_sent(answer, as_json)
+        body, choice = _registration(home, reader, found, dataset_name(home, name), may_ask=not as_json)
+        answer = send(reader, home, body, own, wait=wait)
+    if choice.others and as_json:
+        emit({**answer, "dataset_choice": choice.facts}, as_json, click.echo)
+    else:
+        emit_sent(answer, as_json)
 
 
-def _registration(home: "Home", reader: "Reader", found: "learning_types.Task", name: str) -> "TaskRegister":
-    """Register the named dataset, else the one that the task is bound to, else the first usable one."""
+def _registration(
+    home: "Home", reader: "Reader", found: "learning_types.Task", name: str, *, may_ask: bool
+) -> "tuple[TaskRegister, DatasetChoice]":
+    """Register the dataset of `choose_dataset`, or the one that the owner chooses at the terminal."""
+    from bflnode.node.api._dataset_choice import choice_text
+    from bflnode.node.commands.datasets._dataset_question import ask_dataset
     from bflnode.node.commands.datasets.approval import NEXT_ROUND, next_step, open_gate, refusals, require_dataset
+    from bflnode.node.commands.datasets.data_inheritance import has_terminal
     from bflnode.node.privacy.datasets.input_shapes import shape_warning
-    from bflnode.node.privacy.owner.enrolment import register, usable_datasets
+    from bflnode.node.privacy.owner._binding import choose_dataset, require_usable
+    from bflnode.node.privacy.owner.enrolment import register
     from bflnode.node.state.privacy_ledger import Approval
     from bflnode.node.stewardship.descriptions import is_too_late
 
     gate, context = open_gate(home, reader)
-    view, binding = context.task(found["id"]), gate.ledger.binding(found["id"])
+    view = context.task(found["id"])
     assert view is not None, "the node has just shown the task"
     # Checked first, because `register` charges the privacy budget for a registration that the chain would refuse.
     refusal = view.refusal
@@ -456,14 +483,20 @@ def _registration(home: "Home", reader: "Reader", found: "learning_types.Task", 
     if refusal:
         raise CommandError(f"cannot take part in task {found['name']}: {refusal}")
     with refusals(f"cannot take part in task {found['name']}"):
-        name = name or (binding and binding.dataset) or usable_datasets(gate, context, view)[0]
-        require_dataset(gate, name)
-        body = register(gate, context, view, name, Approval.MANUAL, is_by_owner=True)
+        choice = choose_dataset(gate, context, view, name)
+        if choice.options and may_ask and has_terminal():
+            choice = choose_dataset(gate, context, view, ask_dataset(choice.options))
+        if choice.is_fixed:
+            require_dataset(gate, choice.dataset)
+        name = require_usable(gate, context, view, choice).dataset
+        body = register(gate, context, view, name, Approval.MANUAL, is_by_owner=True, note=choice.note)
+    if choice.others:
+        click.echo(choice_text(choice.facts), err=True)
     if warning := shape_warning(gate.store, view, name):
         click.echo(f"Warning: {warning}.", err=True)
     if (when := next_step(found, view, has_account=True)) != NEXT_ROUND:
         click.echo(f"Warning: {when}.", err=True)
-    return body
+    return body, choice
 
 
 @task.command("leave", epilog=examples("bflnode task leave", "bflnode task leave digits --json"))

@@ -116,9 +116,12 @@ class DatasetStore:
         return view.misfit(specification, terms)
 
     def fitting(self, specification: TaskSpecification, terms: Terms | None) -> str:
-        """The name of the first dataset that fits a task; raises `DatasetError` with the reason of each."""
+        """A fitting dataset for local use of a task's model: the one with the task's name, or else the first.
+
+        Raises `DatasetError` with the reason of each.
+        """
         reasons = []
-        for name in self.names() or (FIRST,):
+        for name in sorted(self.names(), key=lambda name: name != specification.name) or (FIRST,):
             try:
                 misfit = self.misfit(name, specification, terms)
             except DatasetError as error:

@@ -122,10 +122,12 @@ def approve(
     *,
     named: Sequence[str] = (),
     reviewed: Entry | None = None,
+    note: str = "",
 ) -> None:
     """Approve a task for a dataset; the running node then registers. A task that has lost its binding resumes.
 
     `reviewed` is the `approval_entry` that the owner saw: the approval may cover no other data and no further analyses.
+    `note` records the choice among several datasets.
     """
     binding = gate.ledger.binding(task.key)
     if task.takes_part and binding is not None and binding.dataset not in ("", name):
@@ -138,7 +140,7 @@ def approve(
         task.takes_part and not task.profile.needs_exact_consent
     ):  # which has no reservation, and resumes once it has the consent
         _resume(gate, context, task, name, Approval.MANUAL, named)
-    gate.release(context, task, replace(entry, event=Event.APPROVED))
+    gate.release(context, task, replace(entry, event=Event.APPROVED, note=note))
 
 
 def register_command(task: TaskView, name: str) -> str:
@@ -165,12 +167,20 @@ def reject(gate: Gate, task: TaskView, reason: str) -> None:
 
 
 def register(
-    gate: Gate, context: Context, task: TaskView, name: str, approval: Approval, *, is_by_owner: bool = False
+    gate: Gate,
+    context: Context,
+    task: TaskView,
+    name: str,
+    approval: Approval,
+    *,
+    is_by_owner: bool = False,
+    note: str = "",
 ) -> TaskRegister:
     """Bind a task to a dataset, reserve its cost, and release the registration.
 
     A private task gets the noisy count, spread evenly over the classes. An analysis gets a constant, and other masked
-    tasks get the count without its classes. The rest get the count and which classes occur.
+    tasks get the count without its classes. The rest get the count and which classes occur. `note` is as in
+    `approve`.
     """
     gate.check(context, task, replace(approval_entry(gate, context, task, name), approval=approval))
     classes, profile = task.specification.classes, task.profile
@@ -186,7 +196,7 @@ def register(
     else:
         found = summary(gate.task_data(Event.COUNT, task, name).path)
         histogram = _levelled(found.histogram + (0,) * (classes - len(found.histogram)))
-    entry = _registration_entry(gate, task, name, sum(histogram), approval)
+    entry = replace(_registration_entry(gate, task, name, sum(histogram), approval), note=note)
     entry = replace(entry, actor=current_actor()) if is_by_owner else entry
     commitment = gate.store.commitment(task.id, entry)
     gate.release(context, task, _within_limit(gate, context, task, replace(entry, commitment=commitment.hex()), 0.0))
@@ -194,11 +204,14 @@ def register(
 
 
 def register_by_node(gate: Gate, context: Context, task: TaskView, old_salt: Callable[[], Hash]) -> TaskRegister:
-    """Register with the dataset that the task is bound to; a new task gets the first usable one."""
+    """Register with the dataset that the task is bound to; a new task gets that of `choose_dataset`."""
+    from ._binding import choose_dataset, require_usable  # which imports this module
+
     recover(gate.store, context)
     binding = gate.ledger.binding(task.key)
     if task.participant is None and binding is None:
-        return register(gate, context, task, usable_datasets(gate, context, task)[0], Approval.AUTOMATIC)
+        choice = require_usable(gate, context, task, choose_dataset(gate, context, task))
+        return register(gate, context, task, choice.dataset, Approval.AUTOMATIC, note=choice.note)
     name = _bound_name(gate, task, old_salt)
     return register(gate, context, task, name, (binding and binding.approval) or Approval.UNKNOWN)
 

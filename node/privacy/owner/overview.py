@@ -25,6 +25,7 @@ from bflnode.node.privacy.policy import load_policies
 from bflnode.node.privacy.preparation import manifest_model, missing_dataset_text
 from bflnode.node.state.privacy_ledger import Entry, Event
 
+from ._binding import choose_dataset, fits, refusal_of
 from .enrolment import approval_entry, candidates
 
 
@@ -108,11 +109,14 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
             continue
         with suppress(UnknownArchitecture):
             found = candidates(gate, context, task)
-            if found and (needs_decision or (needs_consent and all(found.values()))):
-                folders = {} if profile.defines_inputs else gate.store.folders()
-                name = min(found, key=lambda name: (bool(found[name]), name not in folders))
-                pending.append(offer(gate, context, task, name, found[name]))
-            elif not found and (needs_decision or needs_consent or has_manifest or not profile.has_model):
+            choice = choose_dataset(gate, context, task, found=found)
+            name, obstacle = choice.dataset, refusal_of(gate, context, task, choice)
+            if name and (needs_decision or (needs_consent and obstacle)):
+                is_ready = name in found or (name in gate.store.names() and fits(gate.store, task, name, is_named=True))
+                pending.append(offer(gate, context, task, name if is_ready else "", obstacle))
+                if is_ready and choice.others:
+                    pending[-1]["dataset_choice"] = choice.facts
+            elif not name and (needs_decision or needs_consent or has_manifest or not profile.has_model):
                 pending.append(offer(gate, context, task, "", missing_dataset_text(gate.store.home, task)))
     return pending
 

@@ -35,6 +35,7 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Entry
 from bflnode.node.workers.sum_jobs import sum_task
 
+from ._binding import choose_dataset
 from .enrolment import Consent, approval_entry, candidates
 from .risk_list import EXACT, Risk, task_risks
 
@@ -110,11 +111,9 @@ def founding_parts(genesis: Genesis, schema: bytes, plan: bytes) -> list[QueryPa
 
 
 def _likely_dataset(gate: Gate, context: Context, task: TaskView, named: list[str]) -> str:
-    binding = gate.ledger.binding(task.key)
-    if binding is not None and binding.dataset in gate.store.names():
-        return binding.dataset
     found = candidates(gate, context, task, Consent.EXACT, named=named)
-    return min(found, key=lambda name: bool(found[name]), default="")
+    name = choose_dataset(gate, context, task, found=found).dataset
+    return name if name in gate.store.names() else ""
 
 
 def _add_site_figures(query: Query, gate: Gate, task: TaskView, request: Request) -> None:

@@ -27,6 +27,7 @@ from bflnode.node.privacy.disclosure.analysed_rows import rows_used
 from bflnode.node.privacy.disclosure.cohorts import release_event, released_cohort
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import MECHANISM, epsilon_asked, task_delta
+from bflnode.node.state._dataset_choices import recorded_choice
 from bflnode.node.state.privacy_ledger import ACTIONS, RELEASES, Entry, Event
 
 from .findings import findings
@@ -181,12 +182,16 @@ def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
     without_noise = any(entry.cost is None for entry in entries)
     decisions = [entry.approval or entry.event for entry in entries if entry.approval or entry.event is Event.REJECTED]
     is_incomplete = task is not None and _lacks_records(task, known)
+    choice = (
+        first.dataset and first.event is not Event.PUBLISHED and recorded_choice(gate.ledger, first.task, first.dataset)
+    )
     return {
         "task": first.task,
         "name": task.specification.name if task else "member file" if first.task == NO_TASK.hex() else "",
         "requester": None if task is None else account_text(task.requester),
         "is_founding": task is not None and task.is_founding,
         "dataset": first.dataset or None,
+        **({"dataset_choice": choice} if choice else {}),
         "versions": list(dict.fromkeys(entry.version for entry in entries if entry.version)),
         "units": list(dict.fromkeys(entry.unit for entry in entries if entry.version and entry.event in RELEASES)),
         "approval": decisions[-1].value if decisions else None,

@@ -8,4 +8,4 @@ def test_a_second_dataset_that_tasks_will_not_use_is_pointed_out(tmp_path):
     [home] = founded(tmp_path)
     source = (patients(tmp_path, "later"), "--task", 0, "--home", home.root)
     assert read("data", "add", "shard", *source, "--force")["note"] == ""
-    assert "later is not used where shard is allowed" in run("data", "add", "later", *source).stdout
+    assert "otherwise automatic approval prefers shard" in run("data", "add", "later", *source).stdout

@@ -48,6 +48,7 @@ BLOB_WRITERS = {
     "aggregates of revealed models": "precomputation.store",
     "task files, gated by `task_files`": "homes._make_genesis initialisation._write joining.join "
     "introducing._store network_file.kept_copy publishing._keep_files testnet.prepare",
+    "a draft's manifest, schema and plan, which have no records": "_own_dataset._draft_view",
     "a trial's sealed validation set, whose records are in no home or have passed the gate": (
         "validation.store_validation"
     ),

@@ -1,0 +1,227 @@
+"""The requester's own dataset for a task that it publishes: chosen and checked before anything is paid."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from hashlib import sha256
+from importlib.metadata import version
+
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.terms import terms_in_force
+from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.samples import DatasetError
+from bflnode.node.api._dataset_choice import FIRST_ALLOWED, TASK_NAME, ChoiceFacts, choice_text
+from bflnode.node.config.home import Home
+from bflnode.node.formatting import printable, short
+from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.disclosure.risks import METRICS_CONSENTS
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.owner._binding import (
+    DatasetChoice,
+    SeveralDatasetsError,
+    candidates_with_all_consents,
+    choose_dataset,
+)
+from bflnode.node.privacy.owner.enrolment import candidates
+from bflnode.node.privacy.owner.risk_list import task_risks
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.queries.reader import Reader
+from bflnode.node.state._dataset_choices import save_advance_choice
+from bflnode.node.state.privacy_ledger import bound_dataset
+from bflnode.node.state.unconfirmed import IsAttempt, unconfirmed_payments
+from bflnode.node.tasks.publish import Draft
+from bflnode.storage.blob_store import BlobStore
+
+from .datasets import open_gate
+from .errors import OperationError
+from .quote import Plan
+from .review import publishes_draft
+
+DRAFT_ID = Hash(sha256(b"draft").digest())
+"""Stands for the id of a task that is not signed yet."""
+
+
+@dataclass(frozen=True, slots=True)
+class DataRequest:
+    """The owner's part in a publication.
+
+    Attributes:
+        dataset: the dataset that the owner names.
+        is_approving: whether an approval follows the publication.
+        accepted: the names of the risks that this approval accepts; None if it follows `recipe add`, and accepts all.
+        is_optional: a refusal of `dataset` is only a warning, because it was named for its dictionary.
+        ask: lets the owner choose among several datasets; None in a script.
+    """
+
+    dataset: str = ""
+    is_approving: bool = False
+    accepted: frozenset[str] | None = frozenset()
+    is_optional: bool = False
+    ask: Callable[[Sequence[str]], str] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class OwnDataset:
+    """The outcome of `review_dataset`.
+
+    Attributes:
+        choice: None if the home has no choice to make, or makes it in a later approval.
+        is_settled: whether publishing fixes the choice. Otherwise the node makes it again when it registers.
+        warning: why this site will not take part.
+        obstacle: why the task must not be published.
+        attempts: the ids of this request's unconfirmed transactions.
+    """
+
+    choice: DatasetChoice | None = None
+    is_settled: bool = False
+    warning: str = ""
+    obstacle: str = ""
+    attempts: tuple[str, ...] = ()
+
+    @property
+    def dataset(self) -> str:
+        """The chosen dataset's name; may be empty."""
+        return "" if self.choice is None else self.choice.dataset
+
+    @property
+    def facts(self) -> ChoiceFacts | None:
+        """The choice, if there were others and it will take effect."""
+        is_shown = self.choice is not None and self.choice.others and not (self.warning or self.obstacle)
+        return self.choice.facts if self.choice is not None and is_shown else None
+
+    @property
+    def notes(self) -> list[str]:
+        """The lines for the owner."""
+        if (facts := self.facts) is not None:
+            return ["Warning: " * (facts["reason"] == FIRST_ALLOWED) + choice_text(facts)]
+        return [f"Warning: {self.warning}."] if self.warning else []
+
+    def amend(self, plan: Plan) -> None:
+        """Add the choice, the warning or the obstacle to a plan."""
+        plan["notes"] += self.notes
+        plan["obstacle"] = plan["obstacle"] or self.obstacle
+        if (facts := self.facts) is not None:
+            plan["dataset_choice"] = facts
+
+    def bind(self, home: Home, task: str) -> None:
+        """Fix the dataset of a task, by id. Call this before its transaction is sent."""
+        if self.choice is not None and self.is_settled:
+            save_advance_choice(home, task, self.choice.facts)
+
+    def recording(self, home: Home, record: Callable[[str], None]) -> Callable[[str], None]:
+        """Bind the earlier attempts, and return the argument `record` of `publish_draft`, which binds new ones.
+
+        Raises `OperationError` with the obstacle, which `require_publishable` ignores if a payment is resumed.
+        """
+        if self.obstacle:
+            earlier = ". An earlier attempt may have published the task: see `bflnode task list`"
+            raise OperationError(self.obstacle + earlier * bool(self.attempts))
+        for task in self.attempts:
+            self.bind(home, task)
+
+        def bind_and_record(task: str) -> None:
+            self.bind(home, task)
+            record(task)
+
+        return bind_and_record
+
+
+def review_dataset(
+    reader: Reader, home: Home, order: Draft, request: DataRequest, is_attempt: IsAttempt | None = None
+) -> OwnDataset:
+    """Choose this site's dataset for a draft, and check it as an approval would. Binds nothing."""
+    if not request.dataset and len(DatasetStore.of(home).names()) < 2:
+        return OwnDataset()
+    status = reader.status()
+    if "approval" not in status:  # a node of version 0.2, which has no approvals
+        return OwnDataset()
+    gate, context = open_gate(home, reader, is_writing=False)
+    if not context.is_client:
+        return OwnDataset()
+    sent = unconfirmed_payments(home, status["chain_id"])
+    attempts = tuple(one.id.hex() for one in sent if (is_attempt or partial(publishes_draft, order))(one))
+    task = next(filter(None, map(context.task, attempts)), None)
+    if task is None:
+        task = _draft_view(reader, home, order)
+        context = replace(context, tasks=(*context.tasks, task))
+    elif bound_dataset(home, task.key) or not task.is_open:
+        return OwnDataset(warning=other_binding_text(home, task.key, request.dataset))
+    own = replace(_reviewed(gate, context, task, request), attempts=attempts)
+    if context.is_automatic and own.facts and status["version"] != version("bflnode"):
+        usable = [name for name, refusal in candidates(gate, context, task).items() if not refusal]
+        if usable and usable[0] != own.dataset:  # which a node up to 0.9.0 registers
+            stale = f"the running node has version {status['version']}, and may not use dataset {own.dataset}"
+            return replace(own, obstacle=f"{stale}: restart it")
+    return own
+
+
+def other_binding_text(home: Home, task: str, dataset: str) -> str:
+    """A warning if a task that was published earlier is bound to another dataset than the named one."""
+    if not dataset or (bound := bound_dataset(home, task)) in ("", dataset):
+        return ""
+    return f"task {short(task)} is already bound to dataset {bound}, and keeps it: publish a new task to use {dataset}"
+
+
+def _reviewed(gate: Gate, context: Context, task: TaskView, request: DataRequest) -> OwnDataset:
+    choice = choose_dataset(gate, context, task, request.dataset)
+    joins_unasked = context.is_automatic and bool(choice.dataset) and not choice.refusal
+    if request.is_approving and not (choice.is_fixed or joins_unasked):
+        choice = choose_dataset(gate, context, task, found=candidates_with_all_consents(gate, context, task))
+    if not (choice.is_fixed or joins_unasked or request.is_approving):
+        # A later approval chooses. Only a refusal that keeps an automatic node out is news.
+        is_blocked = context.is_automatic and choice.reason == TASK_NAME and _refusal(gate, context, task, choice)
+        return OwnDataset(warning=_warning(choice.dataset, is_blocked) if is_blocked else "")
+    if choice.options and request.ask is not None:
+        choice = choose_dataset(gate, context, task, request.ask(choice.options))
+    elif choice.options and not joins_unasked and request.accepted is not None:
+        return OwnDataset(obstacle=str(SeveralDatasetsError(choice.options)))
+    if not choice.dataset:
+        return OwnDataset()
+    refusal = _refusal(gate, context, task, choice, request.accepted if request.is_approving else None)
+    own = OwnDataset(choice, is_settled=choice.is_fixed or (request.is_approving and not refusal))
+    if not refusal:
+        return own
+    takes_part = request.is_approving or (context.is_automatic and not task.profile.needs_code_approval)
+    if choice.is_fixed and takes_part and not request.is_optional:
+        return replace(own, obstacle=f"this site cannot take part with dataset {choice.dataset}: {refusal}")
+    return replace(own, warning=_warning(choice.dataset, refusal))
+
+
+def _warning(dataset: str, refusal: str) -> str:
+    return f"this site cannot take part with dataset {dataset}, and uses no other unless you name it: {refusal}"
+
+
+def _refusal(
+    gate: Gate, context: Context, task: TaskView, choice: DatasetChoice, accepted: frozenset[str] | None = None
+) -> str:
+    """Why an approval with these risks would fail; with None, why no approval of the task or its code could succeed."""
+    name = choice.dataset
+    try:
+        if misfit := gate.store.misfit(name, task.specification, task.terms, is_named=True):
+            return printable(f"it {misfit}")
+        if task.profile.needs_code_approval and accepted is None:
+            gate.check_code_access(context, name, task.requester)
+            return ""
+        risks = task_risks(gate, context, task, name)
+    except (PolicyError, DatasetError) as error:
+        return printable(str(error).replace(short(DRAFT_ID.hex()), "TASK"))
+    if accepted is not None and (lacking := [one for one in risks if one.is_required and one.name not in accepted]):
+        texts = "; ".join(text for one in lacking for text in (one.text, *one.details))
+        step = "add " + " ".join(one.option for one in lacking)
+        if any(one.name in METRICS_CONSENTS for one in lacking):  # `task publish` has no option for these
+            options = " ".join(one.option for one in risks if one.is_required)
+            step = f"publish without --approve, and then run `bflnode task approve TASK {options}`"
+        return printable(f"{texts}. To accept that, {step}".replace(short(DRAFT_ID.hex()), "TASK"))
+    return ""
+
+
+def _draft_view(reader: Reader, home: Home, order: Draft) -> TaskView:
+    """A draft as the gate will see it. The gate reads the task's small files from the home, so they are stored."""
+    blobs, rules = BlobStore(home.blobs, is_shared=True), rules_of(reader.edition()["edition"])
+    for content in filter(None, (order.manifest, order.schema, order.plan)):
+        blobs.put(content)
+    terms = terms_in_force(order.body.terms, rules) or order.body.terms
+    view = TaskView(DRAFT_ID, order.body.specification, terms, home.load_account(), status=TaskStatus.PROPOSED)
+    return replace(view, takes_abstentions=view.is_masked and rules.has_abstentions)

@@ -1,0 +1,31 @@
+"""The datasets of a testnet's sites, whose owner approves a task at all of them."""
+
+from bflnode.node.api._dataset_choice import choice_text
+from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.config.home import Home
+from bflnode.node.operations.waiting import Notify
+from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.owner._binding import candidates_with_all_consents, choose_dataset
+from bflnode.node.state._dataset_choices import save_advance_choice
+
+
+def recipe_dataset(home: Home, *preferred: str) -> str:
+    """The dataset for which a site approves a task's code: the first of these names that it has."""
+    names = DatasetStore.of(home).names()
+    return next((name for name in preferred if name in names), FIRST)
+
+
+def settle_dataset(gate: Gate, context: Context, task: TaskView, dataset: str, notify: Notify) -> str:
+    """Fix and report a site's dataset for a task; `dataset` counts as named if the site has it."""
+    home, names = gate.store.home, gate.store.names()
+    found = candidates_with_all_consents(gate, context, task) if names[1:] else dict.fromkeys(names, "")
+    choice = choose_dataset(gate, context, task, dataset if dataset in names else "", found=found)
+    if choice.others and not choice.refusal:
+        notify(f"{home.root.name}: {choice_text(choice.facts)}")
+    elif dataset and choice.dataset not in ("", dataset):
+        notify(f"{home.root.name} has no dataset {dataset}, and uses {choice.dataset}")
+    facts = choice.facts if choice.dataset else choose_dataset(gate, context, task, FIRST).facts  # for the refusal
+    save_advance_choice(home, task.key, facts)
+    return facts["dataset"]

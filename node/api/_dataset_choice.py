@@ -31,7 +31,8 @@ def choice_text(facts: ChoiceFacts) -> str:
     """The choice in sentences; if only the order of the datasets decided, with the ways to choose."""
     others = facts["others"]
     also = f"Datasets {listed(others)} also fit" if others[1:] else f"Dataset {others[0]} also fits"
-    text = f"This site uses dataset {facts['dataset']} for the task, {REASONS[facts['reason']]}. {also}."
+    why = f", {REASONS[facts['reason']]}" if facts["reason"] in REASONS else ""  # a later version may have more
+    text = f"This site uses dataset {facts['dataset']} for the task{why}. {also}."
     if facts["reason"] == FIRST_ALLOWED:
         text += " To choose, publish or approve a task with --data NAME, or give it the dataset's name."
     return text

@@ -7,7 +7,8 @@ from dataclasses import dataclass, replace
 
 import trio
 
-from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING, Task, TaskStatus
+from bflnode.consensus.chain._dropped import is_dropped
+from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.rounds.duties import (
     AcceptTask,
@@ -173,7 +174,9 @@ def is_learning(task: Task) -> bool:
 def is_enrolled(state: StateReader, task: Hash, account: AccountId) -> bool:
     """Whether an account is a client of a task, or was dropped for missed rounds and is going to register again."""
     participant = PARTICIPANTS.get(state, participant_key(task, account))
-    return participant is not None and (not participant.is_leaving or participant.misses == MISSES_BEFORE_LEAVING)
+    if participant is None:
+        return False
+    return not participant.is_leaving or is_dropped(participant.misses, is_leaving=participant.is_leaving)
 
 
 def task_of(duty: Duty) -> Hash | None:

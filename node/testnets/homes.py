@@ -273,7 +273,7 @@ def spare_shard(testnet: Testnet) -> Path:
     """The next unused shard; raises `HomeError` if there is none."""
     spare = min((testnet.directory / "spare").glob("shard*.npz"), default=None)
     if spare is None:
-        data = "digits" if testnet.options.dataset == "digits" and not testnet.options.is_founded else "PATH"
+        data = "example:digits" if testnet.options.dataset == "digits" and not testnet.options.is_founded else "PATH"
         raise HomeError(
             f"{testnet.directory}/spare holds no more data: give a node its own with "
             f"`bflnode start --join {shlex.quote(str(testnet.directory))} --data {data}`"

@@ -21,6 +21,7 @@ from bflnode.fl.loaders.memory import MemoryData, in_common_form, load_memory, r
 from bflnode.fl.loaders.options import FILE_SPLIT_ADVICE, RANDOM_SPLIT, LoadOptions
 from bflnode.fl.loaders.own_split import own_split
 from bflnode.fl.tables.loading import TableOptions
+from bflnode.node.data._examples import explicit_source, split_source
 from bflnode.node.data.datasets import FOLDER, TABLE, kind_and_place, shown
 from bflnode.node.founding.network_file import MAX_NAME, MOST_FOUNDERS, common_classes
 from bflnode.node.founding.sites import TAKEN_FOLDERS
@@ -43,6 +44,7 @@ def partition_dataset(
     Data without classes is partitioned evenly, unless the user has chosen `alpha`. `unit` identifies a person.
     """
     _check_count(sites)
+    data = explicit_source(data) if isinstance(data, str) else data
     if isinstance(data, str | os.PathLike) and kind_and_place(os.fspath(data))[0] in (TABLE, FOLDER):
         raise DatasetError(f'{data} cannot be partitioned: give each site its own, as in sites={{"north": ..., ...}}')
     whole = _read(data, LoadOptions(seed=seed, is_for_new_model=True, labels=LabelOptions(unit=unit)))
@@ -99,7 +101,8 @@ def random_split_note(datasets: SiteDatasets, sources: Mapping[str, Data]) -> st
         name
         for name, one in datasets.items()
         if isinstance(one, Shard) and not (one.split == EXPLICIT_SPLIT or one.unit or one.schema)
-        if not isinstance(source := sources[name], Shard) and not (isinstance(source, str) and source == "digits")
+        if not isinstance(source := sources[name], Shard)
+        if not (isinstance(source, str) and split_source(source, Path()) == ("digits", ""))
     ]
     if not names:
         return ""

@@ -182,6 +182,7 @@ class LabelledData:
             raise DatasetError(
                 f"labels go from {self.labels.min()} to {self.labels.max()}: "
                 f"with {self.classes} classes they must lie in 0 to {self.classes - 1}"
+                + (". If -1 marks unlabelled samples, remove those" if self.labels.min() == -1 else "")
             )
         if (
             self.inputs.dtype == np.float32

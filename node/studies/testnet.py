@@ -31,6 +31,7 @@ from bflnode.node.wait_notices import print_to_stderr
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.home_lock import running_pid
 
+from ._class_numbers import class_number_notes
 from .delivery import await_baselines
 from .errors import SettingsError, StudyError, translated
 from .sites import SiteLoaders, Sites
@@ -82,6 +83,8 @@ class _AllSites(Sites):
             approve_code(self.testnet, expanded(order.settings.recipe), readable, preferred)
             if self.home.load_testnet_seed() and order.model.manifest.module is None:
                 self._report("`seed` does not apply to a recipe's own training loop, which may draw privacy noise.")
+            for note in class_number_notes(order.model.manifest.recipe, self.homes):
+                self._report(note)
         for home in self.testnet.homes:  # an approval reads these, possibly before the node has fetched them
             for content in filter(None, (order.manifest, order.schema, order.plan)):
                 BlobStore(home.blobs, is_shared=True).put(content)

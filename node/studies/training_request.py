@@ -206,6 +206,9 @@ def _with_inputs(home: Home, table: dict[str, Any], dataset: Path | None) -> dic
     known = summary(dataset)
     if known.folder is not None:
         raise SettingsError("the dataset is a folder that only your own code can read: give a class and `load_data`")
+    if not known.has_classes:
+        advice = "Number classes from 0, and if -1 marks unlabelled samples, remove those"
+        raise SettingsError(f"the dataset {NEEDS_OWN_MODEL}. {advice}")
     if known.needs_own_model:
         raise SettingsError(f"the dataset {NEEDS_OWN_MODEL}")
     if any(known.schema):

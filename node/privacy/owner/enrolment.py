@@ -243,9 +243,11 @@ def _recipe_histogram(gate: Gate, task: TaskView, name: str) -> tuple[int, ...]:
         check_base_model(gate, task, name)
     if has_unbuilt_model(gate, task):
         require_built(gate, task, name)
-    if not task.profile.publishes_class_counts:
-        return uniform_histogram(samples, specification.classes)
     stored = summary(gate.task_data(Event.COUNT, task, name).path) if task.profile.takes_imported_data else None
+    if not task.profile.publishes_class_counts:
+        if stored is not None and stored.label_names and not stored.has_classes:  # the model may skip unlabelled rows
+            samples = sum(recipes.class_counts(_installation(gate, task, name), name))
+        return uniform_histogram(samples, specification.classes)
     if stored is not None and not stored.label_names:
         counts = stored.histogram
     else:

@@ -174,7 +174,7 @@ def _by_class_label(dataset: Any, used: Labels | None, classes: tuple[str, ...],
 
 def _is_reordered(names: tuple[str, ...], classes: tuple[str, ...]) -> bool:
     """Whether matching only permutes the label numbers."""
-    numbers = class_numbers(names, classes).tolist()
+    numbers: list[int] = class_numbers(names, classes).tolist()
     return numbers != sorted(numbers) == list(range(len(names)))
 
 

@@ -135,7 +135,7 @@ def parse_answers(content: bytes, path: Path) -> Answers:
                 raise DatasetError(f"unknown key; valid keys are {', '.join([*_READING, *_COLUMNS, 'unit'])}")
         except DatasetError as error:
             raise DatasetError(f"{path}: {printable(key)}: {error}") from error
-    return Answers(Reading(**how_to_read), **about_columns, unit=unit)
+    return Answers(Reading(**how_to_read), **about_columns, unit=unit, _text=b"")
 
 
 def _text(value: object) -> str:

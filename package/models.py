@@ -6,6 +6,7 @@ Importing this module imports torch.
 from bflnode import load_model
 from bflnode.fl.models.architectures import Architecture, UnknownArchitecture, architecture
 from bflnode.fl.models.networks import Classifier, get_tensors, set_tensors
+from bflnode.fl.serving._estimator import SklearnEstimator
 from bflnode.fl.serving.loaded_model import LoadedModel
 from bflnode.fl.tensors.weights import InvalidWeights
 
@@ -14,6 +15,7 @@ __all__ = [
     "Classifier",
     "InvalidWeights",
     "LoadedModel",
+    "SklearnEstimator",
     "UnknownArchitecture",
     "architecture",
     "get_tensors",

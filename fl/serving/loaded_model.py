@@ -73,6 +73,7 @@ class LoadedModel(nn.Module):
     column_mapping = b""
     class_rates: ClassRates | None = None
     _logit_offsets: torch.Tensor | None = None
+    _warnings_given: frozenset[str] = frozenset()
 
     def __init__(
         self,
@@ -151,8 +152,16 @@ class LoadedModel(nn.Module):
         return found
 
     def predict_proba(self, inputs: Any) -> NDArray[np.float64]:
-        """The probabilities (samples, classes) in the order of `classes_`, for the inputs that `predict` takes."""
+        """The probabilities (samples, classes) in the order of `classes_`, for the inputs that `predict` takes.
+
+        That order is the task's. scikit-learn assumes sorted labels, which `bflnode.models.SklearnEstimator` has.
+        """
         self._require_classes()
+        if (labels := self.classes_.tolist()) != sorted(labels):
+            self._warn_once(
+                "the columns of predict_proba follow `classes_`, which is not sorted, but scikit-learn's metrics "
+                "assume sorted labels: for those, use bflnode.models.SklearnEstimator(model)"
+            )
         return np.exp(log_probabilities(self.outputs(inputs)))
 
     def outputs(self, inputs: Any) -> Outputs:
@@ -261,6 +270,11 @@ class LoadedModel(nn.Module):
         rule = Threshold.of(threshold, str(positive or ""), self.class_names)
         logits = self._logits(inputs)
         return torch.from_numpy(predicted_labels(finite(logits.numpy(force=True)), rule)).to(logits.device)
+
+    def _warn_once(self, text: str) -> None:
+        if text not in self._warnings_given:
+            self._warnings_given |= {text}
+            _log.warning("%s", text)
 
     def _require_classes(self) -> None:
         if len(self.class_names) < 2:

@@ -1,0 +1,91 @@
+"""A loaded model as a fitted scikit-learn estimator. Importing this imports torch and scikit-learn."""
+
+from typing import Any, NoReturn, Self
+
+import numpy as np
+from numpy.typing import NDArray
+from sklearn.base import BaseEstimator
+from sklearn.metrics import accuracy_score, r2_score
+from sklearn.utils import ClassifierTags, RegressorTags
+from sklearn.utils.metaestimators import available_if
+
+from bflnode.fl.scoring.evaluation import log_probabilities
+
+from .given_inputs import shared_tensor
+from .loaded_loop_model import LoadedLoopModel
+from .loaded_model import LoadedModel
+
+
+def _is_classifier(estimator: "SklearnEstimator") -> bool:
+    return len(estimator.model.class_names) > 1
+
+
+class SklearnEstimator(BaseEstimator):  # type: ignore[misc]  # scikit-learn has no type annotations
+    """A fitted classifier or regressor for scikit-learn's metrics, scorers, inspection and calibration.
+
+    Unlike the model itself, it has sorted classes, and its `predict` returns labels. `X` is any input that the model's
+    `predict` takes, and the parameters have scikit-learn's names.
+
+    Args:
+        model: the result of `bflnode.load_model`, or of `TrainingResults.model`.
+
+    Raises:
+        TypeError: `model` is not a loaded model.
+        ValueError: the model has neither classes nor a table's numeric target.
+    """
+
+    def __init__(self, model: LoadedModel) -> None:
+        if not isinstance(model, LoadedModel):
+            raise TypeError(f"this needs a loaded model, not a {type(model).__name__}: give bflnode.load_model(FILE)")
+        if not model.class_names:
+            raise ValueError("this model has no classes: pass the outputs of its `predict` to a metric yourself")
+        self.model = model
+
+    @property
+    def classes_(self) -> NDArray[Any]:
+        """The labels in ascending order. A regressor has no such attribute."""
+        return np.sort(self.model.classes_)
+
+    def fit(self, X: Any, y: Any = None, **parameters: Any) -> NoReturn:  # noqa: N803, ARG002 - scikit-learn's signature
+        """Refuse: cross-validation would otherwise report the scores of a model that it has not trained."""
+        raise TypeError(
+            "a federated model cannot be refitted: score it on held-out data, or wrap it in "
+            "sklearn.frozen.FrozenEstimator for calibration or threshold tuning"
+        )
+
+    def predict(self, X: Any) -> NDArray[Any]:  # noqa: N803 - scikit-learn's name
+        """Each sample's label from `classes_`, or its value of a numeric target: (samples,)."""
+        inputs = self._inputs(X)
+        return self.model.predict_labels(inputs) if _is_classifier(self) else self.model.outputs(inputs)[:, 0]
+
+    @available_if(_is_classifier)  # type: ignore[untyped-decorator]  # scikit-learn has no type annotations
+    def predict_proba(self, X: Any) -> NDArray[np.float64]:  # noqa: N803 - scikit-learn's name
+        """The probabilities (samples, classes) in the order of `classes_`."""
+        logits = self.model.outputs(self._inputs(X))
+        return np.exp(log_probabilities(logits))[:, np.argsort(self.model.classes_)]
+
+    def score(self, X: Any, y: Any, sample_weight: Any = None) -> float:  # noqa: N803 - scikit-learn's name
+        """A classifier's accuracy, or a regressor's R²."""
+        metric = accuracy_score if _is_classifier(self) else r2_score
+        return float(metric(y, self.predict(X), sample_weight=sample_weight))
+
+    def _inputs(self, given: Any) -> Any:
+        """scikit-learn turns tensors into arrays, which an own loop's `forward` would get unconverted."""
+        if isinstance(self.model, LoadedLoopModel) and isinstance(given, np.ndarray) and given.dtype.kind in "biuf":
+            return self.model._placed(shared_tensor(given))
+        return given
+
+    def __sklearn_is_fitted__(self) -> bool:
+        return True
+
+    def __sklearn_clone__(self) -> Self:
+        return self
+
+    def __sklearn_tags__(self) -> Any:
+        tags = super().__sklearn_tags__()
+        if _is_classifier(self):
+            tags.estimator_type, tags.classifier_tags = "classifier", ClassifierTags()
+        else:
+            tags.estimator_type, tags.regressor_tags = "regressor", RegressorTags()
+        tags.input_tags.allow_nan = self.model.schema is not None
+        return tags

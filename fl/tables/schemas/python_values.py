@@ -31,10 +31,11 @@ def texts_by_value(texts: Iterable[str]) -> dict[object, str]:
 
 
 def label_array(texts: Sequence[str]) -> NDArray[Any]:
-    """Labels as numbers or as booleans if all of them are such, and stay distinct; otherwise as strings."""
+    """Labels as booleans if all are such, or as numbers if `str` restores each text, unlike `0010`; else as strings."""
     values = [python_value(text) for text in texts]
     types = set(map(type, values))
-    is_typed = (types == {bool} or types <= {int, float}) and len(set(values)) == len(values)
+    are_numbers = types <= {int, float} and list(map(str, values)) == list(texts)
+    is_typed = (types == {bool} or are_numbers) and len(set(values)) == len(values)
     return np.array(values) if is_typed else np.array(texts, dtype=object)
 
 

@@ -158,6 +158,18 @@ def test_labels_equal_the_outcome_column(labels, tmp_path):
     assert set(model.predict_labels(frame, threshold=0, positive=labels[0])) == {labels[0]}
 
 
+@pytest.mark.parametrize(
+    "labels", [["0010", "0020"], ["7", "007"], ["-1", "+1"], ["1.5", "1.50"], ["1e3", "2"], [10, 9], [0.5, -1.0]]
+)
+def test_labels_are_numbers_only_if_that_keeps_their_spelling(labels):
+    names, weights = tuple(map(str, labels)), weights_of(identifier := "linear/1x2x2/2")
+    model = bflnode.load_model(with_description(weights, ModelDescription(content_id(weights), identifier, names)))
+
+    assert model.classes_.tolist() == labels
+    for name in names:
+        assert str(model.predict_labels(np.zeros((1, 1, 2, 2)), threshold=0, positive=name)[0]) == name
+
+
 def test_the_sites_mapping_applies_to_inputs_and_labels(patients, caplog):
     frame, plain = pd.read_csv(patients), bflnode.load_model(model_file())
     mapping = 'decimal = ","\ncolumn.zip = "PLZ"\nfactor.age = 0.5\nvalue.ill.ja = "2"\n'

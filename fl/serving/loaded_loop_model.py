@@ -22,6 +22,7 @@ from bflnode.fl.recipes.runner.native import NativeRecipe
 from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.tensors.weights import parse
 
+from ._torch_modes import prediction_mode, recorded_graph, without_inference_tensors
 from .blocks import in_blocks
 from .given_inputs import OWN_MODEL_ADVICE, is_path
 from .loaded_model import LoadedModel
@@ -48,7 +49,7 @@ class LoadedLoopModel(LoadedModel):
         tensors = {name: one.copy() for name, one in parse(without_description(weights), spec.table).items()}
         with seeded(0), imported_recipe(folder, spec.digest) as code, TemporaryDirectory(prefix="bflnode-") as state:
             config = Config(1, 1, 1, 0, 0, "cpu", Path(state), {}, settings=resolve_settings(folder, spec.settings))
-            with running(code, FrozenMismatchError):
+            with torch.inference_mode(False), running(code, FrozenMismatchError):
                 self.classifier = _loaded(NativeRecipe(code), spec.loop, tensors, config)
             self.may_have_local_tensors = hasattr(code, "get_weights")
         self.input_shape, self.class_names = cast(Any, spec.loop.input_shape), spec.loop.predicted_classes
@@ -68,7 +69,7 @@ class LoadedLoopModel(LoadedModel):
         """`predict_classes` if the recipe names its classes, and otherwise the outputs."""
         if self.class_names or threshold is not None or positive:
             return self.predict_classes(inputs, threshold=threshold, positive=positive)
-        with torch.no_grad():
+        with prediction_mode():
             return self._output(self._from_file(inputs))
 
     def predict_classes(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> torch.Tensor:
@@ -96,17 +97,24 @@ class LoadedLoopModel(LoadedModel):
         """Only images are split into blocks: the first axis of other tensors may be time, or the nodes of a graph."""
         inputs = self._from_file(inputs)
         are_images = isinstance(inputs, torch.Tensor) and inputs.ndim == 4
-        logits: torch.Tensor = in_blocks(self._score_logits, inputs) if are_images else self._score_logits(inputs)
+        with prediction_mode():
+            logits: torch.Tensor = in_blocks(self._score_logits, inputs) if are_images else self._score_logits(inputs)
         return logits
 
     def _score_logits(self, inputs: Any) -> torch.Tensor:
-        with torch.set_grad_enabled(True):  # the graph shows whether the scores are probabilities
+        with recorded_graph(self):  # the graph shows whether the scores are probabilities
             scores = scores_in(self._output(inputs))
         if scores is None or max(2, scores[0].numel()) != len(self.class_names):
             raise ValueError("the model's forward does not return a score for each class: call the model yourself")
+        if scores.grad_fn is None and ((scores >= 0) & (scores <= 1)).all():
+            self._warn_once(
+                "the model's scores have no autograd graph, so they count as logits although they lie between 0 and 1: "
+                "if they are probabilities, call the model yourself, or remove `no_grad` and `detach` from `forward`"
+            )
         return as_logits(scores, are_probabilities=ends_in_probabilities(scores))
 
     def _output(self, inputs: Any) -> Any:
+        inputs = self._on_device(without_inference_tensors(inputs))
         try:
             if isinstance(inputs, Mapping):
                 return self(**inputs)

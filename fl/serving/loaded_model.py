@@ -36,6 +36,7 @@ from bflnode.fl.tables.schemas.python_values import label_array, outcome_values,
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse
 
+from ._torch_modes import as_array, prediction_mode
 from .blocks import in_blocks
 from .given_inputs import array_tensor, input_advice, is_path, is_text_table, looks_like_file, sample_warnings
 from .unlabelled import Unlabelled, read_unlabelled, takes_text
@@ -107,7 +108,7 @@ class LoadedModel(nn.Module):
         """
         inputs = self._pixels(self._tensor(inputs))
         self._check_shape(inputs)
-        logits: torch.Tensor = self.classifier(inputs / 255 if inputs.dtype == torch.uint8 else inputs)
+        logits: torch.Tensor = self.classifier(self._placed(inputs / 255 if inputs.dtype == torch.uint8 else inputs))
         return self._adjusted(logits)
 
     def apply_class_rates(self, rates: ClassRates, assumed: ClassRates) -> None:
@@ -166,7 +167,7 @@ class LoadedModel(nn.Module):
 
     def outputs(self, inputs: Any) -> Outputs:
         """The logits, or the values (samples, 1) of a numeric target, computed in blocks and without gradients."""
-        return finite(self._logits(inputs).numpy(force=True))
+        return finite(as_array(self._logits(inputs)))
 
     def prepared_outputs(self, inputs: NDArray[Any]) -> Outputs:
         """`outputs` for an array that the reader has converted already."""
@@ -196,7 +197,8 @@ class LoadedModel(nn.Module):
         Raises:
             DatasetError: the model can't take that; the message says why.
         """
-        return torch.from_numpy(as_float(self._read(file, text, mapping)))
+        with prediction_mode():
+            return torch.from_numpy(as_float(self._read(file, text, mapping)))
 
     def _read(self, source: Any, text: str = "", mapping: str = "") -> NDArray[Any]:
         """As `read`, but images stay uint8, in a quarter of the memory."""
@@ -253,14 +255,21 @@ class LoadedModel(nn.Module):
         first = next(weights, inputs)
         return inputs.to(first) if inputs.is_floating_point() else inputs.to(first.device)
 
+    def _on_device(self, inputs: Any) -> Any:
+        """A single tensor on the model's device. Of several inputs, some may belong on the CPU, as lengths do."""
+        if not (isinstance(inputs, torch.Tensor) and inputs.is_cpu):
+            return inputs
+        return inputs.to(next(self.parameters(), inputs).device)
+
     def _logits(self, inputs: Any) -> torch.Tensor:
         """The logits from which all predictions are made."""
-        tensor = self._tensor(inputs)
+        with prediction_mode():
+            tensor = self._tensor(inputs)
         if self._encoder is None or tensor.ndim != 4:
             self._check_shape(tensor)
         if self.schema and tensor is inputs and (tensor.abs() > max(self.schema.clip, PRESENT)).any():
             _log.warning("the tensor is not scaled by the schema, so its predictions are wrong: %s", self._advice())
-        with torch.no_grad():
+        with prediction_mode():
             logits: torch.Tensor = in_blocks(self, tensor)
         return logits
 
@@ -269,7 +278,7 @@ class LoadedModel(nn.Module):
             positive = dict(zip(self.classes_.tolist(), self.class_names, strict=True)).get(positive, str(positive))
         rule = Threshold.of(threshold, str(positive or ""), self.class_names)
         logits = self._logits(inputs)
-        return torch.from_numpy(predicted_labels(finite(logits.numpy(force=True)), rule)).to(logits.device)
+        return torch.from_numpy(predicted_labels(finite(as_array(logits)), rule)).to(logits.device)
 
     def _warn_once(self, text: str) -> None:
         if text not in self._warnings_given:

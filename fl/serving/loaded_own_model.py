@@ -20,6 +20,7 @@ from bflnode.fl.recipes.in_process import imported_recipe, running
 from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.tables.readers.formats import is_table
 
+from ._torch_modes import prediction_mode, without_inference_tensors
 from .blocks import in_blocks
 from .given_inputs import OWN_MODEL_ADVICE, is_path, shared_tensor
 from .loaded_model import LoadedModel
@@ -28,7 +29,7 @@ from .own_model import read_model_inputs
 
 def imported_network(folder: Path, spec: RecipeSpec) -> OwnNetwork:
     """Build a task's model in this process, with the sites' seed; raises `RecipeError` for a folder of other code."""
-    with seeded(0), imported_recipe(folder, spec.digest) as code:
+    with torch.inference_mode(False), seeded(0), imported_recipe(folder, spec.digest) as code:
         settings = resolve_settings(folder, spec.settings)
         with running(code):
             return own_network(code, settings, spec.architecture_id, spec.module)
@@ -39,7 +40,8 @@ class LoadedOwnModel(LoadedModel):
 
     def __init__(self, network: OwnNetwork, spec: ModuleSpec, weights: bytes, identifier: str) -> None:
         require_same_frozen(network.frozen, spec.frozen, len(frozen_tensors(network.template, network.names)))
-        super().__init__(network, weights, spec.predicted_classes, identifier)
+        with torch.inference_mode(False):  # the user's `forward` may call autograd
+            super().__init__(network, weights, spec.predicted_classes, identifier)
         self.classifier = cast(Any, self.classifier).model
         self.input_shape = cast(Any, spec.input_shape)
         self._spec, self._form = spec, network.hooks.form
@@ -126,6 +128,10 @@ class LoadedOwnModel(LoadedModel):
             inputs = self._placed(shared_tensor(inputs.astype(np.float32, copy=False) if is_float else inputs))
         shapes = filter(None, (self._spec.input_shape, self._spec.sample_shape))
         has_samples = isinstance(inputs, torch.Tensor) and (inputs.ndim == 4 or inputs.shape[1:] in shapes)
-        with torch.no_grad():
-            outputs: torch.Tensor = in_blocks(function, inputs) if has_samples else function(inputs)
+
+        def apply(block: Any) -> torch.Tensor:
+            return function(self._on_device(without_inference_tensors(block)))
+
+        with prediction_mode():
+            outputs: torch.Tensor = in_blocks(apply, inputs) if has_samples else apply(inputs)
         return outputs

@@ -43,7 +43,9 @@ def looks_like_file(text: str) -> bool:
 def is_text_table(inputs: Any) -> bool:
     """Whether a text model's inputs are a file or a table, instead of the texts themselves."""
     if isinstance(inputs, list | tuple):
-        return any(isinstance(row, Mapping) or hasattr(row, "_asdict") for row in inputs)
+        return hasattr(inputs, "_asdict") or any(hasattr(row, "items") or hasattr(row, "_asdict") for row in inputs)
+    if getattr(getattr(inputs, "dtype", None), "names", None):
+        return True
     return isinstance(inputs, os.PathLike | Mapping) or hasattr(inputs, "columns")
 
 

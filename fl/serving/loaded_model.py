@@ -34,13 +34,14 @@ from bflnode.fl.tables.readers.in_memory import IN_MEMORY, memory_table
 from bflnode.fl.tables.schemas.mapping import parse_answers
 from bflnode.fl.tables.schemas.python_values import label_array, outcome_values, site_outcome_values
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tensors.weights import parse
 
 from ._torch_modes import as_array, prediction_mode
 from .blocks import in_blocks
 from .given_inputs import array_tensor, input_advice, is_path, is_text_table, looks_like_file, sample_warnings
 from .unlabelled import Unlabelled, read_unlabelled, takes_text
-from .unlabelled_text import encode_text_column
+from .unlabelled_text import DEFAULT_COLUMN, encode_text_column
 
 _log = logging.getLogger(__name__)
 
@@ -241,7 +242,7 @@ class LoadedModel(nn.Module):
         if isinstance(inputs, torch.Tensor):
             return inputs
         inputs = list(inputs) if isinstance(inputs, Iterator) else inputs
-        if takes_text(self.preprocessing) and not is_text_table(inputs):
+        if takes_text(self.preprocessing) and not (is_text_table(inputs) or self._is_text_row(inputs)):
             return self._texts(inputs)
         if self.schema is None and isinstance(inputs, np.ndarray) and inputs.dtype.kind in "biuf":
             found = array_tensor(inputs, self.input_shape, self.preprocessing)
@@ -322,6 +323,21 @@ class LoadedModel(nn.Module):
             return inputs
         embeddings = self._encoder.encode_images(inputs.numpy(force=True))
         return torch.from_numpy(embeddings).to(self.classifier.decision.weight)
+
+    def _is_text_row(self, inputs: Any) -> bool:
+        """Whether a pandas Series is a DataFrame's row, and not a column of texts. Warns if it can be either."""
+        if not hasattr(inputs, "iloc"):
+            return False
+        columns = {name_key(name) for name in (DEFAULT_COLUMN, self.text_column) if name}
+        if name_key(str(inputs.name)) in columns:
+            return False
+        names = {name_key(name) for name in inputs.index if isinstance(name, str)}
+        if names and not names & columns:
+            self._warn_once(
+                "each value of this Series is classified as a text: if it is a DataFrame's row, give row[COLUMN], and "
+                "otherwise list(series) avoids this warning"
+            )
+        return bool(names & columns)
 
     def _texts(self, inputs: Any) -> torch.Tensor:
         assert self._encoder is not None, "callers check that the model takes text"

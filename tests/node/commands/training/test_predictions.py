@@ -167,6 +167,14 @@ def test_an_export_reads_the_text_column_of_the_training_data(text_task, tmp_pat
     assert predicted("sms.csv", "--model", "model.safetensors") == expected
     assert bflnode.load_model(home.root).text_column == "v2"
     assert text_column(home, read("model", "get", "-o", "shared.safetensors")) == "v2"
+    rows = [row for _, row in frame.iterrows()]
+    for records in rows, frame.itertuples():
+        assert np.concatenate([model.predict_proba(record) for record in records]) == expected
+    for given in rows, frame.to_records(), frame.set_index("v1")["v2"]:
+        assert model.predict_proba(given) == expected
+    assert "each value of this Series" not in caplog.text
+    assert model.predict_proba(pd.Series(texts, frame["v1"])) == expected
+    assert "give row[COLUMN]" in caplog.text
     assert "name the text column" not in caplog.text
     for given, warning in (
         (frame[["v1"]], "no column 'v2', so 'v1' is classified"),

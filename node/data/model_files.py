@@ -32,6 +32,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.formatting import without_password
 from bflnode.node.task_profile import Personalisation, defines_inputs
 
+from ._model_size import read_model_file
 from .datasets import summary
 from .model_status import unfinished_warning, with_status
 from .recipes import RecipeStore
@@ -362,4 +363,4 @@ def _content(source: str | Path | bytes) -> bytes:
         from bflnode.node.api.client import fetch_model
 
         return fetch_model(source)
-    return Path(source).read_bytes()
+    return read_model_file(Path(source))

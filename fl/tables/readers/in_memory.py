@@ -15,10 +15,11 @@ import numpy as np
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.values.cells import Cell
-from bflnode.fl.tables.values.table import Column, Reading, Remarks, setting_for
+from bflnode.fl.tables.values.table import MAX_COLUMNS, Column, Reading, Remarks, UnreadableTable, setting_for
 
 from .gathering import MOST_EXACT
 from .layout import UniqueNames
+from .limits import check_shape
 from .short_floats import widened
 from .typed import index_cells, inferred_column, numeric_column
 
@@ -48,11 +49,12 @@ def memory_table(data: Any) -> MemoryTable | None:
     """The data as a table; None if it has no named columns. A dict or Series of single values is one row.
 
     Raises:
-        DatasetError: it has no rows, or its columns have different rows.
+        DatasetError: it has no rows, its columns have different rows, or it exceeds the limits of a file.
     """
     named = _named_columns(data)
     if named is None:
         return None
+    _check_limits(max((len(values) for _, values in named if not _is_single(values)), default=1), len(named))
     columns = [(str(name).strip(), _values(values)) for name, values in named]
     lengths = {len(values): name for name, values in columns}
     if len(lengths) > 1:
@@ -87,6 +89,14 @@ def memory_columns(table: MemoryTable, reading: Reading, remarks: Remarks) -> It
         yield inferred_column(name, cells, reading, remarks)
 
 
+def _check_limits(rows: int, columns: int) -> None:
+    """Callers check before they copy any cell."""
+    try:
+        check_shape(rows, columns, MAX_COLUMNS)
+    except UnreadableTable as error:
+        raise DatasetError(f"{IN_MEMORY} {error}".replace("export fewer", "give fewer")) from None
+
+
 def _respells_numbers(spellings: Mapping[object, str]) -> bool:
     return any(isinstance(value, bool | str) or str(value) != text for value, text in spellings.items())
 
@@ -102,6 +112,7 @@ def _named_columns(data: Any) -> _NamedColumns | None:
         import pyarrow as pa
 
         table = pa.table(data)
+        _check_limits(*table.shape)
         return [
             (name, column.to_numpy() if pa.types.is_floating(column.type) else column.to_pylist())
             for name, column in zip(table.column_names, table.columns, strict=True)
@@ -111,12 +122,14 @@ def _named_columns(data: Any) -> _NamedColumns | None:
     if isinstance(data, list | tuple) and all(hasattr(row, "items") or hasattr(row, "_asdict") for row in data):
         records = [row._asdict() if hasattr(row, "_asdict") else row for row in data]
         names = dict.fromkeys(name for record in records for name, _ in record.items())
+        _check_limits(len(records), len(names))
         return [(name, [record.get(name) for record in records]) for name in names]
     return None
 
 
 def _frame_columns(frame: Any) -> _NamedColumns:
     """A named index is a column too, as after `set_index`."""
+    _check_limits(*frame.shape)
     levels = [(at, name) for at, name in enumerate(frame.index.names) if name is not None and name not in frame.columns]
     return [*frame.items(), *((name, frame.index.get_level_values(at)) for at, name in levels)]
 
@@ -127,17 +140,22 @@ def _series_columns(series: Any) -> _NamedColumns | None:
 
 
 def _dict_columns(data: Mapping[Any, Any]) -> _NamedColumns:
+    _check_limits(max((len(values) for values in data.values() if hasattr(values, "keys")), default=1), len(data))
     indices = [list(values.keys()) for values in data.values() if hasattr(values, "keys")]
     if any(index != indices[0] for index in indices):
         raise DatasetError("the table's columns have different indices: align them with pandas.DataFrame(columns)")
     return list(data.items())
 
 
+def _is_single(column: Any) -> bool:
+    return isinstance(column, str | bytes) or not hasattr(column, "__len__") or not getattr(column, "ndim", 1)
+
+
 def _values(column: Any) -> Any:
     """A plain array, or a list. A single value is a column of one row."""
     if isinstance(column, Mapping):
         return list(column.values())
-    if isinstance(column, str | bytes) or not hasattr(column, "__len__") or not getattr(column, "ndim", 1):
+    if _is_single(column):
         return [column]
     if np.ma.isMaskedArray(column):
         return column.tolist()

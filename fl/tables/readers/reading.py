@@ -89,7 +89,10 @@ def read_source(source: Path | MemoryTable, reading: Reading, progress: Progress
     remarks = Remarks()
     _note_unused(reading, ("encoding", *_LAYOUT_SETTINGS), remarks)
     found = memory_columns(source, reading, remarks)
-    columns = tuple(_finished(column, reading.missing_in(column.name), remarks) for column in found)
+    try:
+        columns = tuple(_finished(column, reading.missing_in(column.name), remarks) for column in found)
+    except MemoryError:
+        raise DatasetError(f"{IN_MEMORY} does not fit in memory twice: give fewer rows or columns at once") from None
     rows = len(source.columns[0][1])
     table = Table(IN_MEMORY, columns, rows, tuple(remarks.notes), tuple(remarks.doubts), reading=reading)
     for name in (*reading.missing, *reading.decimal_in, *reading.suffix):

@@ -23,6 +23,7 @@ def open_export(path: Path, class_rates: str) -> "LoadedModel":
     """Load a built-in model; raises `OSError` or `ValueError` for an unusable file."""
     from bflnode.fl.data.class_rates import EQUAL, SITE, equal_rates_notice
     from bflnode.fl.models.model_file import ModelFileError, read_model
+    from bflnode.node.data._model_size import read_model_file
     from bflnode.node.data.model_files import load_model
     from bflnode.node.task_profile import defines_inputs
 
@@ -32,7 +33,7 @@ def open_export(path: Path, class_rates: str) -> "LoadedModel":
     if class_rates == SITE:
         raise click.UsageError("--class-rates site needs a home: with --model, give CLASS=RATE,... or equal.")
     try:
-        description = read_model(path.read_bytes())[1]
+        description = read_model(read_model_file(path))[1]
     except ModelFileError:
         return load_model(path, "")  # its error names the file and the remedy
     if description is None:

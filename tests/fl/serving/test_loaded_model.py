@@ -210,6 +210,11 @@ def test_following_each_error_gives_the_files_predictions(patients, caplog):
         (pd.DataFrame({"age": []}), "is empty"),
         ({"age": [1, 2], "dose": [1]}, "differ in length"),
         ({"age": pd.Series([1, 2]), "dose": pd.Series([1, 2], [1, 0])}, "different indices"),
+        (pd.DataFrame(index=pd.RangeIndex(50_000_001)), "more than 50,000,000 rows"),
+        ({"age": range(50_000_001)}, "more than 50,000,000 rows"),
+        (pa.table({"age": pa.nulls(50_000_001)}), "more than 50,000,000 rows"),
+        (dict.fromkeys("abcdefghijk", range(50_000_000)), "more than 500,000,000 cells"),
+        (pd.DataFrame(np.zeros((2, 100_006))), "100,006 columns, over the limit of 100,000: give fewer"),
     ],
 )
 def test_a_malformed_table_is_refused(table, fault):
@@ -285,5 +290,8 @@ def test_the_command_predicts_with_an_exported_file_and_no_home(files, patients,
     assert "as --model" in complaint(run("model", "predict", path), 1)
     (tmp_path / "m.onnx").write_bytes(b"a graph")
     assert "is for ONNX Runtime" in complaint(run(*command[:-1], "m.onnx"), 1)
+    with (tmp_path / "large").open("wb") as file:
+        file.truncate(5 * 2**30)
+    assert "large has 5.0 GiB, but a model has at most 1 GiB" in complaint(run(*command[:-1], "large"), 1)
     assert "No such file" in complaint(run(*command[:-1], "absent"), 1)
     assert not (tmp_path / "nowhere").exists()

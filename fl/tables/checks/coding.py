@@ -124,6 +124,9 @@ class CodingCheck:
                 is_serious = are_many(sum(found.strange.values()), len(present))
             else:
                 is_serious = are_many(rows, len(present)) or self._recurs(own, strange)
+        if self._table.reading.for_prediction and (has_other or len(present)):
+            # A task may list fewer levels than a site's dictionary, so training may have had these values too.
+            is_serious = False
         if len(strange) > SHOWN_VALUES:
             fate += f", in {share_text(rows / self._table.rows)} of the rows"
         text = (

@@ -22,6 +22,8 @@ from bflnode.fl.serving.blocks import in_blocks
 from bflnode.fl.tables.loading import MisfitError, TableOptions, load_table
 from bflnode.fl.tables.schemas.columns import DATE, CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.views.derivation import derivation
+from bflnode.fl.tables.views.rows import view_of
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.data.model_files import content_id, with_description
 from tests.fl.serving.test_export import module_of
@@ -180,6 +182,28 @@ def test_the_sites_mapping_applies_to_inputs_and_labels(patients, caplog):
     assert model.classes_.tolist() == ["nein", "ja"]
     bflnode.load_model(model_file(column_mapping=mapping)).predict_labels(own)
     assert "the labels are the schema's (1, 2)" in caplog.text
+
+
+@pytest.mark.parametrize(("rest", "fate"), [(("other",), "other"), ((), "missing")])
+def test_levels_that_a_task_has_left_out_are_read_as_in_training(rest, fate, tmp_path, caplog):
+    outcome, listed = CategoryColumn(name="ill", levels=("1", "2")), ("ATL", "BOS", "MKE", *rest)
+    offered = CategoryColumn(name="dest", levels=("CAK", *listed)), outcome
+    dictionary = Schema(target="", classes=(), columns=offered, version=2)
+    schema = Schema(target="ill", classes=ILL, columns=(CategoryColumn(name="dest", levels=listed),), version=2)
+    frame = pd.DataFrame({"dest": ["ATL", "MKE", "CAK"] * 20, "ill": [1, 2] * 30})
+    frame.to_csv(path := tmp_path / "north.csv", index=False)
+    table = load_table(path, TableOptions(schema=dictionary)).data
+    trained = view_of(Shard(table, table), derivation(dictionary, schema)).train.inputs
+    model = bflnode.load_model(model_file(schema))
+
+    for given in path, frame:
+        np.testing.assert_array_equal(model.read(given), trained)
+    assert f"row 3: dest 'CAK' counts as {fate}" in caplog.text
+    if rest:
+        np.testing.assert_array_equal(model.read(frame[2::3]), trained[2::3])
+    else:
+        with pytest.raises(MisfitError, match="does not list"):
+            model.read(frame[2::3])
 
 
 def test_following_each_error_gives_the_files_predictions(patients, caplog):

@@ -1,11 +1,9 @@
 """One image file as the pixels that a person sees in it.
 
-Here belongs everything about a single image: which formats are read, which way is up, how deep its greys are, what lies
-behind transparent ink, its size. Which images make up a data set is in `image_listing`.
+This module opens the supported formats, and `_pixels` converts the opened image. `listing` finds a dataset's images.
 """
 
 import io
-import struct
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cache, partial
@@ -18,17 +16,16 @@ from numpy.typing import NDArray
 from bflnode.fl.data.manifest import ANY_VERSION
 from bflnode.fl.data.samples import printable
 
+from ._pixels import GREY_MODES as GREY_MODES
+from ._pixels import MAX_IMAGE_PIXELS as MAX_IMAGE_PIXELS
+from ._pixels import MODES as MODES
+from ._pixels import PARSER_FAILURES as PARSER_FAILURES
+from ._pixels import in_shape, on_ground, shrunk, with_bytes
 from .formats import DICOM_SUFFIXES, EXPORT_SLICES, UnsupportedImage, is_dicom
-from .intensity import Intensity, Remark, default_range, scale_greys
+from .intensity import Intensity, Remark
 
 if TYPE_CHECKING:
     from PIL.Image import Image
-
-PARSER_FAILURES = (
-    *(OSError, EOFError, ValueError, TypeError, LookupError, ArithmeticError),
-    *(AttributeError, AssertionError, RuntimeError, MemoryError, struct.error),
-)
-"""What tarfile and Pillow's decoders raise on damaged files: they check little before they compute."""
 
 HEIC_SUFFIXES = frozenset({".heic", ".heif"})
 """How photographs of many phones end; reading them needs the extra `heic`."""
@@ -46,19 +43,6 @@ IMAGE_SUFFIXES = frozenset(
 
 IMAGE_FORMATS = ("JPEG", "PNG", "BMP", "GIF", "WEBP", "PPM", "TIFF", *(("HEIF",) if HAS_HEIC else ()))
 """Decoders that are tried: fewer than Pillow has, each is a parser of foreign bytes."""
-
-MAX_IMAGE_PIXELS = 64 * 10**6
-"""Pixels of one image before it is scaled, against decompression bombs."""
-
-GREY_MODES = frozenset({"1", "L", "LA", "La", "F", "I", "I;16", "I;16B", "I;16L", "I;16N"})
-"""Pillow's modes without colour."""
-
-MODES = {1: "L", 3: "RGB"}
-"""Pillow's mode for a number of channels."""
-
-
-_ORIENTATION = 0x0112
-"""The EXIF tag that says how a camera was held."""
 
 
 class UnreadableImage(ValueError):
@@ -96,7 +80,7 @@ def decode_image(
     Raises:
         UnreadableImage: it is damaged, too large, a volume, or of another format.
     """
-    return _decode(content, partial(_in_shape, shape=shape), intensity, None, version=version)
+    return _decode(content, partial(in_shape, shape=shape), intensity, None, version=version)
 
 
 def decode_shrunk(
@@ -106,12 +90,7 @@ def decode_shrunk(
 
     The pixels equal those of `decode_image` after `Encoder.resize`, without copying a photograph at its full size.
     """
-
-    def pixels(original: "Image", whole: "Image") -> NDArray[np.uint8]:
-        is_large = whole.width * whole.height > side**2
-        return _in_shape(original, whole, (0, side, side) if is_large else None, is_bicubic=True)
-
-    return _decode(content, pixels, intensity, None, version=version)
+    return _decode(content, partial(shrunk, side=side), intensity, None, version=version)
 
 
 def check_image(content: bytes, intensity: Intensity | None = None, version: int = ANY_VERSION) -> DecodedImage:
@@ -147,7 +126,7 @@ def _decode(
             if is_draft and image.format in ("JPEG", "MPO"):
                 image.draft(None, (1, 1))
             image.load()
-            whole = _on_ground(_with_bytes(image, intensity, default, remarks))
+            whole = on_ground(with_bytes(image, intensity, default, remarks))
             return DecodedImage(pixels(image, whole), frozenset(remarks))
     except UnsupportedImage as error:
         raise UnreadableImage(str(error)) from error
@@ -188,20 +167,6 @@ def _check_frames(image: "Image", content: bytes, remarks: set[Remark]) -> None:
                 raise UnsupportedImage(f"is a TIFF stack of several pages: {EXPORT_SLICES}")
 
 
-def _in_shape(
-    original: "Image", whole: "Image", shape: tuple[int, int, int] | None, *, is_bicubic: bool = False
-) -> NDArray[np.uint8]:
-    """Convert, turn and resize the 8-bit version of an image."""
-    from PIL import Image
-
-    channels = (shape is not None and shape[0]) or (1 if original.mode in GREY_MODES else 3)
-    seen = _upright(original, whole if whole.mode == MODES[channels] else whole.convert(MODES[channels]))
-    if shape is not None and (seen.height, seen.width) != shape[1:]:
-        seen = seen.resize((shape[2], shape[1]), Image.Resampling.BICUBIC if is_bicubic else Image.Resampling.BILINEAR)
-    pixels = np.asarray(seen, dtype=np.uint8)
-    return pixels[np.newaxis] if channels == 1 else np.ascontiguousarray(pixels.transpose(2, 0, 1))
-
-
 @cache
 def _add_heic() -> None:
     """Give Pillow the decoder of .heic, which is a package of its own."""
@@ -209,61 +174,3 @@ def _add_heic() -> None:
         from pillow_heif import register_heif_opener
 
         register_heif_opener()
-
-
-def _with_bytes(
-    image: "Image", intensity: Intensity | None, default: Intensity | None, remarks: set[Remark]
-) -> "Image":
-    """The image with at most 8 bits for each value; Pillow by itself cuts deeper greys off at 255."""
-    from PIL import Image
-
-    if not image.mode.startswith(("I", "F")):
-        if intensity is not None:
-            remarks.add(Remark.UNSCALED)
-        return image
-    if intensity is None and (image.mode == "F" or (image.mode == "I" and image.format == "TIFF")):
-        raise UnsupportedImage(
-            "has signed or 32-bit pixels, whose value range is unknown: save it with 8 or 16 bits, unsigned, or set "
-            "`intensity` in the task"
-        )
-    values = np.asarray(image)
-    return Image.fromarray(scale_greys(values, intensity or default or default_range(values, remarks), remarks))
-
-
-def _on_ground(image: "Image") -> "Image":
-    """The image on white, as viewers show it; on black if all its ink is white and would vanish."""
-    from PIL import Image
-
-    if not image.has_transparency_data:
-        return image
-    inked = image.convert("RGBA")
-    lowest, highest = inked.getchannel("A").getextrema()
-    if lowest == 255:
-        return image
-    whole = Image.alpha_composite(Image.new("RGBA", inked.size, "white"), inked)
-    if highest and all(band == (255, 255) for band in whole.getextrema()):
-        whole = Image.alpha_composite(Image.new("RGBA", inked.size, "black"), inked)
-    return whole.convert("RGB")
-
-
-def _upright(image: "Image", converted: "Image") -> "Image":
-    """The converted image as it was meant to be looked at; with damaged EXIF data, as it lies.
-
-    Pillow's `exif_transpose` writes all EXIF data anew as well, and fails where one tag is odd.
-    """
-    from PIL import Image
-
-    turns = {
-        2: Image.Transpose.FLIP_LEFT_RIGHT,
-        3: Image.Transpose.ROTATE_180,
-        4: Image.Transpose.FLIP_TOP_BOTTOM,
-        5: Image.Transpose.TRANSPOSE,
-        6: Image.Transpose.ROTATE_270,
-        7: Image.Transpose.TRANSVERSE,
-        8: Image.Transpose.ROTATE_90,
-    }
-    try:
-        turn = turns.get(image.getexif().get(_ORIENTATION, 1))
-    except (SyntaxError, *PARSER_FAILURES):
-        return converted
-    return converted if turn is None else converted.transpose(turn)

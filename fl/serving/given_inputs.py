@@ -90,8 +90,8 @@ def input_advice(input_shape: tuple[int, ...], schema: Schema | None, preprocess
         )
     shape = "channels, height, width" if preprocessing.encoder else ", ".join(map(str, input_shape))
     return (
-        f"this model takes (samples, {shape}): give `predict` such images as uint8, with the channels first, or the "
-        "paths of images or of their folder"
+        f"this model takes (samples, {shape}): give `predict` such images as uint8, a list of PIL images or of "
+        "arrays, or the paths of images or of their folder"
     )
 
 

@@ -37,6 +37,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tensors.weights import parse
 
+from ._memory_images import image_batch
 from ._torch_modes import as_array, prediction_mode
 from .blocks import in_blocks
 from .given_inputs import array_tensor, input_advice, is_path, is_text_table, looks_like_file, sample_warnings
@@ -130,7 +131,7 @@ class LoadedModel(nn.Module):
         """Each sample's index into `class_names`, or its value of a numeric target: (samples,).
 
         Args:
-            inputs: anything that `read` takes, an array of images, or a prepared tensor such as the result of `read`.
+            inputs: anything that `read` takes, or a prepared tensor such as the result of `read`.
                 For a text model a string is a text, so a file needs a `Path`.
             threshold: predict the positive class from this probability on, instead of the most probable class.
             positive: the name of that class; by default the second of two.
@@ -191,15 +192,26 @@ class LoadedModel(nn.Module):
 
         Args:
             file: a DataFrame, records or a dict of columns; or the path of a table, an image, a folder of images, a
-                .txt file of texts, or an .npz whose array `inputs` has samples; or a list of paths of images.
+                .txt file of texts, or an .npz whose array `inputs` has samples; or a list of paths of images;
+                or PIL images, or arrays of images in either channel order.
             text: the column that a text model reads.
             mapping: TOML lines of a column mapping, which replace the mapping file beside a table.
 
         Raises:
             DatasetError: the model can't take that; the message says why.
         """
+        file = list(file) if isinstance(file, Iterator) else file
         with prediction_mode():
+            if not (text or mapping) and (images := self._images(file)) is not None:
+                pixels = self._pixels(array_tensor(images, self.input_shape, self.preprocessing)).cpu()
+                return pixels / 255 if pixels.dtype == torch.uint8 else pixels.float()
             return torch.from_numpy(as_float(self._read(file, text, mapping)))
+
+    def _images(self, inputs: Any) -> NDArray[Any] | None:
+        """Images in memory as one batch; None for other inputs, and for a model that takes no images."""
+        if self.schema is not None or takes_text(self.preprocessing):
+            return None
+        return image_batch(inputs, self.input_shape, self.preprocessing.intensity, self._encoder)
 
     def _read(self, source: Any, text: str = "", mapping: str = "") -> NDArray[Any]:
         """As `read`, but images stay uint8, in a quarter of the memory."""
@@ -244,6 +256,8 @@ class LoadedModel(nn.Module):
         inputs = list(inputs) if isinstance(inputs, Iterator) else inputs
         if takes_text(self.preprocessing) and not (is_text_table(inputs) or self._is_text_row(inputs)):
             return self._texts(inputs)
+        if (images := self._images(inputs)) is not None:
+            inputs = images
         if self.schema is None and isinstance(inputs, np.ndarray) and inputs.dtype.kind in "biuf":
             found = array_tensor(inputs, self.input_shape, self.preprocessing)
         else:

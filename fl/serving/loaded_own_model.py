@@ -104,6 +104,19 @@ class LoadedOwnModel(LoadedModel):
             raise DatasetError(f"{source} is a table, but {OWN_MODEL_ADVICE}")
         return super()._read(source, text, mapping)
 
+    def _images(self, inputs: Any) -> NDArray[Any] | None:
+        """A batch with the model's channels first is not resized: the user's `forward` may take any size."""
+        if not self._takes_images:
+            return None
+        if isinstance(inputs, np.ndarray) and inputs.ndim == 4 and inputs.shape[1] == self.input_shape[0]:
+            return inputs
+        if (images := super()._images(inputs)) is not None:
+            self._warn_once(
+                "the images are converted like imported image files, because the model's file does not record a "
+                "transform: if training had one, apply it yourself and give the tensor"
+            )
+        return images
+
     def _advice(self) -> str:
         return OWN_MODEL_ADVICE
 
@@ -123,6 +136,8 @@ class LoadedOwnModel(LoadedModel):
             inputs = self._read(inputs)
         elif is_list and self._spec.input_shape and not self._form.collate and isinstance(inputs[0], Mapping):
             raise ValueError(OWN_MODEL_ADVICE)
+        elif (images := self._images(inputs)) is not None:
+            inputs = images
         if isinstance(inputs, np.ndarray) and inputs.dtype.kind in "biuf":
             is_float = self._takes_images and bool(self._spec.sample_shape) and inputs.dtype != np.uint8
             inputs = self._placed(shared_tensor(inputs.astype(np.float32, copy=False) if is_float else inputs))

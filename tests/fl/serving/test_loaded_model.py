@@ -275,7 +275,7 @@ def test_images_are_predicted_in_blocks_from_arrays_and_paths(tmp_path):
         assert model.predict_proba(given) == pytest.approx(expected[2::-1], abs=1e-5)
     (tmp_path / "0a.png").write_bytes(b"damaged")
     assert model.predict_proba(tmp_path) == pytest.approx(expected[:3], abs=1e-5)
-    for unfit in images.transpose(0, 2, 3, 1), images.astype(int), pd.DataFrame({"x": [1]}):
+    for unfit in images[:, 0], images[0, 0], images.astype(int), pd.DataFrame({"x": [1]}):
         with pytest.raises(ValueError, match="as uint8"):
             model.predict(unfit)
 

@@ -267,7 +267,9 @@ def test_images_are_scaled_by_the_tasks_intensity_everywhere(has_encoder, tmp_pa
         assert softmax(model(model.read("scan.png"))) == expected
         assert softmax(model(torch.from_numpy(batch))) == expected
         assert model.predict_proba(batch) == expected
-        assert model.predict_proba("scan.png") == expected
+        for given in "scan.png", Image.fromarray(scan), [scan], batch.transpose(0, 2, 3, 1):
+            assert model.predict_proba(given) == expected
+            assert softmax(model(model.read(given))) == expected
         assert predicted("scan.png", "--model", "model.safetensors") == expected
         assert run_export((tmp_path / "export").read_bytes(), batch.astype(np.float32))[0] == expected
     with pytest.raises(ValueError, match="float images must range from 0 to 1"):

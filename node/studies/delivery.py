@@ -1,6 +1,7 @@
 """Hands a training task's models to a program, with the class rates that it has."""
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
@@ -38,10 +39,12 @@ from bflnode.node.operations.own_predictor import (
     site_model_file,
     training_counts,
 )
+from bflnode.node.operations.predictor import Predictor
 from bflnode.node.operations.results import fetch_result
 from bflnode.node.operations.site_models import record_export
 from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, ignore
 from bflnode.node.queries.reader import open_reader
+from bflnode.node.task_profile import defines_inputs
 
 from .errors import SettingsError, StudyError
 from .sites import Sites
@@ -85,6 +88,11 @@ def _check_cluster(site: str | None, which: str, cluster: object) -> None:
         raise SettingsError(f"`cluster` must be an int from groups(), not {cluster!r}")
     if which != GLOBAL and (site is not None or which):
         raise SettingsError("`cluster` selects a shared model, not a site's own: leave out `site` and `which`")
+
+
+def _require_exportable(found: Model) -> None:
+    if not found["defines_inputs"] and own_module(found) is None:
+        raise SettingsError("only its recipe can run this model, so it has no export: save it as a .safetensors file")
 
 
 def _description(home: Home, found: Model) -> ModelDescription:
@@ -178,16 +186,27 @@ class Delivery:
         return terms is not None and terms.serves_best_model
 
     def file(
-        self, site: str | None, which: str, best: bool, rates: GivenRates | None, cluster: int | None = None
+        self,
+        site: str | None,
+        which: str,
+        best: bool,
+        rates: GivenRates | None,
+        cluster: int | None = None,
+        *,
+        form: str = "",
     ) -> bytes:
-        """A global model gets class rates only on request, in its head's bias."""
+        """A global model gets class rates only on request, in its head's bias. `form` can be `onnx` or `torch`."""
         _check_cluster(site, which, cluster)
         self._await_choice(site, which, best)
         home = self._home(site, which, best)
         if not self._is_global(home, site, which, rates):
             exported_kind(self._received(home), which)
-            return self._site_file(home, which)
+            return self._site_program(home, which, form) if form else self._site_file(home, which)
         found = self._result(home, best, cluster)
+        if form:
+            return self._global_program(
+                home, found, None if rates is None else self._given_rates(found, site, rates), form
+            )
         content = self._described(home, found)
         if rates is None:
             if complete_description(found, ()).class_rates is not None:
@@ -199,6 +218,34 @@ class Delivery:
             rated = predictor.with_rates(wanted).personalised_file(content)
         record_export(home, self._task["id"], rated, self._warn, content)
         return rated
+
+    def _global_program(self, home: Home, found: Model, rates: ClassRates | None, form: str) -> bytes:
+        _require_exportable(found)
+        content = self._described(home, found)
+        if rates is None and complete_description(found, ()).class_rates is not None:
+            self._report(equal_rates_notice("give `class_rates` to save()"))
+        with open_predictor(home, found, False, False, self._warn) as predictor:
+            return self._program(
+                predictor.with_rates(None if rates and rates.source == EQUAL else rates), content, form
+            )
+
+    def _site_program(self, home: Home, which: str, form: str) -> bytes:
+        found = self._received(home)
+        _require_exportable(found)
+        content = self._described(home, found)
+        with self._site_predictor(home, found, which) as predictor:
+            return self._program(predictor, content, form)
+
+    def _program(self, predictor: Predictor, content: bytes, form: str) -> bytes:
+        data, preprocessing = predictor.dataset, predictor.preprocessing
+        takes_bytes = defines_inputs(predictor.model.id) and not (preprocessing.encoder or preprocessing.intensity)
+        if takes_bytes and data is not None and not data.schema and data.train.inputs.dtype.kind == "f":
+            raise SettingsError(
+                "a built-in model's ONNX or PyTorch export takes uint8 images, but this model was trained on floats: "
+                "save it as a .safetensors file for bflnode.load_model, or train your own module"
+            )
+        self._report("exporting the model")
+        return predictor.export(content, form)
 
     @cached_property
     def pooled_scores(self) -> dict[str, ModelScore]:
@@ -299,16 +346,21 @@ class Delivery:
         content = self._described(home, found)
         if not found["has_prior"] or not (found["defines_inputs"] or own_module(found)):
             return content
-        if site := found.get("site"):
+        with self._site_predictor(home, found, "") as predictor:
+            return predictor.personalised_file(content)
+
+    @contextmanager
+    def _site_predictor(self, home: Home, found: Model, which: str) -> Iterator[Predictor]:
+        if not which and (site := found.get("site")):
             if site["best"] != site["default"]:
                 advice = f'the {site["best"]} model scores higher at this site: give which="{site["best"]}"'
                 self._warn(f"{advice}. {against_alone_text(site)}" if site["best"] == LOCAL_ONLY else advice)
             found = {**found, "site": {**site, "served": site["default"], "warnings": []}}
-        with open_predictor(home, found, None, None, self._report) as predictor:
+        with open_predictor(home, found, None, None, self._report, which=which) as predictor:
             rates = ', class_rates="equal"' if complete_description(found, ()).class_rates is not None else ""
             if warning := predictor.absent_classes_warning(f'model(which="{GLOBAL}"{rates})'):
                 self._warn(warning)
-            return predictor.personalised_file(content)
+            yield predictor
 
     def _received(self, home: Home) -> Model:
         with open_reader(home) as reader:

@@ -237,11 +237,17 @@ class TrainingResults:
     ) -> Path:
         """Write that model for `bflnode.load_model`. A global model's file contains class rates only if they are given.
 
+        As with `bflnode model export`, a name that ends in .onnx or .pt2 gives an ONNX graph or a `torch.export`
+        program, which runs without bflnode.
+
         Raises:
             FileExistsError: the file has other content.
+            SettingsError: the model cannot be exported in that format.
         """
         with translated():
-            path, content = expanded(file), self._delivery.file(site, which, best, class_rates, cluster)
+            path = expanded(file)
+            form = {".onnx": "onnx", ".pt2": "torch"}.get(path.suffix.lower(), "")
+            content = self._delivery.file(site, which, best, class_rates, cluster, form=form)
         if path.exists() and not (path.is_file() and (force or _has_model(path, content))):
             raise FileExistsError(f"{path} already exists: choose another name, or give force=True")
         with atomic_file(path) as stream:

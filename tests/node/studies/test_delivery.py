@@ -10,6 +10,7 @@ import torch
 import bflnode
 from bflnode.datasets import load_shard
 from bflnode.studies import StudyError, start_testnet
+from tests.fl.serving.test_export import run_onnx, run_torch
 from tests.node.command_line import complaint, read, run
 
 pytestmark = pytest.mark.slow
@@ -70,6 +71,13 @@ def test_the_module_has_the_pooled_rates_and_its_file_only_on_request(trained, t
     assert mean_risk(pooled) == pytest.approx(mean_risk(model), rel=1e-5)
 
 
+def test_a_built_in_model_of_floats_is_not_exported_as_one_of_bytes(trained, tmp_path):
+    for site in None, "a":
+        with pytest.raises(ValueError, match=r"trained on floats: save it as a \.safetensors"):
+            trained[1].save(tmp_path / "model.onnx", site)
+    assert not list(tmp_path.iterdir())
+
+
 def test_one_site_alone_gets_its_class_rates_only_on_request(trained):
     net, results, _, said = trained
     alone = net.nodes["a"].training("risk").wait(300)
@@ -119,3 +127,20 @@ def test_only_an_untrained_result_is_called_no_better_than_a_constant(trained):
 
     assert (warning in str(idle.accuracy()), warning in str(results.accuracy())) == (True, False)
     assert sum(line.startswith(warning) for line in said) == 1
+
+
+@pytest.mark.release
+def test_save_writes_the_format_that_the_suffix_names(tmp_path):
+    inputs, labels = patients(400, 0.2, 0)
+    images = (inputs * 255).astype(np.uint8)
+    with start_testnet((images, labels), 2, alpha=0, seed=1) as net:
+        results = net.train("linear", rounds=1, learning_rate=0.05).wait(300)
+
+    choices = {"global.ONNX": {}, "rated.pt2": {"class_rates": "pooled"}, "site.pt2": {"site": "node1"}}
+    for name, choice in (choices | {"alone.pt2": {"site": "node0", "which": "local-only"}}).items():
+        file = results.save(tmp_path / name, **choice)
+        found, about = (run_torch if name.endswith(".pt2") else run_onnx)(file.read_bytes(), images)
+        expected = bflnode.load_model(results.save(tmp_path / file.stem, **choice)).predict_proba(images)
+        assert found == pytest.approx(expected, abs=1e-5), name
+        assert about["is_personalised"] == ("site" in choice)
+        assert results.save(file, **choice) == file, "a repeated call finds its file"

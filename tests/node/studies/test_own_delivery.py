@@ -67,6 +67,7 @@ def test_each_delivery_of_a_classifier_has_the_reported_loss(trained, test):
     assert all(row["local_only"] > 0 for row in rows)
     read("model", "get", "--format", "state-dict", "--prior", "-o", "weights", *choice)
     read("model", "get", "--format", "onnx", "--prior", "-o", "model.onnx", *choice)
+    saved = torch.export.load(results.save("saved.pt2", "node0")).module()
     mine = Net().eval()
     mine.load_state_dict(load_file("weights"), strict=True)
     choice += ("--which", "personalised")
@@ -74,12 +75,13 @@ def test_each_delivery_of_a_classifier_has_the_reported_loss(trained, test):
     probabilities = [
         mine(inputs).softmax(1).detach(),
         task.wait().model("node0")(inputs).softmax(1).detach(),
+        saved(inputs).detach(),
         onnxruntime.InferenceSession("model.onnx").run(None, {"input": test.inputs})[0],
         [one["probabilities"] for one in read("model", "predict", "inputs.npz", *choice)["predictions"]],
     ]
 
     losses = [-np.log(np.asarray(one)[np.arange(len(test)), test.labels]).mean() for one in probabilities]
-    assert [*losses, read("model", "eval", *choice)["loss"]] == pytest.approx([reported] * 5, rel=1e-4)
+    assert [*losses, read("model", "eval", *choice)["loss"]] == pytest.approx([reported] * 6, rel=1e-4)
     pooled = results.model()
     losses = [
         nn.functional.cross_entropy(one(inputs), torch.tensor(test.labels)) for one in (pooled, pooled.classifier)

@@ -224,4 +224,4 @@ def _draft_view(reader: Reader, home: Home, order: Draft) -> TaskView:
         blobs.put(content)
     terms = terms_in_force(order.body.terms, rules) or order.body.terms
     view = TaskView(DRAFT_ID, order.body.specification, terms, home.load_account(), status=TaskStatus.PROPOSED)
-    return replace(view, takes_abstentions=view.is_masked and rules.has_abstentions)
+    return replace(view, takes_abstentions=view.profile.colluders is not None and rules.has_abstentions)

@@ -220,7 +220,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         "unprotected_files": [name for name in files if name not in (INITIAL_MODEL, "manifest", "plan")],
         "obstacle": "",
         "candidate_names": {},
-        **found,
+        **found,  # type: ignore[typeddict-item]  # `OwnDataset.amend` adds the optional `dataset_choice`
     }
     plan["obstacle"] = _edition_obstacle(order, edition) or _account_obstacle(plan)
     return plan

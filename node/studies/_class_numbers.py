@@ -14,7 +14,8 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 
 def class_number_notes(recipe: RecipeSpec | None, homes: Mapping[str, Home]) -> list[str]:
     """The numbering of a testnet's task that names no classes, with a warning if it merges classes."""
-    module = None if recipe is None else recipe.module or recipe.loop
+    assert recipe is not None, "only a task with code has class numbers without names"
+    module = recipe.module or recipe.loop
     if module is None or module.loads_data or _has_names(module.class_names or module.labels):
         return []
     # Only `start_testnet` stores a ClassLabel. A site with further datasets may train on one of those.

@@ -100,7 +100,7 @@ def test_a_new_function_and_a_new_method_are_reported(monkeypatch):
     assert new_public_names(present) == ["node.formatting.tidy_up", "node.config.home.Home.tidy_up"]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_release_freezes_a_private_module_only_through_an_export(tmp_path, monkeypatch):
     (tmp_path / "_new.py").write_text("class Base:\n    def inherited(self): ...\n\nclass Kind(Base): ...\n")
     package, models = import_module("bflnode.fl"), import_module("bflnode.models")

@@ -45,7 +45,8 @@ WITHOUT_DATA = (
 BLOB_WRITERS = {
     "through the gate": "context._release output_steps.release",
     "received from peers": "bundles._store exchange._store_verified state_sync._keep",
-    "aggregates of revealed models": "precomputation.store",
+    "aggregates of revealed models": "precomputation.store _repair._recompute",
+    "a result's files, from another home of the same testnet": "_repair._supply",
     "task files, gated by `task_files`": "homes._make_genesis initialisation._write joining.join "
     "introducing._store network_file.kept_copy publishing._keep_files testnet.prepare",
     "a draft's manifest, schema and plan, which have no records": "_own_dataset._draft_view",

@@ -37,6 +37,7 @@ from bflnode.node.privacy.owner._binding import choose_dataset, require_usable
 from bflnode.node.privacy.owner.enrolment import registered_dataset
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import profile_of, task_profile
+from bflnode.node.workers._causes import Cause
 from bflnode.node.workers.aggregation_jobs import shares_by_steps
 from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.round_schemes import (
@@ -314,7 +315,9 @@ class ValidatorWork(Work):
         except (trio.TooSlowError, Rejection):
             return Fault.PROBE_UNAVAILABLE, set()
         except JobError as error:
-            if error.reason is not RefusalReason.BAD_INPUT or aggregation.opening is None:
+            # A probe cannot feign a lack of resources: its size is checked first, and no message decides the cause.
+            is_own_failure = error.reason is not RefusalReason.BAD_INPUT or error.cause is Cause.RESOURCES
+            if is_own_failure or aggregation.opening is None:
                 raise
             _log.warning("the aggregator's probe cannot be used: %s", error.explanation)
             return Fault.PROBE_UNAVAILABLE, set()

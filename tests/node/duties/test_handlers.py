@@ -1,5 +1,6 @@
 """Duties done with real models, trainers and peers; what can't be done is said plainly."""
 
+import errno
 import math
 import time
 from collections.abc import AsyncIterator
@@ -44,7 +45,9 @@ from bflnode.node.duties.validator import differing
 from bflnode.node.privacy.context import Context
 from bflnode.node.runtime.node import Node
 from bflnode.node.state.journal import Journal
-from bflnode.node.workers.worker_protocol import LookAhead
+from bflnode.node.workers._causes import cause_in_worker
+from bflnode.node.workers.trainer import JobError
+from bflnode.node.workers.worker_protocol import LookAhead, MatrixJob, RefusalReason
 from tests.node.networks import eventually
 from tests.node.nodes import opened, small_network
 from tests.waiting import DEADLINE_S
@@ -181,6 +184,22 @@ async def test_a_probe_that_nobody_serves_or_that_is_none_is_named(
         for opening in (absent, junk):
             verdict = await at.work.attest(at.attest_duty(replace(right, opening=opening), seconds=0))
             assert verdict.fault is Fault.PROBE_UNAVAILABLE
+
+
+async def test_a_validators_full_disk_is_not_held_against_the_probe(tmp_path, monkeypatch):
+    async with bench(tmp_path) as at:
+        opening = ProbeOpening(at.node.blobs.put(b"samples"), Hash(bytes(32)))
+        duty, run = at.attest_duty(replace(await honest(at), opening=opening), seconds=0), at.node.trainer.run
+        full = OSError(errno.ENOSPC, "No space left on device")
+
+        async def run_on_full_disk(job):
+            if isinstance(job, MatrixJob):
+                raise JobError(job, RefusalReason.BAD_INPUT, str(full), cause=cause_in_worker(full))
+            return await run(job)
+
+        monkeypatch.setattr(at.node.trainer, "run", run_on_full_disk)
+        with pytest.raises(JobError, match="No space left"):
+            await at.work.attest(duty)
 
 
 async def test_means_are_weighted_by_samples_where_the_task_says_so(tmp_path: Path) -> None:

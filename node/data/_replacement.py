@@ -3,12 +3,13 @@
 import os
 import shlex
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
 from bflnode.fl.data.folder_dataset import stored_folder
-from bflnode.fl.data.samples import DatasetError, Shard, load_shard
+from bflnode.fl.data.samples import DatasetError, Shard, load_shard, printable
+from bflnode.fl.tables.loading import read_mapping_file
 from bflnode.fl.tables.schemas._stored_mapping import (
     LEAVE_OUT,
     StoredMapping,
@@ -16,8 +17,9 @@ from bflnode.fl.tables.schemas._stored_mapping import (
     entry_names,
     erased_entry_names,
 )
-from bflnode.fl.tables.schemas.mapping import answers_beside
+from bflnode.fl.tables.schemas.mapping import answers_beside, parse_answers
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.values.table import name_key
 from bflnode.node.config.home import HomeError
 
 from .datasets import IMAGES, TABLE, shown
@@ -29,7 +31,8 @@ class Replacement:
 
     Attributes:
         replaced: the stored dataset; None if there is none, or it is a folder or unreadable.
-        source: the given source, with the stored privacy unit and column mapping unless it has its own.
+        source: the given source, with the stored privacy unit and column mapping unless it has its own. A
+            mapping's `unit` does not replace the stored one, since a narrower unit would protect people less.
     """
 
     def __init__(self, name: str, path: Path, source: Source, unit: str = "") -> None:
@@ -43,7 +46,9 @@ class Replacement:
             self._is_damaged = True
         self._mapping = StoredMapping(self.replaced.answers if self.replaced else b"")
         self._kind, self._file = source.data or ("", None)
-        self.source = self._with_mapping(self._with_unit(source, (self.replaced and self.replaced.unit) or unit))
+        unit = (self.replaced and self.replaced.unit) or unit
+        self._kept_unit = "" if source.table.unit or source.labels.unit else unit
+        self.source = self._with_mapping(self._with_unit(source, unit))
 
     def _with_unit(self, source: Source, unit: str) -> Source:
         if self._kind == TABLE:
@@ -70,14 +75,34 @@ class Replacement:
 
     @contextmanager
     def explaining(self) -> Iterator[None]:
-        """Add the next steps to an error of reading, if the stored mapping was applied."""
+        """Add the next steps to an error of reading, if the stored mapping or privacy unit was applied."""
         try:
             yield
         except (DatasetError, HomeError) as error:
-            if not self._mapping.is_used:
+            advice = self._advice() if self._mapping.is_used else self._unit_note(self._given_mapping())
+            if not advice:
                 raise
             kind = DatasetError if isinstance(error, DatasetError) else HomeError
-            raise kind(f"{str(error).rstrip('.')}. {self._advice()}") from error
+            raise kind(f"{str(error).rstrip('.')}. {advice[0].upper()}{advice[1:]}") from error
+
+    def _given_mapping(self) -> bytes:
+        """The text of the source's mapping file; empty if there is none, or it is unreadable."""
+        table, given = self._file if self._kind == TABLE else self.source.labels.table, self.source.table.answers
+        with suppress(DatasetError):
+            if table is not None:
+                return read_mapping_file(given if isinstance(given, Path) else answers_beside(table), is_needed=False)
+        return b""
+
+    def _unit_note(self, mapping: bytes) -> str:
+        """Empty unless the stored privacy unit overrides another one in a new mapping."""
+        with suppress(DatasetError):
+            named = parse_answers(mapping, Path()).unit
+            if self._kept_unit and named and name_key(named) != name_key(self._kept_unit):
+                return printable(
+                    f"dataset {self._name} keeps its privacy unit {self._kept_unit}, although the column mapping has "
+                    f"the unit {named}: to change it, repeat the command with --unit {shlex.quote(named)}"
+                )
+        return ""
 
     def _advice(self) -> str:
         table = self._file if self._kind == TABLE else self.source.labels.table
@@ -92,7 +117,11 @@ class Replacement:
         return f"The stored column mapping of dataset {self._name} applies: save it with {save} {step}. {other}"
 
     def warnings(self, dataset: Shard) -> list[str]:
-        """Whether the stored mapping was applied, or which of its entries the new dataset lacks."""
+        """Whether the stored mapping was applied, which of its entries the new dataset lacks, and an unused `unit`."""
+        unit = "" if self._mapping.is_used or not dataset.unit else self._unit_note(dataset.answers)
+        return [*self._mapping_warnings(dataset), *filter(None, [unit])]
+
+    def _mapping_warnings(self, dataset: Shard) -> list[str]:
         if self._is_damaged:
             return [f"the replaced dataset {self._name} was unreadable, so any column mapping of it was not applied"]
         if self._mapping.is_used and dataset.answers:

@@ -153,6 +153,25 @@ def test_a_founder_who_repeats_init_keeps_the_mapping_and_the_unit(tmp_path):
     assert (stored(home), load_shard(home.shard).unit) == ((120, 80), "patient")
     follow(complaint(run(*init, export("march.csv", age="Alter")), 1))
     assert (tmp_path / "march.toml").read_text() == SWAP
+    write("december.toml", SWAP + 'unit = "consent"\n')
+    assert "keeps its privacy unit patient" in run(*init, "december.csv").stderr
+
+
+def test_a_mapping_with_another_unit_is_reported_and_the_advice_changes_the_unit(found):
+    home = found()
+    lines = Path(export("december.csv")).read_text().splitlines()
+    write("december.csv", "\n".join([f"case,{lines[0]}", *(f"C{row},{line}" for row, line in enumerate(lines[1:]))]))
+    write("december.toml", SWAP + 'unit = "Patient"\n')
+    assert read(*add("december.csv"))["warnings"] == []
+    write("december.toml", SWAP + 'unit = "case"\n')
+    advice = "keeps its privacy unit patient, although the column mapping has the unit case: to change it, repeat the "
+    advice += "command with --unit case"
+    assert read(*add("december.csv"))["warnings"] == [f"dataset shard {advice}"]
+    assert load_shard(home.shard).unit == "patient"
+    write("december.csv", Path(export("december.csv")).read_text().replace("patient", "case"))
+    assert advice in complaint(run(*add("december.csv")), 1)
+    assert advice not in str(read(*add("december.csv", "--unit", "case")))
+    assert load_shard(home.shard).unit == "case"
 
 
 def test_a_change_of_an_unnamed_schema_is_reported(found):

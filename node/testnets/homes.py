@@ -60,6 +60,7 @@ from bflnode.node.config._testnet_homes import making_testnet
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, HomeError, expanded, make_home, read_secret_key, write_seed
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.data.ingest import learnt_by_loop
 from bflnode.node.duties.requester import SealKeys
 from bflnode.node.founding.admission import sign_credential, write_credential
 from bflnode.node.founding.home_setup import HomeSetup, set_up_home
@@ -378,7 +379,13 @@ def _for_reading(options: TestnetOptions, settings: TaskSettings) -> TaskSetting
     if not (has_images and takes_imported_data(Path(settings.recipe))):
         return settings
     described, spec = with_recipe(settings, start_recipe(settings, Path(), RecipeSite(options.python)).spec)
-    return settings if spec.module is None else reading_settings(described, spec.module)
+    if spec.module is not None:
+        return reading_settings(described, spec.module)
+    if spec.loop is None or not spec.loop.scores:
+        return settings
+    learnt = learnt_by_loop(settings.name, spec.loop)
+    stand_in = "" if learnt.model is None else learnt.model.id
+    return settings.model_copy(update={"architecture": stand_in, "classes": learnt.class_names})
 
 
 def _recipe_samples(settings: TaskSettings, spec: RecipeSpec, held: partition.HeldOut) -> tuple[bytes, bytes]:

@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.encoders import EncoderError, fetch_encoder, resolve_encoder
 from bflnode.fl.encoders.catalogue import built_in
@@ -20,6 +21,7 @@ from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.recipes.process import interpreter
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, expanded
+from bflnode.node.data.datasets import summary
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_models import model_of
 from bflnode.node.operations.waiting import Notify
@@ -132,6 +134,21 @@ def approve_recipe(
             validates=True,
             node_config={"partition-id": partition, "num-partitions": partitions, **options.node_config},
             expected=recipe.digest,
+        )
+    if partition == 0 and recipe.loop is not None:
+        _warn_of_other_shape(home, recipe.loop)
+
+
+def _warn_of_other_shape(home: Home, loop: ModuleSpec) -> None:
+    """Without `CLASSES`, an own loop's `INPUT_SHAPE` only concerns its export."""
+    if loop.loads_data or loop.scores or len(loop.input_shape) != 3:
+        return
+    if (data := summary(home.shard)).folder is None and data.input_shape != loop.input_shape:
+        _log.warning(
+            "the recipe's train gets samples of shape %s, although its INPUT_SHAPE is %s: image files are converted "
+            "only if recipe.py also lists the class names in CLASSES",
+            data.input_shape,
+            loop.input_shape,
         )
 
 

@@ -118,6 +118,32 @@ def test_photographs_of_mixed_sizes_keep_their_patients_and_their_test_folder():
     assert min(shard.test.inputs[:, 0].min() for shard in shards()) == 48
 
 
+OWN_LOOP = """
+import torch
+INPUT_SHAPE = (3, 5, 5)
+def build_model():
+    return torch.nn.Sequential(torch.nn.AdaptiveAvgPool2d(1), torch.nn.Flatten(), torch.nn.Linear(3, 2))
+def train(model, data, config):
+    with torch.no_grad():
+        model[2].bias += 1
+"""
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("options", ["--data photos", "--dataset imagefolder --data photos"])
+@pytest.mark.parametrize("classes", ["", 'CLASSES = ["1", "0"]'])
+def test_an_own_loops_input_shape_converts_images_or_is_reported(options, classes, caplog):
+    pytest.importorskip("torch")
+    write_photos(lambda number: f"photos/{number % 2}", 200)
+    Path("loop").mkdir()
+    Path("loop/recipe.py").write_text(OWN_LOOP + classes)
+    init(*options.split(), "--recipe", "loop", "-v", 1)
+
+    [shard] = shards()
+    assert (shard.input_shape == (3, 5, 5), shard.train.class_names == ("1", "0")) == (bool(classes),) * 2
+    assert ("although its INPUT_SHAPE is (3, 5, 5)" in caplog.text) == (not classes)
+
+
 def test_images_take_their_classes_from_a_labels_table():
     write_photos(lambda _: "photos", 40)
     write_csv([("picture", "finding"), *((f"{number}.png", "ab"[number % 2]) for number in range(40))], "findings.csv")

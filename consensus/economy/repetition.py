@@ -6,10 +6,10 @@ Only a genesis can start such a series, so a published task still cannot get a p
 from dataclasses import replace
 
 from bflnode.consensus.chain.task import Task, TaskStatus
-from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.store.membership import add_to_pool, pool_amount
 from bflnode.consensus.store.workspace import Workspace
 
+from ._successor import successor_id
 from .scheduling import enter_task, task_index
 
 
@@ -25,7 +25,7 @@ def repeat_task(work: Workspace, ended: Task) -> None:
         return
     add_to_pool(work.view, -escrow)
     task = Task.begin(
-        tagged_hash("repeated-task", ended.id),
+        successor_id(ended.id),
         task_index(work.view).published,
         replace(specification, clients_start=max(specification.clients_min, ended.clients)),
         ended.terms,

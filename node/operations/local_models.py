@@ -40,10 +40,10 @@ from bflnode.node.privacy.outputs.personal_models import (
 )
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.runtime.health import Cause
-from bflnode.node.state.privacy_ledger import bound_dataset
 from bflnode.node.workers.worker_protocol import Memory
 from bflnode.storage.home_lock import running_pid
 
+from ._local_dataset import fixed_dataset
 from .errors import OperationError
 from .results import fetch_result
 from .results import site_weights as site_weights
@@ -219,11 +219,11 @@ def local_model(home: Home, found: Model, notify: Notify = ignore) -> tuple[Stor
 
 
 def own_data(home: Home, found: Model) -> Path:
-    """The dataset bound to a model's task; without a binding, one that fits, or the first. The file may be missing.
+    """The `fixed_dataset` of a model's task; without one, a dataset that fits, or the first. The file may be missing.
 
     Of a registered table, this is the task's view if it can be derived.
     """
-    name = bound_dataset(home, found["task"]) or (found["site"].get("dataset", "") if "site" in found else "")
+    name = fixed_dataset(home, found)
     try:
         if name and not summary(dataset_file(home, name)).is_table:
             return dataset_file(home, name)

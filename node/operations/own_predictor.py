@@ -45,8 +45,8 @@ from bflnode.node.data.model_identity import origin_text
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state.privacy_ledger import bound_dataset
 
+from ._local_dataset import approved_dataset, fixed_dataset
 from .errors import OperationError
 from .local_models import chosen_kind, current_model, dataset_file, global_model, local_model, own_data, stored_path
 from .predictor import Predictor, choose_predictor, chosen_weights, require_fit, wanted_kind
@@ -161,7 +161,7 @@ def open_predictor(
         yield choose_predictor(home, found, prior, memory, notify, which=which)
         return
     kind, model = wanted_kind(found, prior, memory, notify, which), task_model_of(found)
-    with open_recipe(home, found, is_baseline=kind == LOCAL_ONLY) as run:
+    with open_recipe(home, found, is_baseline=kind == LOCAL_ONLY, notify=notify) as run:
         is_adapted = found["has_prior"] or kind == LOCAL_ONLY
         is_personal = (is_adapted and run.path is not None) if prior is None else prior
         has_prior = is_personal and spec.classes > 0
@@ -207,10 +207,11 @@ def data_path(run: RecipeRun) -> Path:
 
 
 @contextmanager
-def open_recipe(home: Home, found: Model, *, is_baseline: bool = False) -> Iterator[RecipeRun]:
+def open_recipe(home: Home, found: Model, *, is_baseline: bool = False, notify: Notify = ignore) -> Iterator[RecipeRun]:
     """A model's recipe as the owner has approved it, with the task's dataset; raises `DatasetError` if it is not.
 
     An own loop keeps its local tensors in its state, and those of the local-only baseline in another.
+    `notify` learns the dataset if the task has none, and several are approved.
     """
     recipe, store = task_model_of(found).manifest.recipe, RecipeStore(home)
     assert recipe is not None, "callers check the architecture id"
@@ -218,7 +219,11 @@ def open_recipe(home: Home, found: Model, *, is_baseline: bool = False) -> Itera
         task = reader.task(found["task"])
     approvals = [one for one in store.approvals() if one.digest == recipe.digest]
     default = FIRST if not approvals and dataset_file(home, FIRST).is_file() else ""  # for the refusal's advice
-    name = bound_dataset(home, found["task"]) or next((name for one in approvals for name in one.datasets), default)
+    if not (name := fixed_dataset(home, found)):
+        name, note = approved_dataset(task, [name for one in approvals for name in one.datasets])
+        name = name or default
+        if note:
+            notify(note)
     requester = None if task["number"] < len(home.load_genesis().tasks) else parse_account(task["requester"])
     installation = store.installation(
         recipe.architecture_id, bytes.fromhex(task["id"]), requester, name or None, recipe.settings

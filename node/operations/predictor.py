@@ -36,6 +36,7 @@ from bflnode.node.task_profile import Personalisation
 from bflnode.node.workers.job_files import combined_model
 from bflnode.node.workers.worker_protocol import Memory
 
+from ._local_dataset import unbound_choice_note
 from .errors import OperationError
 from .local_models import chosen_kind, global_model, local_model, own_data, site_weights, stored_memory, stored_path
 from .waiting import Notify
@@ -347,6 +348,9 @@ def _local_data(
                 "is gone: predicting without its column mapping and" if dataset is None else "does not fit: using no"
             )
             notify(f"the task's dataset {name} {fault} prior")
+    is_used = local is not None or (dataset is not None and bool(dataset.answers or dataset.text_column))
+    if is_used and data is None and (note := unbound_choice_note(home, found)):
+        notify(note)
     return dataset, local
 
 

@@ -42,6 +42,7 @@ def which_for_rates(rates: str, which: str, is_personal: bool, choice: Mapping[s
 def rated_predictor(home: "Home", found: "Model", which: str, rates: str) -> "Predictor":
     """The shared model with the value of `--class-rates`; raises `ValueError` if that does not fit its classes."""
     from bflnode.fl.data.class_rates import SITE, ClassRates
+    from bflnode.node.operations._local_dataset import unbound_choice_note
     from bflnode.node.operations.own_predictor import training_counts
 
     described = description(home, found)
@@ -51,6 +52,8 @@ def rated_predictor(home: "Home", found: "Model", which: str, rates: str) -> "Pr
         wanted = ClassRates.given(rates, described.class_names)
     elif counts := training_counts(home, found):
         wanted = ClassRates.of_counts(counts)
+        if found["defines_inputs"] and (note := unbound_choice_note(home, found)):
+            warn(note)
     else:
         raise CommandError("this home has no dataset for the task: give --class-rates CLASS=RATE,... instead")
     unadapted = None if which else False

@@ -193,6 +193,7 @@ def _site_models(home: "Home", found: "learning_types.Model") -> SiteModels | No
 
 def _test_set(home: "Home", found: "learning_types.Model", data: str) -> "LabelledData":
     from bflnode.fl.data.samples import load_shard
+    from bflnode.node.operations._local_dataset import unbound_choice_note
     from bflnode.node.operations.local_models import own_data
     from bflnode.node.operations.predictor import require_fit
 
@@ -204,6 +205,8 @@ def _test_set(home: "Home", found: "learning_types.Model", data: str) -> "Labell
             else "global test set (`bflnode init --test-set`)"
         )
         raise CommandError(f"this home has no {what}: {path} is missing; --data evaluates on a file")
+    if data == "own" and (note := unbound_choice_note(home, found)):
+        warn(note)
     return require_fit(load_shard(path, exact=False), path, found).test
 
 

@@ -83,8 +83,12 @@ def announce_status(found: "learning_types.Model", predictor: "Predictor | None"
 
 
 def warn(text: str) -> None:
-    """Print a warning on standard error."""
-    click.echo(f"? {text}", err=True)
+    """Print a warning on standard error, once per command."""
+    context = click.get_current_context(silent=True)
+    printed: set[str] = set() if context is None else context.meta.setdefault(f"{__name__}.warnings", set())
+    if text not in printed:
+        printed.add(text)
+        click.echo(f"? {text}", err=True)
 
 
 def switch(name: str, is_on: bool, is_off: bool) -> bool | None:

@@ -9,6 +9,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.operations.own_predictor import data_path, open_recipe
 
 from .chosen_model import path_of
+from .predictor import warn
 
 
 def evaluate_recipe(home: Home, found: Model) -> tuple[str, Metrics]:
@@ -17,6 +18,6 @@ def evaluate_recipe(home: Home, found: Model) -> tuple[str, Metrics]:
     Raises:
         ValueError: the recipe is not approved for this use, or it failed.
     """
-    with open_recipe(home, found) as run:
+    with open_recipe(home, found, notify=warn) as run:
         tensors = parse(Path(path_of(found)).read_bytes(), run.learner.spec.table)
         return run.dataset, run.learner.measure(tensors, data_path(run), run.config, is_optional=False)

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+from bflnode.consensus.economy._successor import successor_id
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.views.derivation import NotDerivableError
 from bflnode.node.api._dataset_choice import FIRST_ALLOWED, NAMED, ONLY_ALLOWED, TASK_NAME, ChoiceFacts
@@ -65,7 +66,7 @@ def choose_dataset(
 
     1. `dataset`, which the owner names now.
     2. The dataset that the task is bound to.
-    3. The dataset that was chosen when this home published the task.
+    3. The dataset that was chosen when this home published the task, or that the owner named for an earlier repetition.
     4. A fitting dataset with the task's name.
     5. The first fitting dataset that may be used.
 
@@ -77,7 +78,7 @@ def choose_dataset(
     if (binding := gate.ledger.binding(task.key)) is not None and binding.dataset:
         known = recorded_choice(gate.ledger, task.key, binding.dataset)
         return _fixed(known) if known else DatasetChoice(binding.dataset, is_fixed=True)
-    if known := advance_choice(store.home, task.key):
+    if known := advance_choice(store.home, task.key) or _series_choice(gate, context, task):
         return _fixed(known)
     found = candidates(gate, context, task) if found is None else found
     usable, namesake = tuple(name for name in found if not found[name]), task.specification.name
@@ -152,6 +153,19 @@ def fits(store: DatasetStore, task: TaskView, name: str, *, is_named: bool = Fal
 
 def _fixed(facts: ChoiceFacts) -> DatasetChoice:
     return DatasetChoice(facts["dataset"], facts["reason"], tuple(facts["others"]), is_fixed=True)
+
+
+def _series_choice(gate: Gate, context: Context, task: TaskView) -> ChoiceFacts | None:
+    """The choice for the latest bound predecessor of a repeating task, if the owner named its dataset."""
+    successor = task.id
+    for earlier in reversed(context.tasks):
+        if earlier.specification.name != task.specification.name or successor_id(earlier.id) != successor:
+            continue
+        if (binding := gate.ledger.binding(earlier.key)) is not None:
+            known = recorded_choice(gate.ledger, earlier.key, binding.dataset)
+            return known if known and known["reason"] == NAMED else None
+        successor = earlier.id
+    return None
 
 
 def _other_fits(store: DatasetStore, task: TaskView, name: str) -> tuple[str, ...]:

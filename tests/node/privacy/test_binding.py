@@ -11,13 +11,17 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.genesis import format_genesis
+from bflnode.consensus.economy._successor import successor_id
 from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.fl.data.samples import LabelledData, Shard, load_shard, save_shard
 from bflnode.node.cli import bflnode
 from bflnode.node.config.settings import change_settings
+from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.operations import sending
+from bflnode.node.operations._local_dataset import approved_dataset
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.owner import enrolment
+from bflnode.node.privacy.owner._binding import choose_dataset
 from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.rpc.methods import RpcMethods
@@ -25,7 +29,7 @@ from bflnode.node.state._dataset_choices import recorded_choice, save_advance_ch
 from bflnode.node.state.privacy_ledger import RELEASES, Event
 from bflnode.node.stewardship.approvals import Choices, prepare_approval
 from bflnode.studies import SettingsError, connect, start_testnet
-from tests.node.command_line import complaint, read
+from tests.node.command_line import complaint, read, run
 from tests.node.nodes import by_command, by_program, running, small_network, until, until_done, until_scored
 from tests.node.rpc.test_logins import PROXY, command, form, stewarded
 
@@ -256,6 +260,60 @@ def test_all_sites_of_a_notebooks_testnet_use_the_named_dataset():
 
 @pytest.mark.release
 @pytest.mark.slow
+def test_a_notebooks_own_model_is_approved_for_and_trained_on_the_named_dataset():
+    torch = pytest.importorskip("torch")
+
+    def build():
+        return torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(4, 2))
+
+    inputs = np.random.default_rng(0).normal(size=(200, 4)).astype("f4")
+    labels = (inputs[:, 0] > 0).astype(int)
+    sites = [(inputs[:100], labels[:100]), (inputs[100:], labels[100:])]
+    with start_testnet(sites=sites, config={"training": {"control": False}}) as net:
+        stores = [DatasetStore.of(node.home) for node in net.nodes.values()]
+        for store in stores:
+            old = load_shard(store.path("shard"))
+            train, test = (replace(one, labels=1 - one.labels) for one in (old.train, old.test))
+            store.add("current", replace(old, train=train, test=test))
+        task = net.train(build, data="current", rounds=1, epochs=20, learning_rate=0.1)
+        model = task.wait(300).model()
+        assert np.mean(np.asarray(model.predict(inputs)) == 1 - labels) > 0.7
+    for store in stores:
+        assert {one.dataset for one in store.ledger.entries(task.id) if one.event in RELEASES} == {"current"}
+        assert [list(one.datasets) for one in RecipeStore(store.home).approvals()] == [["current"]]
+
+
+@pytest.mark.release
+@pytest.mark.slow
+async def test_the_repetitions_of_a_task_keep_the_named_dataset(tmp_path):
+    [home] = small_network(tmp_path, validators=1, repeats=True).homes
+    add_current(home)
+    read("task", "approve", "0", "--data", "current", "--home", home.root)
+    async with running([home]) as [node]:
+        await until(node, lambda: len(all_tasks(node.chain.tree)) > 3)
+        ledger, tasks = node.participant.gate.ledger, all_tasks(node.chain.tree)[:3]
+    for task in tasks:
+        assert {one.dataset for one in ledger.entries(task.id.hex()) if one.event in RELEASES} == {"current"}
+        assert recorded_choice(ledger, task.id.hex()) == NAMED
+
+
+@pytest.mark.slow
+def test_a_home_that_took_no_part_names_the_dataset_that_it_evaluates_on(tmp_path):
+    [home] = small_network(tmp_path, validators=1).homes
+    evaluate, task = ("model", "eval", "--home", home.root), home.load_genesis().tasks[0].specification.name
+    assert "has not taken part" not in run(*evaluate).stderr
+    add_current(home)
+    for options, notes in ((("--no-prior",), 1), (("--data", "current", "--no-prior"), 0), (("--prior",), 1)):
+        said = run(*evaluate, *options, "--json")
+        assert (said.exit_code, said.stderr.count("uses dataset shard as the model's local data")) == (0, notes)
+    advice = said.stderr.split("`")[1].replace("SOURCE", str(home.root.parent / "current.npz"))
+    read(*advice.split()[1:], "--home", home.root)
+    said = run(*evaluate, "--data", "shard", "--prior")
+    assert f"uses dataset {task} as the model's local data, which has the task's name" in said.stderr
+
+
+@pytest.mark.release
+@pytest.mark.slow
 async def test_a_validator_that_does_not_train_takes_its_probes_from_the_namesake(tmp_path):
     probes = {"similarity": "prototypes", "probe_mode": "aggregator"}
     validator, client = small_network(tmp_path, validators=1, clients=1, **probes).homes
@@ -288,6 +346,27 @@ class TwoTables(Site):
         task = self.task(self.number)
         enrolment.register_by_node(self.gate, self.context, task, lambda: bytes(32))
         return self.gate.ledger.binding(task.key).dataset
+
+
+def test_only_a_repetition_inherits_the_named_dataset(tmp_path):
+    site = TwoTables(tmp_path)
+    site.add()
+    first = site.task(site.number)
+    save_advance_choice(site.home, first.key, {"dataset": "shard", "reason": "named", "others": ["study"]})
+    site.enrol()
+    second = replace(first, id=successor_id(first.id))
+    third, unrelated = replace(first, id=successor_id(second.id)), replace(first, id=bytes(32))
+    context = replace(site.context, tasks=(first, second, third, unrelated))
+    chosen = [choose_dataset(site.gate, context, task).dataset for task in (second, third, unrelated)]
+    assert chosen == ["shard", "shard", "study"]
+
+
+def test_a_recipes_model_takes_the_approved_namesake_or_names_its_choice():
+    task = {"name": "study", "id": "ab" * 32}
+    assert approved_dataset(task, ["old"]) == ("old", "")
+    assert approved_dataset(task, ["old", "study"])[0] == "study"
+    name, note = approved_dataset(task, ["old", "new"])
+    assert (name, "could also use new" in note, "recipe add FOLDER --data study" in note) == ("old", True, True)
 
 
 @pytest.mark.parametrize("fault", ["policy", "damage", "named and removed"])

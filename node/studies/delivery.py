@@ -22,6 +22,7 @@ from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
 from bflnode.node.formatting import printable, size_text
+from bflnode.node.operations._local_dataset import unbound_choice_note
 from bflnode.node.operations.local_models import (
     HomeWork,
     chosen_kind,
@@ -328,6 +329,8 @@ class Delivery:
             for home in uncounted:
                 with suppress(QuestionError):  # a site that was stopped does not know the task
                     self._counts[home.root] = training_counts(home, found)
+                    if found["defines_inputs"] and (note := unbound_choice_note(home, found)):
+                        self._warn(note)
         counts = [own for home in homes if (own := self._counts.get(home.root))]
         totals = [sum(column) for column in zip(*counts, strict=True)]
         return ClassRates.of_counts(totals, POOLED if len(homes) > 1 else SITE) if totals else None

@@ -34,5 +34,8 @@ def choice_text(facts: ChoiceFacts) -> str:
     why = f", {REASONS[facts['reason']]}" if facts["reason"] in REASONS else ""  # a later version may have more
     text = f"This site uses dataset {facts['dataset']} for the task{why}. {also}."
     if facts["reason"] == FIRST_ALLOWED:
-        text += " To choose, publish or approve a task with --data NAME, or give it the dataset's name."
+        text += (
+            " To choose, publish or approve a task with --data NAME, or give it the dataset's name. A task with"
+            " `classes` fits only data with those classes, at every site."
+        )
     return text

@@ -1,5 +1,7 @@
 """The requester's own dataset for a task that it publishes: chosen and checked before anything is paid."""
 
+import json
+import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -13,7 +15,8 @@ from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.api._dataset_choice import FIRST_ALLOWED, TASK_NAME, ChoiceFacts, choice_text
 from bflnode.node.config.home import Home
-from bflnode.node.formatting import printable, short
+from bflnode.node.data.datasets import summary
+from bflnode.node.formatting import listed, printable, short
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.risks import METRICS_CONSENTS
@@ -23,6 +26,7 @@ from bflnode.node.privacy.owner._binding import (
     SeveralDatasetsError,
     candidates_with_all_consents,
     choose_dataset,
+    fits,
 )
 from bflnode.node.privacy.owner.enrolment import candidates
 from bflnode.node.privacy.owner.risk_list import task_risks
@@ -72,6 +76,7 @@ class OwnDataset:
         warning: why this site will not take part.
         obstacle: why the task must not be published.
         attempts: the ids of this request's unconfirmed transactions.
+        classes_warning: that other sites may train on data with other classes.
     """
 
     choice: DatasetChoice | None = None
@@ -79,6 +84,7 @@ class OwnDataset:
     warning: str = ""
     obstacle: str = ""
     attempts: tuple[str, ...] = ()
+    classes_warning: str = ""
 
     @property
     def dataset(self) -> str:
@@ -94,9 +100,10 @@ class OwnDataset:
     @property
     def notes(self) -> list[str]:
         """The lines for the owner."""
-        if (facts := self.facts) is not None:
-            return ["Warning: " * (facts["reason"] == FIRST_ALLOWED) + choice_text(facts)]
-        return [f"Warning: {self.warning}."] if self.warning else []
+        warnings = [f"Warning: {text}." for text in (self.warning, self.classes_warning) if text]
+        if (facts := self.facts) is None:
+            return warnings
+        return ["Warning: " * (facts["reason"] == FIRST_ALLOWED) + choice_text(facts), *warnings]
 
     def amend(self, plan: Plan) -> None:
         """Add the choice, the warning or the obstacle to a plan."""
@@ -149,6 +156,7 @@ def review_dataset(
     elif bound_dataset(home, task.key) or not task.is_open:
         return OwnDataset(warning=other_binding_text(home, task.key, request.dataset))
     own = replace(_reviewed(gate, context, task, request), attempts=attempts)
+    own = replace(own, classes_warning=_classes_warning(gate.store, task, order, own.dataset))
     if context.is_automatic and own.facts and status["version"] != version("bflnode"):
         usable = [name for name, refusal in candidates(gate, context, task).items() if not refusal]
         if usable and usable[0] != own.dataset:  # which a node up to 0.9.0 registers
@@ -187,6 +195,24 @@ def _reviewed(gate: Gate, context: Context, task: TaskView, request: DataRequest
     if choice.is_fixed and takes_part and not request.is_optional:
         return replace(own, obstacle=f"this site cannot take part with dataset {choice.dataset}: {refusal}")
     return replace(own, warning=_warning(choice.dataset, refusal))
+
+
+def _classes_warning(store: DatasetStore, task: TaskView, order: Draft, chosen: str) -> str:
+    """Empty unless the task names no classes, and this home's fitting datasets show that their names matter."""
+    if order.schema or order.body.terms.class_names or order.model.manifest.class_names:
+        return ""
+    fitting = [name for name in store.names() if task.profile.defines_inputs and fits(store, task, name)]
+    names = {name: summary(store.path(name)).class_names for name in fitting}
+    if len(set(names.values())) < 2:
+        return ""
+    options = {name: shlex.quote(f"classes={json.dumps(one, ensure_ascii=False)}") for name, one in names.items()}
+    advice = " or ".join(
+        f"`--set {options[name]}` for {name}" for name in names if chosen not in names or name == chosen
+    )
+    return printable(
+        f"the task names no classes, and the datasets {listed(fitting)} fit it with different ones. Other sites may "
+        f"train on either, whichever this site uses. To prevent that, publish the task with {advice}"
+    )
 
 
 def _warning(dataset: str, refusal: str) -> str:

@@ -43,6 +43,7 @@ from bflnode.node.data.model_files import (
 )
 from bflnode.node.data.model_identity import origin_text
 from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.privacy.datasets._class_sources import class_name_files
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
 
@@ -293,7 +294,7 @@ def site_model_file(home: Home, task: str, which: str, notify: Notify) -> bytes:
         notify(caution)
     if not found["defines_inputs"] and own_module(found) is None:
         return recipe_file(home, found, which, notify)[1]
-    description = complete_description(found, (*DatasetStore.of(home).sets.files(), home.test_set))
+    description = complete_description(found, class_name_files(home, DatasetStore.of(home).sets, found))
     content = with_description(Path(stored_path(found)).read_bytes(), description)
     with open_predictor(home, found, None, None, notify, which=which) as predictor:
         rates = ', class_rates="equal"' if assumes_equal_rates(found) else ""

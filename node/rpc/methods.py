@@ -32,6 +32,7 @@ from bflnode.node.config.settings import shard_path
 from bflnode.node.data.datasets import DataSets
 from bflnode.node.duties.waiting import file_downloads, round_waits
 from bflnode.node.formatting import SHORT_ID
+from bflnode.node.privacy.datasets._class_sources import class_name_files
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.owner.overview import privacy_status
 from bflnode.node.queries.analyses import locate_analysis, with_membership
@@ -518,7 +519,8 @@ class RpcMethods:
         found = await self.call("model", choice)
         await self._fetch(found)
         home, configuration = self._node.home, self._node.configuration
-        data = (*DataSets(shard_path(home, configuration), home.data_sets).files(), home.test_set)
+        sets = DataSets(shard_path(home, configuration), home.data_sets)
+        data = await trio.to_thread.run_sync(class_name_files, home, sets, found, limiter=self._reading)
         return await trio.to_thread.run_sync(open_model, found, data, limiter=self._reading)
 
     async def snapshots(self) -> list[chain_types.Snapshot]:

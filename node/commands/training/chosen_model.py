@@ -154,5 +154,6 @@ def description(home: "Home", found: "learning_types.Model") -> "ModelDescriptio
     """What a program needs to use the chosen model; its classes are called as the task or this node's data say."""
     from bflnode.node.commands.datasets.data import data_sets
     from bflnode.node.data.model_files import description_of
+    from bflnode.node.privacy.datasets._class_sources import class_name_files
 
-    return description_of(found, (*data_sets(home).files(), home.test_set))
+    return description_of(found, class_name_files(home, data_sets(home), found))

@@ -530,8 +530,9 @@ def export_model(home: "Home", found: "learning_types.Model", output: Path) -> N
 def _complete_description(home: "Home", found: "learning_types.Model") -> "ModelDescription":
     from bflnode.node.commands.datasets.data import data_sets
     from bflnode.node.data.model_files import complete_description
+    from bflnode.node.privacy.datasets._class_sources import class_name_files
 
-    return complete_description(found, (*data_sets(home).files(), home.test_set))
+    return complete_description(found, class_name_files(home, data_sets(home), found))
 
 
 def _stored(found: "learning_types.Model", described: "ModelDescription | None") -> bytes:

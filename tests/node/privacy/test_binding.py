@@ -3,6 +3,7 @@
 import json
 import os
 import pty
+import shlex
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from html import unescape
@@ -10,6 +11,7 @@ from html import unescape
 import numpy as np
 import pytest
 
+from bflnode import load_model
 from bflnode.consensus.chain.genesis import format_genesis
 from bflnode.consensus.economy._successor import successor_id
 from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
@@ -167,6 +169,43 @@ async def test_a_named_dataset_is_checked_before_paying_and_outlasts_the_command
     async with running([home]) as [node]:
         await until_done([node])
         assert sent_from(node) == ({"current"}, ROWS)
+
+
+@pytest.mark.slow
+async def test_a_task_without_classes_warns_and_its_model_has_the_names_that_it_trained_with(tmp_path):
+    letters, file, exported = tuple("abcdefghij"), tmp_path / "letters.npz", tmp_path / "model.safetensors"
+
+    async def names_of(task):
+        await command(node, "model", "export", "--task", task, "--which", "global", "-o", exported, "--force")
+        served = await RpcMethods(node, "").model_file({"task": task})
+        with served.file:
+            sent = served.header + served.file.read()
+        names = load_model(exported).class_names
+        assert load_model(sent).class_names == names
+        return names
+
+    async with serving(tmp_path) as node:
+        old = load_shard(node.home.shard)
+        save_shard(file, Shard(*(LabelledData(one.inputs, one.labels, letters) for one in (old.train, old.test))))
+        await command(node, "data", "add", "letters", file)
+        published = await answer(node, "task", "publish", "--name", "second", *TASK, "--data=letters", "--yes")
+        await until_scored([node])
+        assert await names_of("second") == letters
+        at_home = await by_program(node, lambda: load_model(node.home.root, task="second", which="global"))
+        assert at_home.class_names == letters
+        assert await names_of("0") == old.train.class_names
+
+        [warning] = [note for note in published["notes"] if "names no classes" in note]
+        advised = shlex.split(warning.split("`")[1])
+        named = await answer(node, "task", "publish", "--name", "third", *TASK, *advised, "--yes")
+        await until_scored([node])
+        assert sent_from(node)[0] == {"letters"}
+        assert "names no classes" not in str(named)
+
+        others = tuple("ABCDEFGHIJ")
+        save_shard(file, Shard(*(LabelledData(one.inputs, one.labels, others) for one in (old.train, old.test))))
+        await command(node, "data", "add", "letters", file, "--force")
+        assert await names_of("second") == tuple("0123456789")
 
 
 @pytest.mark.slow

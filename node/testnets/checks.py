@@ -29,6 +29,7 @@ from bflnode.consensus.store.tables import SETTLED, TASKS, all_tasks
 from bflnode.consensus.store.task_tables import VALUATIONS, Stage
 from bflnode.consensus.store.tree import StateReader, StateTree
 from bflnode.node.api.analysis_types import AnalysisInfo
+from bflnode.node.audit._fault_text import fault_text
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Storage
@@ -238,8 +239,9 @@ class CommonChain:
         found = verify_chain(self.reference, models, reexecute=True, home=self.first.home)
         if found.fault is not None:
             fault = found.fault
-            where = f"block {fault.height}, {fault.check}/{fault.rule}, {fault.subject}"
-            return Check("chain", title, False, f"{where}: expected {fault.expected}, got {fault.got}")
+            where = f"block {fault.height}, {fault.check}/{fault.rule}"
+            text = fault_text(fault.rule, fault.subject, fault.expected, fault.got)
+            return Check("chain", title, False, f"{where}, {text}")
         settled = sum(task.settled for task in found.reexecution)
         again = sum(task.reexecuted for task in found.reexecution)
         executed = f"{found.verified} blocks, {found.transactions} transactions"

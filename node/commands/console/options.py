@@ -112,16 +112,21 @@ def require_free(target: Path, is_forced: bool) -> None:
         raise CommandError(f"{target} already exists: choose another name, or give --force")
 
 
-def require_valid(answer: "Verification | Audit") -> None:
-    """Refuse a chain in which a verification has found a fault.
+def require_valid(answer: "Verification | Audit", root: Path | None = None) -> None:
+    """Refuse a chain in which a verification has found a fault. `root` is the home, for advice on a repair.
 
     Raises:
         CommandError: there is one.
     """
+    from bflnode.node.audit._fault_text import DAMAGED_FILE, fault_text
+    from bflnode.node.config._testnet_homes import repair_advice
+
     fault = answer["fault"]
     if fault is not None:
-        message = f"block {fault['height']}, {fault['check']} ({fault['rule']}): {fault['subject']} should be "
-        raise CommandError(f"{message}{fault['expected']}, but is {fault['got']}", VERIFICATION_FAILED)
+        text = fault_text(fault["rule"], fault["subject"], fault["expected"], fault["got"])
+        if fault["rule"] == DAMAGED_FILE:
+            text += f". {(root and repair_advice(root)) or 'It now counts as missing'}"
+        raise CommandError(f"block {fault['height']}, {fault['check']} ({fault['rule']}): {text}", VERIFICATION_FAILED)
 
 
 def require_terminal(instead: str) -> None:

@@ -106,7 +106,7 @@ def chain_verify(home: "Home", as_json: bool, reexecute: bool) -> None:
     emit(answer, as_json, partial(_render_verification, tasks=tasks))
     if not is_running and any(task["missing"] for task in answer["reexecution"]):
         click.echo("start the node and verify again: a running node fetches missing models from its peers", err=True)
-    require_valid(answer)
+    require_valid(answer, home.root)
 
 
 def _render_verification(answer: "chain_types.Verification", tasks: dict[str, str]) -> None:

@@ -109,3 +109,17 @@ def test_an_earlier_trial_of_a_table_gets_its_model_back_and_a_schema_per_home(t
     assert lost.exit_code == 4, lost.output
     assert "the result of every task is stored: file" in " ".join(lost.stdout.split())
     assert "model export" not in lost.stdout
+
+
+def test_verification_names_a_damaged_result_and_its_repair(linked):
+    result = result_of(linked)
+    content = damage(linked.homes[0], result)
+
+    verified = run("chain", "verify", "--reexecute", "--home", linked.homes[1].root)
+
+    message = " ".join(verified.stderr.split())
+    assert verified.exit_code == 4
+    assert f"(content-id): file {result.hex()} is damaged: its bytes changed on disk" in message
+    assert f"`bflnode testnet report {linked.directory}` restores" in message
+    assert make_report(linked).passed
+    assert BlobStore(linked.homes[1].blobs).get(result) == content

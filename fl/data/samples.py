@@ -245,6 +245,7 @@ class Shard:
         dropped: the number of a table's rows that were left out because they have no usable target.
         is_view: whether the data was derived from a registered table. Only a view may lack training samples.
         text_column: the table's column that a text encoder read; empty for other data, and before version 0.9.0.
+        _resize_cause: the image whose size made all images take the default size of a new model, if any; not stored.
     """
 
     train: LabelledData
@@ -259,6 +260,7 @@ class Shard:
     dropped: int = field(default=0, kw_only=True)
     is_view: bool = field(default=False, kw_only=True)
     text_column: str = field(default="", kw_only=True)
+    _resize_cause: str = field(default="", kw_only=True, compare=False)
 
     def __post_init__(self) -> None:
         if not (len(self.train) or self.is_view) or not len(self.test):

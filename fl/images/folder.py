@@ -5,6 +5,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path, PurePosixPath
 
 import numpy as np
@@ -33,6 +34,8 @@ MODEL_SIDE = 64
 
 class _UnfitSizes(DatasetError):
     """Images have several sizes, or one that is too large for a model."""
+
+    cause = ""
 
 
 def load_image_folder(
@@ -74,11 +77,11 @@ def load_image_folder(
         reader = ImageReader(listing, input_shape, intensity, version=version)
         try:
             rows = _read(listing, reader, progress, MAX_SIDE if is_for_new_model else MAX_IMAGE_PIXELS)
-        except _UnfitSizes:
+        except _UnfitSizes as error:
             if not is_for_new_model:
                 raise
             reader = ImageReader(listing, (0, MODEL_SIDE, MODEL_SIDE), intensity, version=version)
-            rows = _read(listing, reader, progress, MODEL_SIDE)
+            return replace(reader.labelled(_read(listing, reader, progress, MODEL_SIDE)), _resize_cause=error.cause)
         return reader.labelled(rows)
 
 
@@ -144,10 +147,16 @@ def _decoded(
         height, width = image.pixels.shape[1:]
         size = size or (height, width)
         if (height, width) != size or max(size) > largest_side:
-            raise _UnfitSizes(
-                f"{listing.path}: {printable(str(image.path))} is {width}x{height} pixels, others are "
-                f"{size[1]}x{size[0]}: give --task to scale all images to the input size of that task's model"
+            cause = f"{printable(str(image.path))} is {width}x{height} pixels"
+            cause += f", others are {size[1]}x{size[0]}" * ((height, width) != size)
+            example = size if max(size) <= MAX_SIDE else (MODEL_SIDE, MODEL_SIDE)
+            error = _UnfitSizes(
+                f"{listing.path}: {cause}. To resize all images, import them with --task. Before the task is "
+                "published, give `data add` the task's channels, height and width instead, such as "
+                f"--input-shape {len(image.pixels)}x{example[0]}x{example[1]}"
             )
+            error.cause = cause
+            raise error
         if len(listing.entries) > MAX_IMAGES or len(listing.entries) * image.pixels.nbytes > MAX_DATA_SIZE:
             raise DatasetError(
                 f"{listing.path} has over {MAX_IMAGES} images or {MAX_DATA_SIZE} bytes of pixels: use fewer, or a "

@@ -55,6 +55,7 @@ class ImageFolder:
         version: the input version that gave the pixels; `ANY_VERSION` if all versions give them.
         rules_out_intensity: whether a range would spoil these images, so that a new task must have none.
         _mapping: the labels table's column mapping, as in `Shard.answers`.
+        _resize_cause: as in `Shard`.
     """
 
     train: LabelledData
@@ -64,11 +65,13 @@ class ImageFolder:
     version: int = ANY_VERSION
     rules_out_intensity: bool = False
     _mapping: bytes = b""
+    _resize_cause: str = ""
 
     def describe(self, shard: Shard) -> Shard:
         """Add the unit, the mapping, the suggested range and the input version to a shard of these images."""
         stamp = Preprocessing(version=self.version)
         shard = replace(shard, unit=self.unit, suggested_intensity=self.suggested_intensity, preprocessing=stamp)
+        shard = replace(shard, _resize_cause=self._resize_cause)
         return replace(shard, rules_out_intensity=self.rules_out_intensity, answers=self._mapping)
 
 

@@ -163,7 +163,8 @@ class Replacement:
                 f"the classes were {shown(before.train.class_names)}, and are now {shown(dataset.train.class_names)}: "
                 "to keep the earlier names and order, add the data again with --classes or --task"
             )
-        if before.input_shape != dataset.input_shape:
+        if before.input_shape != dataset.input_shape and self.source._input_shape is None:
             was, now = ("x".join(map(str, shard.input_shape)) for shard in (before, dataset))
-            warnings.append(f"the shape was {was}, and is now {now}: to fit a task, add the data again with --task")
+            options = "--task" + " or --input-shape" * (self._kind == IMAGES)
+            warnings.append(f"the shape was {was}, and is now {now}: to fit a task, add the data again with {options}")
         return warnings

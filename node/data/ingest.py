@@ -70,6 +70,7 @@ class Source:
         labels: the labels table of images, and its columns.
         columns: the columns of a data dictionary that tasks may use; empty for all.
         exclude: the columns of a data dictionary that are neither stored nor offered.
+        _input_shape: the channels, height and width to which images are converted, if no task gives them.
     """
 
     shard: Path | None = None
@@ -81,6 +82,7 @@ class Source:
     labels: LabelOptions = NO_LABELS
     columns: tuple[str, ...] = ()
     exclude: tuple[str, ...] = ()
+    _input_shape: tuple[int, int, int] | None = None
 
 
 def tasks_of(genesis: Genesis, manifests: Iterable[bytes] = ()) -> tuple[Learnt, ...]:
@@ -176,7 +178,7 @@ def load_options(source: Source, task: Learnt | None) -> datasets.LoadOptions:
         class_names=source.class_names, table=source.table, text=source.text, labels=source.labels
     )
     if task is None:
-        return options
+        return replace(options, input_shape=source._input_shape)
     if task.model is None and task.needs_import:
         return replace(options, class_names=source.class_names or task.class_names or None)
     if task.model is None:

@@ -47,6 +47,7 @@ from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
 from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_of, shown
 from bflnode.node.data.ingest import Source
 from bflnode.node.state.next_step import tree_depth
+from bflnode.node.tasks._image_size import log_drafted_size
 from bflnode.node.tasks.builder import Spelling, toml_spelling
 from bflnode.node.tasks.conflicts import check_model_settings
 from bflnode.node.tasks.evaluation import with_model_description
@@ -262,6 +263,8 @@ def agreed_by(
         if "classes" not in agreed:
             log_drafted_classes(shards, classes)
         agreed = {"classes": classes, **agreed, "architecture": complete_architecture(name, model)}
+        if shape is None and not settings.encoder and all(site.kind == IMAGES for site in sites):
+            log_drafted_size(shards, agreed["architecture"])
     founders = [site.name for site in sites]
     return {"name": plain_name(folder.absolute()), "founders": founders, **agreed}, tuple(sites)
 

@@ -15,6 +15,7 @@ from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import Home
 from bflnode.node.data._replacement import Replacement
 from bflnode.node.data.dataset_choice import choice_note
+from bflnode.node.data.datasets import IMAGES
 from bflnode.node.data.ingest import Source, own_folder
 from bflnode.node.data.offers import NoDictionaryError, with_offered_columns
 from bflnode.node.privacy.datasets.offered_columns import load_offers, withheld_column_warnings
@@ -119,6 +120,10 @@ def _check_arguments(new: NewDataset) -> None:
         raise ArgumentError("give either data to read or a stored dataset.")
     if new.task and (source.columns or source.exclude):
         raise ArgumentError("--task takes that task's columns: give --columns and --exclude with --schema.")
+    if source._input_shape and (new.task or new.encoder):
+        raise ArgumentError(f"leave out --input-shape: the {'task' if new.task else 'encoder'} sets the image size.")
+    if source._input_shape and (source.data is None or source.data[0] != IMAGES):
+        raise ArgumentError("--input-shape applies only to a folder or archive of image files: leave it out.")
 
 
 def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Callable[[str], bool] | None) -> Imported:

@@ -78,10 +78,15 @@ def _load_options(home: Home, source: Source, task: Learnt | None, encoder: str,
         return replace(options, preprocessing=options.preprocessing.with_version(replaced.preprocessing.version))
     if options.preprocessing.encoder not in (None, replaced.preprocessing.encoder):
         return options
+    if options.input_shape and replaced.preprocessing.encoder:
+        raise OperationError(
+            f"the replaced dataset keeps its encoder {replaced.preprocessing.encoder.name}, which sets the image "
+            "size: leave out --input-shape, or choose another dataset name"
+        )
     return replace(
         options,
         class_names=options.class_names or replaced.train.class_names,
-        input_shape=None if replaced.preprocessing.encoder else replaced.input_shape,
+        input_shape=None if replaced.preprocessing.encoder else options.input_shape or replaced.input_shape,
         preprocessing=replaced.preprocessing,
     )
 

@@ -70,6 +70,7 @@ from bflnode.node.operations.waiting import Notify
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.privacy.owner.setup import consent_to_sums, give_named_consents
 from bflnode.node.task_profile import profile_of
+from bflnode.node.tasks._image_size import log_drafted_size
 from bflnode.node.tasks.assembly import assemble, check_for_venue, task_inputs
 from bflnode.node.tasks.builder import MOST_PARTICIPANTS, OrderError, manifest_setting, needs_probe_set
 from bflnode.node.tasks.declared import explaining
@@ -343,6 +344,8 @@ def _load_data(
         if settings.defines_inputs
         else None
     )
+    if network is not None:
+        log_drafted_size([whole], network.id)
     shards, held = _partition(whole, options, settings)
     needed, names = _needed(settings, options.edition), whole.train.class_names
     total = len(whole.train) + len(whole.test)

@@ -1,5 +1,6 @@
 """The verbs about this node's own data: `data add`, `list`, `remove`. Data never leave the home."""
 
+import re
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -156,6 +157,7 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
         "bflnode data add patients next-export.csv --force",
         "bflnode data add patients dataset:shard",
         "bflnode data add photos ~/photos --task pets",
+        "bflnode data add photos ~/photos --input-shape 3x64x64",
         "bflnode data add scans ~/scans --labels labels.csv --outcome finding --unit patient_id",
         "bflnode data add tickets tickets.csv --task intents --text message --outcome intent",
         "bflnode data add volumes folder:/srv/volumes",
@@ -187,6 +189,12 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
     help="Store the embeddings of this pretrained encoder (see `bflnode encoder list`), for a task that is not "
     "published yet.",
 )
+@click.option(
+    "--input-shape",
+    metavar="CxHxW",
+    help="For images: convert them to these channels (1 or 3), height and width, such as 3x64x64, for a task that is "
+    "not published yet.",
+)
 @source_options
 @offer_options
 @policy_options
@@ -217,6 +225,7 @@ def data_add(
     from bflnode.node.operations.importing import NewDataset, check_choices, import_dataset
 
     encoder, (columns, exclude) = table.pop("encoder", ""), pop_offer(table)
+    shape = _input_shape(table.pop("input_shape", None))
     check_choices(name, task, encoder, has_classes=classes is not None)
     given = {option: table.pop(option) for option in POLICY_OPTIONS if option in table}
     policy = changed_policy(home.require(), name, **given)
@@ -226,7 +235,7 @@ def data_add(
     parsed = parse_source(None if is_stored else _place(source), classes, home.network_file, **table)
     new = NewDataset(
         name=name,
-        source=replace(parsed, columns=columns, exclude=exclude),
+        source=replace(parsed, columns=columns, exclude=exclude, _input_shape=shape),
         stored=source.removeprefix(STORED) if is_stored else None,
         task=task,
         encoder=encoder,
@@ -252,6 +261,20 @@ def data_add(
         "note": done.note,
     }
     emit(answer, as_json, lambda _: _render_added(answer, home))
+
+
+def _input_shape(text: str | None) -> tuple[int, int, int] | None:
+    """Parse --input-shape, which is spelled as in an architecture id."""
+    from bflnode.fl.models.architectures import MAX_SIDE
+
+    if text is None:
+        return None
+    if found := re.fullmatch(r"([13])x([1-9][0-9]{0,3})x([1-9][0-9]{0,3})", text):
+        channels, height, width = map(int, found.groups())
+        if max(height, width) <= MAX_SIDE:
+            return channels, height, width
+    advice = f"give 1 or 3 channels, then a height and a width of 1 to {MAX_SIDE} pixels, such as 3x64x64"
+    raise click.BadParameter(advice, param_hint="--input-shape")
 
 
 def _place(source: str) -> tuple[str, Path | None]:

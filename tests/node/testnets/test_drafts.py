@@ -13,7 +13,7 @@ from bflnode.fl.models.model_file import ModelDescription
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.model_files import content_id, with_description
 from bflnode.node.testnets import homes
-from tests.fl.images.test_folder import write_tree
+from tests.fl.images.test_folder import picture, write_tree
 from tests.fl.scans import dicom
 
 RAMP = np.arange(32 * 32, dtype=np.uint16).reshape(32, 32) * 3
@@ -61,6 +61,32 @@ def test_a_given_range_tells_the_site_with_inverted_images_the_cause(tmp_path, c
 
     [warning] = [line for line in caplog.messages if "9 of 9 images" in line]
     assert all(words in warning for words in ("south", "MONOCHROME1", "use a task without `intensity`"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("option", "chosen"),
+    [
+        ("data", "64x64 pixels: this is the default for mixed or large sizes, and b/odd.png is 9x9 pixels, others are"),
+        ("sites", "16x16 pixels: the sites' image sizes differ, and 2 of 3 sites have this one (a site with mixed"),
+    ],
+    ids=["data", "sites"],
+)
+def test_a_drafted_image_size_is_explained_and_the_advised_option_sets_another(tmp_path, caplog, option, chosen):
+    files = {f"{'ab'[number % 2]}/{number}.png": picture(number, size=(16, 16)) for number in range(80)}
+    for name in ("east", "north", "south"):
+        folder = write_tree(tmp_path / "sites" / name, files)
+    write_tree(folder, {"b/odd.png": picture(99, size=(9, 9))})
+    source = {option: str(folder if option == "data" else folder.parent)}
+    homes.make_testnet(tmp_path / "net", homes.TestnetOptions(**source))
+
+    [note] = [line for line in caplog.messages if f"the new task resizes images to {chosen}" in line]
+    advised = note.partition("--architecture ")[2].replace("HEIGHTxWIDTH", "20x24")
+    caplog.clear()
+    homes.make_testnet(tmp_path / "other", homes.TestnetOptions(**source, agreed={"architecture": advised}))
+
+    assert tomllib.loads((tmp_path / "other" / "network.toml").read_text())["architecture"] == "convnet/3x20x24/2"
+    assert "resizes images" not in caplog.text
 
 
 def test_drafted_classes_are_shown_with_their_counts(tmp_path, caplog):

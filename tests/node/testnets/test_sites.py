@@ -158,7 +158,7 @@ def test_pictures_are_read_once_and_what_is_left_out_is_said_once(
     assert read.count(13) == 2
     hint, *messages = caplog.messages
     assert "--architecture auto would choose the pretrained encoder" in hint
-    assert [message.partition("sites/")[2] for message in messages if "the new task gets" not in message] == [
+    assert [message.partition("sites/")[2] for message in messages if "the new task" not in message] == [
         f"{site}: 12 images; left out: 1 .txt" for site in ("north", "south")
     ]
 

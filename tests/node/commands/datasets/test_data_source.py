@@ -1,6 +1,7 @@
 """The kinds of source that `data add` and `init` take, and their options."""
 
 import gzip
+import re
 
 import numpy as np
 import pytest
@@ -11,7 +12,10 @@ from bflnode.fl.data.manifest import Preprocessing
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.loaders.datasets import load, read_inputs
 from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.models.architectures import architecture
 from bflnode.node.data.datasets import data_commitment, kind_of
+from bflnode.node.data.ingest import Learnt, fitting_task
+from tests.fl.images.test_folder import picture, write_tree
 from tests.node.command_line import complaint, run
 from tests.node.privacy.sites import Site
 
@@ -34,6 +38,20 @@ def test_a_patients_images_stay_one_unit_when_they_are_read_again(tmp_path, has_
     assert len(set(shard.train.units) ^ set(shard.test.units)) == 80
 
 
+def test_images_of_mixed_sizes_are_imported_before_their_task_as_the_error_advises(tmp_path):
+    files = {f"{'ab'[number % 2]}/{number}.png": picture(number, size=(12, 8)) for number in range(20)}
+    site, photos = Site(tmp_path), write_tree(tmp_path / "photos", {**files, "b/odd.png": picture(99, size=(9, 9))})
+    message = " ".join(complaint(run("data", "add", "photos", photos, "--home", site.home.root), 1).split())
+    advice = re.search(r"--input-shape \w+", message)[0].split()
+
+    assert site.command("data", "add", "photos", photos, *advice)["input_shape"] == [3, 8, 12]
+    task = Learnt("later", architecture("mlp/3x8x12/2"), ("a", "b"), preprocessing=Preprocessing(version=2))
+    assert fitting_task(load_shard(site.gate.store.path("photos")), [task], "photos") == "later"
+    again = site.command("data", "add", "photos", photos, "--input-shape", "1x4x4", "--force")
+    assert again["input_shape"] == [1, 4, 4]
+    assert not any("the shape was" in warning for warning in again["warnings"])
+
+
 def test_options_that_do_not_apply_are_refused(tmp_path):
     site, table = Site(tmp_path), tmp_path / "north.csv"
     (tmp_path / "IM1").write_bytes(bytes(128) + b"DICM" + bytes(64))
@@ -45,6 +63,10 @@ def test_options_that_do_not_apply_are_refused(tmp_path):
         ((f"folder:{tmp_path}", "--task", "first"), 1, "only a recipe"),
         ((f"folder:{tmp_path}", "--encoder", "minilm"), 1, "only a recipe"),
         ((tmp_path / "IM1",), 1, "single image"),
+        (("digits", "--input-shape", "1x8x8"), 2, "only to a folder or archive"),
+        (("digits", "--input-shape", "1x8x8", "--task", "first"), 2, "the task sets"),
+        (("digits", "--input-shape", "1x8x8", "--encoder", "resnet18"), 2, "the encoder sets"),
+        *((("digits", "--input-shape", shape), 2, "such as 3x64x64") for shape in ("8x8", "2x8x8", "1x0x8", "1x8x257")),
     ]:
         assert reason in complaint(run("data", "add", "new", *words, "--home", site.home.root), code)
 

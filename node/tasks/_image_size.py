@@ -27,5 +27,5 @@ def log_drafted_size(shards: Sequence[Shard], architecture_id: str) -> None:
     else:
         reason = f"this is the default for mixed or large sizes, and {cause}"
     example = architecture_id.replace(f"/{channels}x{height}x{width}", f"/{channels}xHEIGHTxWIDTH", 1)
-    text = "the new task resizes images to %sx%s pixels: %s. For another size, give --architecture %s"
+    text = "the new task resizes images to %sx%s pixels: %s. For another size, give a testnet --architecture %s"
     _log.warning(text, width, height, reason, example)

@@ -47,7 +47,7 @@ from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.held import ensure_folder, own_model_path
 from bflnode.node.privacy.outputs.personal_models import discard_averages, discard_averages_before, latest_average
 from bflnode.node.privacy.outputs.step_counts import record_steps
-from bflnode.node.privacy.owner.enrolment import register_by_node, registered_dataset
+from bflnode.node.privacy.owner._node_registration import register_by_node, registered_dataset
 from bflnode.node.state._dataset_choices import recorded_choice
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.model_sources import may_have_trained

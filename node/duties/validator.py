@@ -34,7 +34,7 @@ from bflnode.node.exception_groups import unwrapped_errors
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.owner._binding import choose_dataset, require_usable
-from bflnode.node.privacy.owner.enrolment import registered_dataset
+from bflnode.node.privacy.owner._node_registration import registered_dataset
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import profile_of, task_profile
 from bflnode.node.workers._causes import Cause

@@ -1,26 +1,11 @@
 """Disks without Unix permissions, such as exFAT or WSL's /mnt/c: all files have one mode, whatever chmod says."""
 
-import os
-import tempfile
-from contextlib import suppress
 from pathlib import Path
 
-CAUSE = "has no Unix permissions (like exFAT, NTFS or WSL's /mnt/c)"
-"""Completes a sentence about a disk."""
+from .private_files import _NO_PERMISSIONS, _lacks_permissions
 
-
-def lacks_permissions(path: Path) -> bool:
-    """Whether a key would be open to others at a path, which need not exist. False if nothing can be written there."""
-    from .private_files import rights_of_others  # which imports this module
-
-    with suppress(OSError, StopIteration):
-        place = Path(os.path.realpath(path))
-        folder = next(one for one in (place, *place.parents) if one.is_dir())
-        with tempfile.NamedTemporaryFile(prefix=".bflnode-", dir=folder) as probe:
-            with suppress(OSError):
-                os.fchmod(probe.fileno(), 0o600)
-            return rights_of_others(Path(probe.name)) != 0
-    return False
+CAUSE = _NO_PERMISSIONS
+lacks_permissions = _lacks_permissions
 
 
 def closing_advice(path: Path, command: str, what: str = "it") -> str:

@@ -9,11 +9,10 @@ import fcntl
 import logging
 import os
 import stat
+import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-
-from ._open_disks import CAUSE, lacks_permissions
 
 _log = logging.getLogger(__name__)
 
@@ -21,6 +20,9 @@ CREDENTIALS_VARIABLE = "CREDENTIALS_DIRECTORY"
 """Where systemd says in which folder a service's credentials are."""
 
 _OF_EVERYBODY, _OF_GROUP_AND_EVERYBODY = 0o007, 0o077
+
+_NO_PERMISSIONS = "has no Unix permissions (like exFAT, NTFS or WSL's /mnt/c)"
+"""Completes a sentence about a disk."""
 
 _warned_disks: set[int] = set()
 """The devices without permissions of which this process has warned."""
@@ -52,13 +54,13 @@ def close_to_others(paths: Iterable[Path]) -> None:
                 path.chmod(stat.S_IMODE(status.st_mode) & ~_OF_GROUP_AND_EVERYBODY)
             if not path.stat().st_mode & _OF_EVERYBODY:
                 closed.append(str(path))
-            elif status.st_dev not in _warned_disks and lacks_permissions(path):
+            elif status.st_dev not in _warned_disks and _lacks_permissions(path):
                 _warned_disks.add(status.st_dev)
                 _log.warning(
                     "Warning: the disk of %s %s, so other users of this machine may be able to read and change the "
                     "keys, data and models there. Use it only for throw-away trials.",
                     path.parent,
-                    CAUSE,
+                    _NO_PERMISSIONS,
                 )
     if closed:
         _log.warning("every user of this machine could open %s: now only the owner can", ", ".join(closed))
@@ -93,6 +95,18 @@ def rights_of_others(path: Path) -> int:
                 _log.info("the group could open %s (mode %o): now only the owner can", path, mode)
             return 0
     return mode
+
+
+def _lacks_permissions(path: Path) -> bool:
+    """Whether a key would be open to others at a path, which need not exist. False if nothing can be written there."""
+    with contextlib.suppress(OSError, StopIteration):
+        place = Path(os.path.realpath(path))
+        folder = next(one for one in (place, *place.parents) if one.is_dir())
+        with tempfile.NamedTemporaryFile(prefix=".bflnode-", dir=folder) as probe:
+            with contextlib.suppress(OSError):
+                os.fchmod(probe.fileno(), 0o600)
+            return rights_of_others(Path(probe.name)) != 0
+    return False
 
 
 def is_open_to_all(path: Path) -> bool:

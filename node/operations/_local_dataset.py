@@ -12,23 +12,14 @@ from bflnode.node.config.home import Home
 from bflnode.node.formatting import listed, short
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state._dataset_choices import advance_choice
-from bflnode.node.state.privacy_ledger import bound_dataset
 
-
-def fixed_dataset(home: Home, found: Model) -> str:
-    """The dataset that a model's task is bound to, or that was named when this home published it; may be empty."""
-    if name := bound_dataset(home, found["task"]) or (found["site"].get("dataset", "") if "site" in found else ""):
-        return name
-    return choice["dataset"] if (choice := advance_choice(home, found["task"])) else ""
+from .local_models import _fixed_dataset, task_records
 
 
 def unbound_choice_note(home: Home, found: Model) -> str:
     """Which of several fitting datasets `own_data` takes for a built-in model; empty if it has no choice."""
-    from .local_models import task_records  # which imports this module
-
     store = DatasetStore.of(home)
-    if len(store.names()) < 2 or fixed_dataset(home, found):
+    if len(store.names()) < 2 or _fixed_dataset(home, found):
         return ""
     with open_reader(home) as reader:
         task = reader.task(reference=found["task"])

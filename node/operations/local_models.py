@@ -40,10 +40,11 @@ from bflnode.node.privacy.outputs.personal_models import (
 )
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.runtime.health import Cause
+from bflnode.node.state._dataset_choices import advance_choice
+from bflnode.node.state.privacy_ledger import bound_dataset
 from bflnode.node.workers.worker_protocol import Memory
 from bflnode.storage.home_lock import running_pid
 
-from ._local_dataset import fixed_dataset
 from .errors import OperationError
 from .results import fetch_result
 from .results import site_weights as site_weights
@@ -218,12 +219,19 @@ def local_model(home: Home, found: Model, notify: Notify = ignore) -> tuple[Stor
     raise OperationError(f"this home has no local-only model of the task: {remedy}")
 
 
+def _fixed_dataset(home: Home, found: Model) -> str:
+    """The dataset that a model's task is bound to, or that was named when this home published it; may be empty."""
+    if name := bound_dataset(home, found["task"]) or (found["site"].get("dataset", "") if "site" in found else ""):
+        return name
+    return choice["dataset"] if (choice := advance_choice(home, found["task"])) else ""
+
+
 def own_data(home: Home, found: Model) -> Path:
-    """The `fixed_dataset` of a model's task; without one, a dataset that fits, or the first. The file may be missing.
+    """The `_fixed_dataset` of a model's task; without one, a dataset that fits, or the first. The file may be missing.
 
     Of a registered table, this is the task's view if it can be derived.
     """
-    name = fixed_dataset(home, found)
+    name = _fixed_dataset(home, found)
     try:
         if name and not summary(dataset_file(home, name)).is_table:
             return dataset_file(home, name)

@@ -47,9 +47,18 @@ from bflnode.node.privacy.datasets._class_sources import class_name_files
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
 
-from ._local_dataset import approved_dataset, fixed_dataset
+from ._local_dataset import approved_dataset
 from .errors import OperationError
-from .local_models import chosen_kind, current_model, dataset_file, global_model, local_model, own_data, stored_path
+from .local_models import (
+    _fixed_dataset,
+    chosen_kind,
+    current_model,
+    dataset_file,
+    global_model,
+    local_model,
+    own_data,
+    stored_path,
+)
 from .predictor import Predictor, choose_predictor, chosen_weights, require_fit, wanted_kind
 from .waiting import Notify, ignore
 
@@ -220,7 +229,7 @@ def open_recipe(home: Home, found: Model, *, is_baseline: bool = False, notify: 
         task = reader.task(found["task"])
     approvals = [one for one in store.approvals() if one.digest == recipe.digest]
     default = FIRST if not approvals and dataset_file(home, FIRST).is_file() else ""  # for the refusal's advice
-    if not (name := fixed_dataset(home, found)):
+    if not (name := _fixed_dataset(home, found)):
         name, note = approved_dataset(task, [name for one in approvals for name in one.datasets])
         name = name or default
         if note:

@@ -472,6 +472,10 @@ RETIRED = {
         "exposure_json": "_compat.names.node.privacy_guarantee",
         "reason_against": "_compat.names.node.privacy_guarantee",
     },
+    "node.privacy.owner.enrolment": {
+        "register_by_node": "node.privacy.owner._node_registration",
+        "registered_dataset": "node.privacy.owner._node_registration",
+    },
     "node.queries.inspector": {
         "Json": "node.api.learning_types",
         "MIN_PREFIX": "node.queries.references",

@@ -8,7 +8,8 @@ from bflnode.consensus.chain.task import Participant
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.owner.enrolment import register, registered_dataset
+from bflnode.node.privacy.owner._node_registration import registered_dataset
+from bflnode.node.privacy.owner.enrolment import register
 from bflnode.node.privacy.owner.overview import budget_json
 from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.state.privacy_ledger import Approval

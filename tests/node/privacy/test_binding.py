@@ -24,6 +24,7 @@ from bflnode.node.operations._local_dataset import approved_dataset
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.owner import enrolment
 from bflnode.node.privacy.owner._binding import choose_dataset
+from bflnode.node.privacy.owner._node_registration import register_by_node
 from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.rpc.methods import RpcMethods
@@ -383,7 +384,7 @@ class TwoTables(Site):
     def enrol(self):
         """Register as automatic approval does, and return the bound dataset."""
         task = self.task(self.number)
-        enrolment.register_by_node(self.gate, self.context, task, lambda: bytes(32))
+        register_by_node(self.gate, self.context, task, lambda: bytes(32))
         return self.gate.ledger.binding(task.key).dataset
 
 

@@ -142,18 +142,20 @@ def _decoded(
 ) -> Iterator[tuple[PurePosixPath, NDArray[np.uint8]]]:
     """Decode all images. They must have one size, so the first one shows whether the dataset is too large."""
     size: tuple[int, ...] = ()
+    first = ""
     for image in reader.images(progress):
         assert image.pixels is not None, "no image is skipped"
         height, width = image.pixels.shape[1:]
-        size = size or (height, width)
+        size, first = size or (height, width), first or printable(str(image.path))
         if (height, width) != size or max(size) > largest_side:
             cause = f"{printable(str(image.path))} is {width}x{height} pixels"
-            cause += f", others are {size[1]}x{size[0]}" * ((height, width) != size)
-            example = size if max(size) <= MAX_SIDE else (MODEL_SIDE, MODEL_SIDE)
+            cause += f", but {first} is {size[1]}x{size[0]}" * ((height, width) != size)
+            sizes = [one for one in dict.fromkeys((size, (height, width))) if max(one) <= MAX_SIDE]
+            shapes = (f"{len(image.pixels)}x{one[0]}x{one[1]}" for one in sizes or [(MODEL_SIDE, MODEL_SIDE)])
             error = _UnfitSizes(
                 f"{listing.path}: {cause}. To resize all images, import them with --task. Before the task is "
                 "published, give `data add` the task's channels, height and width instead, such as "
-                f"--input-shape {len(image.pixels)}x{example[0]}x{example[1]}"
+                f"--input-shape {' or '.join(shapes)}"
             )
             error.cause = cause
             raise error

@@ -28,19 +28,19 @@ def unbound_choice_note(home: Home, found: Model) -> str:
         with suppress(DatasetError, UnknownArchitecture):
             if not store.misfit(name, *records):
                 fitting.append(name)
-    return _note(task, fitting, is_recipe=False)
+    return _note(task, fitting, needs_code_approval=False)
 
 
 def approved_dataset(task: Task, approved: Sequence[str]) -> tuple[str, str]:
     """The dataset for a recipe's model among the approved ones, and a note if there are others. Both may be empty."""
-    return _preferred(task, approved), _note(task, approved, is_recipe=True)
+    return _preferred(task, approved), _note(task, approved, needs_code_approval=True)
 
 
 def _preferred(task: Task, names: Sequence[str]) -> str:
     return task["name"] if task["name"] in names else next(iter(names), "")
 
 
-def _note(task: Task, names: Sequence[str], *, is_recipe: bool) -> str:
+def _note(task: Task, names: Sequence[str], *, needs_code_approval: bool) -> str:
     if len(names) < 2:
         return ""
     name, namesake = _preferred(task, names), task["name"]
@@ -53,7 +53,7 @@ def _note(task: Task, names: Sequence[str], *, is_recipe: bool) -> str:
     if name != namesake and re.fullmatch(NAME_PATTERN, namesake):
         command = f"bflnode data add {namesake} SOURCE --task {short(task['id'])}"
         text += f". To choose, add the data under the task's name: `{command}`"
-        text += f", then `bflnode recipe add FOLDER --data {namesake}`" * is_recipe
-    if not is_recipe:
+        text += f", then `bflnode recipe add FOLDER --data {namesake}`" * needs_code_approval
+    if not needs_code_approval:
         text += ". `model eval --data NAME` evaluates on another dataset, and --no-prior leaves out the label prior"
     return text

@@ -141,7 +141,7 @@ def test_images_of_one_size_keep_it_in_a_new_model(tmp_path: Path) -> None:
         ({"train/a/0.png": picture(0), "b/0.png": picture(0)}, r"b/0\.png doesn't fit the layout train/<class>"),
         ({"train/a/0.png": picture(0)}, "has only one of train and test"),
         (dict.fromkeys(("train/a/0.png", "test/a/0.png"), picture(0)), r"1 copy: train/a/0\.png of test/a/0\.png"),
-        ({"a/0.png": picture(0), "a/1.png": picture(0, size=(3, 4))}, r"a/1\.png is 3x4 pixels, others are 4x3"),
+        ({"a/0.png": picture(0), "a/1.png": picture(0, size=(3, 4))}, r"a/1\.png is 3x4 pixels, but a/0\.png is 4x3"),
         ({"a/0.png": b"no image"}, r"a/0\.png is not a readable image \(none of JPEG, PNG"),
         ({"a/0.png": picture(0)[:40]}, r"a/0\.png is not a readable image"),
         ({"a/0.jpg": picture(0, size=(64, 64), kind="JPEG")[:-200]}, r"a/0\.jpg is not a readable image"),

@@ -67,7 +67,7 @@ def test_a_given_range_tells_the_site_with_inverted_images_the_cause(tmp_path, c
 @pytest.mark.parametrize(
     ("option", "chosen"),
     [
-        ("data", "64x64 pixels: this is the default for mixed or large sizes, and b/odd.png is 9x9 pixels, others are"),
+        ("data", "64x64 pixels: this is the default for mixed or large sizes, and b/odd.png is 9x9 pixels, but "),
         ("sites", "16x16 pixels: the sites' image sizes differ, and 2 of 3 sites have this one (a site with mixed"),
     ],
     ids=["data", "sites"],

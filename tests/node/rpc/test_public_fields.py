@@ -13,8 +13,8 @@ from bflnode.node.rpc.access import WRITES
 
 LISTED = Path(__file__).with_name("public_fields.txt")
 
-OWNER_ONLY = {("Model", "site"), ("Health", "duties"), ("JournalEntry", "comparison")}
-OWNER_ONLY |= {("Verdict", "task_steps"), ("Verdict", "baseline_steps")}
+OWNER_ONLY = {("Model", "site"), ("Result", "site"), ("Health", "duties"), ("JournalEntry", "comparison")}
+OWNER_ONLY |= {("Verdict", "task_steps"), ("Verdict", "baseline_steps"), ("PendingTask", "dataset_choice")}
 
 ANSWERS = {
     name: get_type_hints(method)["return"]

@@ -15,7 +15,7 @@ from types import MappingProxyType
 FIRST_EDITION = 1
 """The released rules, which a genesis that names no edition has."""
 
-LATEST_EDITION = 10
+LATEST_EDITION = 11
 """What new networks begin with."""
 
 
@@ -274,6 +274,9 @@ class Rules:
     has_size_allowance: bool = False
     """Shapley pay of new tasks values a large site's longer update. Else such a site can gain by withholding data."""
 
+    has_input_records: bool = False
+    """New tasks record how raw inputs are prepared. Else a saved model can skip a step and predict wrongly."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -377,7 +380,9 @@ _NINTH = replace(_EIGHTH, has_group_models=True, has_third_training_version=True
 
 _TENTH = replace(_NINTH, has_stable_groups=True, has_size_allowance=True)
 
-_EDITIONS = (Rules(), _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH)
+_ELEVENTH = replace(_TENTH, has_input_records=True)
+
+_EDITIONS = (Rules(), _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH, _ELEVENTH)
 
 _RULES: Mapping[int, Rules] = MappingProxyType(dict(enumerate(_EDITIONS, FIRST_EDITION)))
 

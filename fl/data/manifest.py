@@ -15,6 +15,7 @@ from bflnode.fl.support.characters import is_printable
 from bflnode.fl.tensors.sketch import FINGERPRINT_SUMS as FINGERPRINT_SUMS
 from bflnode.fl.tensors.weights import MAX_DIMENSIONS, MAX_FILE_SIZE, MAX_TENSORS, DType, TensorSpec, TensorTable
 
+from ._input_record import InputRecord
 from .recipe_settings import Values, setting_values
 
 MAX_MANIFEST_BYTES = 2**20
@@ -277,11 +278,14 @@ class TaskManifest:
     """Either a recipe, or a classifier's class names in label order with its preprocessing.
 
     A dataset fits a classifier's manifest if its own class names and preprocessing give the same bytes.
+
+    `inputs` records how the requester's raw inputs became samples; None if the task does not say.
     """
 
     class_names: tuple[str, ...] = ()
     preprocessing: Preprocessing = NO_PREPROCESSING
     recipe: RecipeSpec | None = None
+    inputs: InputRecord | None = None
 
     def __post_init__(self) -> None:
         _require(_are_names(self.class_names), "classes need unique, printable names")
@@ -313,6 +317,7 @@ class TaskManifest:
         parts = {
             "class_names": self.class_names,
             "encoder": None if encoder is None else asdict(encoder),
+            "inputs": _optional(InputRecord.to_json, self.inputs),
             "intensity": self.preprocessing.intensity,
             "recipe": None if recipe is None else _recipe_document(recipe),
         }
@@ -336,6 +341,7 @@ class TaskManifest:
                     intensity=document.get("intensity"),
                 ),
                 recipe=_optional(_recipe, document.get("recipe")),
+                inputs=_optional(InputRecord.from_json, document.get("inputs")),
             )
         except ManifestError:
             raise

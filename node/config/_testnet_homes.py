@@ -5,11 +5,12 @@ import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 from bflnode.fl.support.text_file import read_text
 
 MAX_FILE_BYTES = 1024 * 1024
-"""The limit of `testnet_file`, which cannot be imported here, since it imports `home`."""
+"""Far more than the options and node names in testnet.json take."""
 
 _being_made: list[Path] = []
 
@@ -28,7 +29,7 @@ def is_testnet_home(root: Path) -> bool:
     """Whether a testnet has made this home. A guest's home is not one, even inside the testnet's folder."""
     root = root.resolve()
     with suppress(OSError, ValueError, KeyError, TypeError, RecursionError):
-        return root.parent in _being_made or root.name in _listed_nodes(root.parent)
+        return root.parent in _being_made or root.name in list(read_testnet_file(root.parent)["nodes"])
     return False
 
 
@@ -48,5 +49,6 @@ def repair_advice(root: Path) -> str:
     return f"`bflnode testnet report {folder}` restores a task's result, once the testnet is stopped"
 
 
-def _listed_nodes(folder: Path) -> list[str]:
-    return list(json.loads(read_text(folder / "testnet.json", MAX_FILE_BYTES))["nodes"])
+def read_testnet_file(folder: Path) -> Any:
+    """The unchecked content of a folder's testnet.json; raises `OSError` or `ValueError`."""
+    return json.loads(read_text(folder / "testnet.json", MAX_FILE_BYTES))

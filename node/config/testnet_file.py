@@ -3,20 +3,17 @@
 `testnets.folder` interprets the file's options, which takes seconds of imports. Queries need only the homes.
 """
 
-import json
 import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from bflnode.fl.support.text_file import read_text
-
+from ._testnet_homes import MAX_FILE_BYTES, read_testnet_file
 from .default_home import DEFAULT_TESTNET, LAST_TESTNET
 from .home import Home, HomeError, expanded
 
-MAX_TESTNET_FILE_BYTES = 1024 * 1024
-"""Far more than options and the names of nodes take."""
+MAX_TESTNET_FILE_BYTES = MAX_FILE_BYTES
 
 LAUNCHER_SOCKET = "launcher.sock"
 
@@ -33,7 +30,7 @@ def open_testnet_file(directory: Path, command: str = "") -> Iterator[dict[str, 
     """
     path = directory / "testnet.json"
     try:
-        yield json.loads(read_text(path, MAX_TESTNET_FILE_BYTES))
+        yield read_testnet_file(directory)
     except OSError as error:
         if command and isinstance(error, FileNotFoundError) and (advice := _corrected_command(directory, command)):
             raise HomeError(advice) from error

@@ -1,4 +1,4 @@
-"""What an import takes over from the dataset that it replaces, and the warnings about what it does not."""
+"""The settings that an import inherits from the dataset that it replaces, and warnings about the others."""
 
 import os
 import shlex

@@ -15,6 +15,7 @@ from bflnode.node.config.home import Home, expanded
 from bflnode.node.founding.sites import sites_in
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.testnets import folder, processes
+from bflnode.node.testnets._dataset_choice import recipe_dataset
 from bflnode.node.testnets.consortium import approve_code, approve_task, make_consortium
 from bflnode.node.testnets.recipe_failures import training_failure
 from bflnode.node.testnets.run import launched
@@ -79,8 +80,8 @@ class _AllSites(Sites):
                 "out, or use `bflnode testnet run`"
             )
         if order.settings is not None and order.settings.needs_code_approval:
-            preferred = self.dataset, order.body.specification.name
-            approve_code(self.testnet, expanded(order.settings.recipe), readable, preferred)
+            dataset_of = partial(recipe_dataset, task=order.body, dataset=self.dataset)
+            approve_code(self.testnet, expanded(order.settings.recipe), readable, dataset_of)
             if self.home.load_testnet_seed() and order.model.manifest.module is None:
                 self._report("`seed` does not apply to a recipe's own training loop, which may draw privacy noise.")
             for note in class_number_notes(order.model.manifest.recipe, self.homes):

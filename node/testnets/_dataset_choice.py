@@ -1,5 +1,9 @@
 """The datasets of a testnet's sites, whose owner approves a task at all of them."""
 
+from contextlib import suppress
+
+from bflnode.consensus.chain.transaction import TaskPublish
+from bflnode.fl.data.samples import DatasetError
 from bflnode.node.api._dataset_choice import choice_text
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
@@ -11,10 +15,14 @@ from bflnode.node.privacy.owner._binding import candidates_with_all_consents, ch
 from bflnode.node.state._dataset_choices import save_advance_choice
 
 
-def recipe_dataset(home: Home, *preferred: str) -> str:
-    """The dataset for which a site approves a task's code: the first of these names that it has."""
-    names = DatasetStore.of(home).names()
-    return next((name for name in preferred if name in names), FIRST)
+def recipe_dataset(home: Home, task: TaskPublish, dataset: str) -> str:
+    """The dataset for which a site approves a task's code, before the task exists; `settle_dataset` then binds it."""
+    store = DatasetStore.of(home)
+    if dataset in store.names():
+        return dataset
+    with suppress(DatasetError):  # the task's approval gives the reason
+        return store.fitting(task.specification, task.terms)
+    return FIRST
 
 
 def settle_dataset(gate: Gate, context: Context, task: TaskView, dataset: str, notify: Notify) -> str:

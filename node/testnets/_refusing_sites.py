@@ -1,7 +1,6 @@
 """Asks the privacy gates of a stopped trial whether its sites can go on, as after a withdrawal or a copy."""
 
 import logging
-import re
 import shlex
 from dataclasses import dataclass
 
@@ -81,5 +80,5 @@ def _reason(gate: Gate, task: TaskView) -> str:
         check_withdrawals(store, store.describe(Event.MODEL, name))
     except (PolicyError, DatasetError) as error:
         folder = shlex.quote(str(store.home.root.parent))
-        return re.sub(r"`(bflnode data withdraw [^`]+)`", lambda found: f"`{found[1]} --home {folder}`", str(error))
+        return f"{error} (give commands `--home {folder}`)"
     return ""

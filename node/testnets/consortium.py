@@ -1,7 +1,7 @@
 """A testnet that starts without a task. Its owner publishes tasks later, and approves them for every site."""
 
 import secrets
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -30,7 +30,7 @@ from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.stewardship.approvals import Choices, load_gate, prepare_approval
 from bflnode.node.tasks.recipe_task import recipe_errors
 
-from ._dataset_choice import recipe_dataset, settle_dataset
+from ._dataset_choice import settle_dataset
 from .folder import Testnet, TestnetOptions, free_ports, nothing_half_made, save_testnet, warn_of_memory
 from .homes import local_parameters, node_settings, peer_address, share_names
 from .processes import TestnetError, poll
@@ -118,13 +118,13 @@ def _genesis(testnet: Testnet, seed: int | None) -> Genesis:
 
 
 def approve_code(
-    testnet: Testnet, folder: Path, readable: tuple[Path, ...] = (), datasets: tuple[str, ...] = ()
+    testnet: Testnet, folder: Path, readable: tuple[Path, ...] = (), dataset_of: Callable[[Home], str] | None = None
 ) -> None:
-    """Approve a recipe at every site, for validation and for its `recipe_dataset`; raises `OrderError`."""
+    """Approve a recipe at every site, for validation and for one dataset, by default its first; raises `OrderError`."""
     for index, home in enumerate(testnet.homes):
         place = {"partition-id": index, "num-partitions": len(testnet.nodes)}
         with recipe_errors(f"{home.root.name}: "):
-            name = recipe_dataset(home, *datasets)
+            name = FIRST if dataset_of is None else dataset_of(home)
             RecipeStore(home).add(folder, [name], validates=True, node_config=place, readable=readable)
 
 

@@ -13,6 +13,7 @@ import pytest
 
 from bflnode import load_model
 from bflnode.consensus.chain.genesis import format_genesis
+from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.economy._successor import successor_id
 from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.fl.data.samples import LabelledData, Shard, load_shard, save_shard
@@ -31,6 +32,7 @@ from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.state._dataset_choices import recorded_choice, save_advance_choice
 from bflnode.node.state.privacy_ledger import RELEASES, Event
 from bflnode.node.stewardship.approvals import Choices, prepare_approval
+from bflnode.node.testnets._dataset_choice import recipe_dataset
 from bflnode.studies import SettingsError, connect, start_testnet
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import by_command, by_program, running, small_network, until, until_done, until_scored
@@ -399,6 +401,18 @@ def test_only_a_repetition_inherits_the_named_dataset(tmp_path):
     context = replace(site.context, tasks=(first, second, third, unrelated))
     chosen = [choose_dataset(site.gate, context, task).dataset for task in (second, third, unrelated)]
     assert chosen == ["shard", "shard", "study"]
+
+
+@pytest.mark.parametrize(("is_fitting", "named", "chosen"), [(1, "", "study"), (0, "", "shard"), (0, "study", "study")])
+def test_a_testnet_approves_code_for_the_namesake_only_if_it_fits(tmp_path, is_fitting, named, chosen):
+    site = TwoTables(tmp_path)
+    if is_fitting:
+        site.add()
+    else:
+        other = LabelledData(np.eye(40, dtype="f4").reshape(40, 1, 5, 8), np.arange(40) % 2, ("a", "b"))
+        site.gate.store.add("study", Shard(other, other))
+    task = site.task(site.number)
+    assert recipe_dataset(site.home, TaskPublish(task.specification, task.terms), named) == chosen
 
 
 def test_a_recipes_model_takes_the_approved_namesake_or_names_its_choice():

@@ -31,7 +31,8 @@ def test_a_copy_is_refused_until_the_advised_confirmation(trial):
     said = complaint(run("testnet", "resume", copy), 1)
 
     assert "3 of 3 sites would refuse" in said
-    assert run(*shlex.split(re.search(r"`bflnode (.*)`", said)[1]), "--yes").exit_code == 0
+    command, option = re.search(r"`bflnode (.*?)` .* `(--home .*?)`", said).groups()
+    assert run(*shlex.split(f"{command} {option}"), "--yes").exit_code == 0
     require_willing_sites(load_testnet(copy))
 
 

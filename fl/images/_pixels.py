@@ -16,7 +16,7 @@ PARSER_FAILURES = (
     *(OSError, EOFError, ValueError, TypeError, LookupError, ArithmeticError),
     *(AttributeError, AssertionError, RuntimeError, MemoryError, struct.error),
 )
-"""What tarfile and Pillow's decoders raise on damaged files: they check little before they compute."""
+"""The errors of tarfile and Pillow's decoders on damaged files: they check little before they compute."""
 
 MAX_IMAGE_PIXELS = 64 * 10**6
 """Pixels of one image before it is scaled, against decompression bombs."""

@@ -64,6 +64,27 @@ def image_batch(inputs: Any, shape: Shape, intensity: Intensity | None, encoder:
     return batch
 
 
+def as_batch(inputs: Any, shape: Shape) -> NDArray[Any] | None:
+    """Prepared floats as a batch, if they are one sample of this shape or a list of such. They are never resized."""
+    items = [inputs] if isinstance(inputs, np.ndarray) else inputs
+    return np.stack(items) if all(getattr(one, "shape", None) == shape for one in items) else None
+
+
+def raw_images(inputs: Any, shape: tuple[int, ...]) -> list[Any]:
+    """PIL images as they are, and uint8 arrays of any size with their channels first; raises `DatasetError`.
+
+    `shape` is that of a transformed image, as far as it is known. It decides only where an array's axes are ambiguous.
+    """
+    whole = (shape[0], shape[1], shape[2]) if len(shape) == 3 else (shape[0], 0, 0)
+    images = _single_images(inputs, whole) or (list(inputs) if _is_array(inputs, 3) else [])
+    if not images or any(isinstance(one, np.ndarray) and one.dtype != np.uint8 for one in images):
+        raise DatasetError(
+            "these inputs are not all raw images: give paths, PIL images or uint8 arrays, and a single grey array "
+            "(height, width) in a list; or give only prepared floats"
+        )
+    return [_channels_first(one, whole) if isinstance(one, np.ndarray) else one for one in images]
+
+
 def _is_array(value: Any, *axes: int) -> bool:
     return isinstance(value, np.ndarray) and value.dtype.kind in "biuf" and value.ndim in axes and value.size > 0
 

@@ -8,6 +8,8 @@ import torch
 
 from bflnode.fl.models.inference import INFERENCE_BATCH
 
+from ._raw_images import TransformedImages
+
 BLOCK_VALUES = 2**20
 """Input values per block: 85 colour images of 64x64 pixels, whose activations in `convnet` take about 50 MB."""
 
@@ -32,3 +34,20 @@ def in_blocks(function: Callable[[torch.Tensor], Any], inputs: torch.Tensor) -> 
             return function(inputs)
         result[start : start + size] = outputs
     return result
+
+
+def _in_stream(function: Callable[[torch.Tensor], Any], images: TransformedImages) -> Any:
+    """`in_blocks` for images that are read meanwhile. They may differ in size."""
+    result, count = torch.empty(0), 0
+    for block in images.blocks(BLOCK_VALUES):
+        outputs = function(torch.from_numpy(block))
+        is_rows = isinstance(outputs, torch.Tensor) and outputs.shape[:1] == block.shape[:1]
+        if not is_rows or (count and outputs.shape[1:] != result.shape[1:]):
+            return function(torch.from_numpy(images.stacked()))
+        if count + len(block) > len(result):  # grows by doubling, since many small tensors would fragment the heap
+            grown = outputs.new_empty((2 * count + len(block), *outputs.shape[1:]))
+            grown[:count] = result[:count] if count else outputs[:0]
+            result = grown
+        result[count : count + len(block)] = outputs
+        count += len(block)
+    return result[images.order]

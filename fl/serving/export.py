@@ -21,6 +21,7 @@ from bflnode.fl.tables.encoding import MAX_INPUT, PRESENT
 from bflnode.fl.tables.schemas.columns import NumberColumn, SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
 
+from ._graph_inputs import cubic_kernel, rounded_product
 from .program import ABOUT as ABOUT
 from .program import EXAMPLES, Signature, exported_file
 
@@ -115,6 +116,10 @@ class FromRows(nn.Module):
 
     def forward(self, values: torch.Tensor) -> torch.Tensor:
         """Encode them as `tables.encoding` does."""
+        outputs: torch.Tensor = self.classifier(self._encoded(values))
+        return outputs if self.is_numeric else outputs.softmax(dim=1)
+
+    def _encoded(self, values: torch.Tensor) -> torch.Tensor:
         found = values[:, self.places]
         low, high, centre, scale, level, present, absent, gap = self.traits
         is_gap = found.isnan() | (found < low) | (found > high) | (found.unsqueeze(2) == self.codes).any(dim=2)
@@ -129,8 +134,7 @@ class FromRows(nn.Module):
         number = torch.where(self.is_asinh, compressed, standardised).clamp(-self.clip, self.clip)
         known = torch.where(level < 0, number, torch.where(found == level, present, absent))
         inputs = torch.where(is_gap, gap, torch.where(gap > 0, torch.zeros_like(known), known))
-        outputs: torch.Tensor = self.classifier(inputs[:, None, None, :])
-        return outputs if self.is_numeric else outputs.softmax(dim=1)
+        return inputs[:, None, None, :]
 
 
 def program_file(module: FromImages | FromRows | FromTokens, form: str, about: dict[str, Any]) -> bytes:
@@ -173,10 +177,8 @@ def _resize_rows(pixels: torch.Tensor, size: int) -> torch.Tensor:
     sources = torch.arange(pixels.shape[-1]).double() + 0.5
     scale = (sources[-1] + 0.5) / size
     distance = (sources[:, None] - (torch.arange(size).double() + 0.5) * scale).abs() / scale.clamp(min=1)
-    near, far = (1.5 * distance - 2.5) * distance * distance + 1, ((2.5 - 0.5 * distance) * distance - 4) * distance + 2
-    weights = near * (distance < 1) + far * ((distance >= 1) & (distance < 2))
-    weights = (weights / weights.sum(dim=0) * 2**22).round() / 2**22  # Pillow's fixed-point precision
-    return (pixels.double() @ weights + 0.5).floor().float().clamp(0, 255)
+    weights = cubic_kernel(distance)
+    return rounded_product(pixels, weights / weights.sum(dim=0))
 
 
 def _inputs(column: SchemaColumn) -> Iterator[tuple[float, ...]]:

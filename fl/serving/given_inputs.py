@@ -1,6 +1,5 @@
 """Tells apart the inputs that programs give to a loaded model, and words the advice for unfit ones. Imports torch."""
 
-import logging
 import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -11,14 +10,11 @@ import torch
 from numpy.typing import NDArray
 
 from bflnode.fl.data.manifest import Preprocessing
-from bflnode.fl.data.samples import MAX_UNSCALED
 from bflnode.fl.tables.readers.formats import TABLE_SUFFIXES, format_suffix
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import MAX_NAMED_COLUMNS
 
 from .unlabelled import Unlabelled, takes_text
-
-_log = logging.getLogger(__name__)
 
 _LOGGED_ROWS = 10
 """Rows whose notes are logged one by one."""
@@ -63,11 +59,8 @@ def array_tensor(array: NDArray[Any], input_shape: tuple[int, ...], preprocessin
         array = array.reshape(len(array), *input_shape)
     if array.dtype == np.uint8 or preprocessing.intensity is not None:
         return shared_tensor(array)
-    if array.shape[1:3] != (1, 1):
-        if array.dtype.kind != "f":
-            raise ValueError(f"the array is {array.dtype}: give pixels from 0 to 255 as uint8, other values as floats")
-        if array.ndim == 4 and array.min(initial=0) >= 0 and MAX_UNSCALED < array.max(initial=0) <= 255:
-            _log.warning("floats are not scaled: unless training had such floats, give pixels up to 255 as uint8")
+    if array.shape[1:3] != (1, 1) and array.dtype.kind != "f":
+        raise ValueError(f"the array is {array.dtype}: give pixels from 0 to 255 as uint8, other values as floats")
     return shared_tensor(array.astype(np.float32, copy=False))
 
 

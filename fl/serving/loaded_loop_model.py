@@ -6,7 +6,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, cast
 
+import numpy as np
 import torch
+from numpy.typing import NDArray
 from torch import nn
 
 from bflnode.fl.data.manifest import NO_PREPROCESSING, ModuleSpec, RecipeSpec
@@ -17,14 +19,16 @@ from bflnode.fl.models.own_scores import as_logits, ends_in_probabilities, score
 from bflnode.fl.recipes.in_process import imported_recipe, running
 from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.channel import Failure, Fault, OwnedArrays
-from bflnode.fl.recipes.runner.local_tensors import LocalTensors
+from bflnode.fl.recipes.runner.local_tensors import LOCAL_FILE, LocalTensors
 from bflnode.fl.recipes.runner.native import NativeRecipe
 from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.tensors.weights import parse
 
+from ._own_inputs import prepare_own
+from ._preparation import Consumer, takes_arrays
 from ._torch_modes import prediction_mode, recorded_graph, without_inference_tensors
 from .blocks import in_blocks
-from .given_inputs import OWN_MODEL_ADVICE, is_path
+from .given_inputs import OWN_MODEL_ADVICE, is_path, shared_tensor
 from .loaded_model import LoadedModel
 from .loop_model import read_loop_inputs
 
@@ -36,8 +40,15 @@ class LoadedLoopModel(LoadedModel):
         may_have_local_tensors: whether the recipe exchanges only some tensors.
     """
 
-    def __init__(self, folder: Path, spec: RecipeSpec, weights: bytes, identifier: str) -> None:
-        """Build the module as the sites do.
+    def __init__(
+        self,
+        folder: Path,
+        spec: RecipeSpec,
+        weights: bytes,
+        identifier: str,
+        local_tensors: Mapping[str, NDArray[Any]] | None = None,
+    ) -> None:
+        """Build the module as the sites do, with any `local_tensors` of a site, such as personal layers.
 
         Raises:
             RecipeError: the folder has other code, or that fails.
@@ -49,6 +60,8 @@ class LoadedLoopModel(LoadedModel):
         tensors = {name: one.copy() for name, one in parse(without_description(weights), spec.table).items()}
         with seeded(0), imported_recipe(folder, spec.digest) as code, TemporaryDirectory(prefix="bflnode-") as state:
             config = Config(1, 1, 1, 0, 0, "cpu", Path(state), {}, settings=resolve_settings(folder, spec.settings))
+            if local_tensors:
+                np.savez(Path(state, LOCAL_FILE), **cast(Any, local_tensors))
             with torch.inference_mode(False), running(code, FrozenMismatchError):
                 self.classifier = _loaded(NativeRecipe(code), spec.loop, tensors, config)
             self.may_have_local_tensors = hasattr(code, "get_weights")
@@ -65,20 +78,41 @@ class LoadedLoopModel(LoadedModel):
         """The output of the user's `forward`. Nothing is converted or scaled."""
         return self.classifier(*inputs, **named)
 
-    def predict(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> Any:
+    def predict(
+        self, inputs: Any, *, threshold: float | None = None, positive: str = "", prepared: bool = False
+    ) -> Any:
         """`predict_classes` if the recipe names its classes, and otherwise the outputs."""
         if self.class_names or threshold is not None or positive:
-            return self.predict_classes(inputs, threshold=threshold, positive=positive)
+            return self.predict_classes(inputs, threshold=threshold, positive=positive, prepared=prepared)
         with prediction_mode():
-            return self._output(self._from_file(inputs))
+            return self._run(lambda samples: self._output(self._from_file(samples)), inputs, prepared)
 
-    def predict_classes(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> torch.Tensor:
+    def predict_classes(
+        self, inputs: Any, *, threshold: float | None = None, positive: str = "", prepared: bool = False
+    ) -> torch.Tensor:
         """Each sample's index into `class_names`. Several inputs are a tuple or a dict."""
         self._require_classes()
-        return self._indices(inputs, threshold, positive)
+        return self._indices(inputs, threshold, positive, prepared)
 
-    def read(self, file: Any, *, text: str = "", mapping: str = "") -> torch.Tensor:
+    def _consumer(self) -> Consumer:
+        return Consumer(
+            warn=self._warn_once, shape=self.input_shape, is_own=True, reads_images=False, scales_bytes=False
+        )
+
+    def _prepared(self, inputs: Any, prepared: bool) -> Any:
+        """An array becomes a tensor, unless the user's `forward` may itself take arrays."""
+        found = prepare_own(self, inputs, prepared)
+        is_numbers = isinstance(found, np.ndarray) and found.dtype.kind in "biuf"
+        is_converted = is_numbers and (found is not inputs or takes_arrays(self._input_record))
+        return self._placed(shared_tensor(found)) if is_converted else found
+
+    def _as_read(self, samples: Any) -> torch.Tensor:
+        return cast(torch.Tensor, samples).cpu()
+
+    def _read_tensor(self, file: Any, text: str, mapping: str) -> torch.Tensor:
         """The array `inputs` of an .npz, which must be ready for the model."""
+        if mapping and self.schema is not None:
+            return super()._read_tensor(file, text, mapping)
         if text or mapping:
             raise ValueError("this model takes prepared arrays: leave out `text` and `mapping`")
         if not is_path(file):
@@ -91,7 +125,8 @@ class LoadedLoopModel(LoadedModel):
 
     def _from_file(self, inputs: Any) -> Any:
         """Only an .npz is read: the user's `forward` may itself take texts or paths."""
-        return self._placed(self.read(inputs)) if is_path(inputs) and str(inputs).endswith(".npz") else inputs
+        is_file = is_path(inputs) and str(inputs).endswith(".npz")
+        return self._placed(self._read_tensor(inputs, "", "")) if is_file else inputs
 
     def _logits(self, inputs: Any) -> torch.Tensor:
         """Only images are split into blocks: the first axis of other tensors may be time, or the nodes of a graph."""

@@ -4,7 +4,9 @@ Importing this imports torch. How its file is read is in `model_file`.
 """
 
 import logging
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from itertools import chain
 from pathlib import Path
 from typing import Any
@@ -14,6 +16,7 @@ import torch
 from numpy.typing import NDArray
 from torch import nn
 
+from bflnode.fl.data._input_record import InputRecord
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import NO_PREPROCESSING, Preprocessing
 from bflnode.fl.data.samples import DatasetError, as_float
@@ -37,14 +40,28 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tensors.weights import parse
 
-from ._memory_images import image_batch
+from ._memory_images import as_batch, image_batch
+from ._preparation import Consumer, is_recorded, prepare
+from ._raw_images import TransformedImages
 from ._torch_modes import as_array, prediction_mode
-from .blocks import in_blocks
+from .blocks import _in_stream, in_blocks
 from .given_inputs import array_tensor, input_advice, is_path, is_text_table, looks_like_file, sample_warnings
 from .unlabelled import Unlabelled, read_unlabelled, takes_text
 from .unlabelled_text import DEFAULT_COLUMN, encode_text_column
 
 _log = logging.getLogger(__name__)
+
+_is_predicting: ContextVar[bool] = ContextVar("is_predicting", default=False)
+"""Set while a prediction method calls `forward`, which must not prepare the samples again."""
+
+
+@contextmanager
+def _predicting() -> Iterator[None]:
+    token = _is_predicting.set(True)
+    try:
+        yield
+    finally:
+        _is_predicting.reset(token)
 
 
 class LoadedModel(nn.Module):
@@ -53,7 +70,7 @@ class LoadedModel(nn.Module):
     For a numeric target it gives the predicted values (samples, 1), in the target's units.
 
     Attributes:
-        classifier: the model as it was trained, for inputs from 0 to 1.
+        classifier: the model as it was trained, for prepared inputs: imported images range from 0 to 1.
         input_shape: channels, height, width.
         class_names: in the order of the logits; for a numeric target, only its name.
         id: what the network calls these weights, in hexadecimal.
@@ -75,6 +92,8 @@ class LoadedModel(nn.Module):
     text_column = ""
     column_mapping = b""
     class_rates: ClassRates | None = None
+    _input_record: InputRecord | None = None
+    _lacks_site_schema = False
     _logit_offsets: torch.Tensor | None = None
     _warnings_given: frozenset[str] = frozenset()
 
@@ -103,12 +122,13 @@ class LoadedModel(nn.Module):
         """Logits for the inputs that `predict` takes, in one batch.
 
         Images are uint8, or floats from 0 to 1. Wider integers are scaled by the task's intensity range. With an
-        encoder, images may have any size.
+        encoder, images may have any size. If the file records a transform, raw images pass through it, and floats
+        count as transformed.
 
         Raises:
             ValueError: the model takes another kind or shape of input.
         """
-        inputs = self._pixels(self._tensor(inputs))
+        inputs = self._pixels(self._tensor(self._for_forward(inputs)))
         self._check_shape(inputs)
         logits: torch.Tensor = self.classifier(self._placed(inputs / 255 if inputs.dtype == torch.uint8 else inputs))
         return self._adjusted(logits)
@@ -127,7 +147,9 @@ class LoadedModel(nn.Module):
             return label_array(self.class_names)
         return label_array(site_outcome_values(self.schema, self._outcome_codes()) or outcome_values(self.schema))
 
-    def predict(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> torch.Tensor:
+    def predict(
+        self, inputs: Any, *, threshold: float | None = None, positive: str = "", prepared: bool = False
+    ) -> torch.Tensor:
         """Each sample's index into `class_names`, or its value of a numeric target: (samples,).
 
         Args:
@@ -135,26 +157,30 @@ class LoadedModel(nn.Module):
                 For a text model a string is a text, so a file needs a `Path`.
             threshold: predict the positive class from this probability on, instead of the most probable class.
             positive: the name of that class; by default the second of two.
+            prepared: the inputs are ready for the model's `forward`. This silences the warning of a model whose
+                training code changed its samples, and refuses raw images.
 
         Raises:
             ValueError: the inputs, the threshold or the class do not fit the model.
         """
         if len(self.class_names) > 1:
-            return self._indices(inputs, threshold, positive)
+            return self._indices(inputs, threshold, positive, prepared)
         Threshold.of(threshold, positive, self.class_names)  # refuses both
-        return self._logits(inputs)[:, 0]
+        return self._run(self._logits, inputs, prepared)[:, 0]
 
-    def predict_labels(self, inputs: Any, *, threshold: float | None = None, positive: object = "") -> NDArray[Any]:
+    def predict_labels(
+        self, inputs: Any, *, threshold: float | None = None, positive: object = "", prepared: bool = False
+    ) -> NDArray[Any]:
         """Each sample's label from `classes_`, like scikit-learn's `predict`. The arguments are those of `predict`."""
         self._require_classes()
         labels = self.classes_
         if self.schema and (codes := self._outcome_codes()) and not site_outcome_values(self.schema, codes):
             text = "the labels are the schema's (%s), because the column mapping does not have one code for each class"
             _log.warning(text, ", ".join(map(str, labels)))
-        found: NDArray[Any] = labels[self._indices(inputs, threshold, positive).numpy(force=True)]
+        found: NDArray[Any] = labels[self._indices(inputs, threshold, positive, prepared).numpy(force=True)]
         return found
 
-    def predict_proba(self, inputs: Any) -> NDArray[np.float64]:
+    def predict_proba(self, inputs: Any, *, prepared: bool = False) -> NDArray[np.float64]:
         """The probabilities (samples, classes) in the order of `classes_`, for the inputs that `predict` takes.
 
         That order is the task's. scikit-learn assumes sorted labels, which `bflnode.models.SklearnEstimator` has.
@@ -165,15 +191,16 @@ class LoadedModel(nn.Module):
                 "the columns of predict_proba follow `classes_`, which is not sorted, but scikit-learn's metrics "
                 "assume sorted labels: for those, use bflnode.models.SklearnEstimator(model)"
             )
-        return np.exp(log_probabilities(self.outputs(inputs)))
+        return np.exp(log_probabilities(self.outputs(inputs, prepared=prepared)))
 
-    def outputs(self, inputs: Any) -> Outputs:
+    def outputs(self, inputs: Any, *, prepared: bool = False) -> Outputs:
         """The logits, or the values (samples, 1) of a numeric target, computed in blocks and without gradients."""
-        return finite(as_array(self._logits(inputs)))
+        return finite(as_array(self._run(self._logits, inputs, prepared)))
 
     def prepared_outputs(self, inputs: NDArray[Any]) -> Outputs:
         """`outputs` for an array that the reader has converted already."""
-        return self.outputs(torch.from_numpy(inputs))
+        with _predicting():
+            return finite(as_array(self._logits(torch.from_numpy(inputs))))
 
     def feature_importance(self) -> dict[str, float]:
         """For boosted trees, each column's part of the gain of all splits, the largest first.
@@ -193,7 +220,7 @@ class LoadedModel(nn.Module):
         Args:
             file: a DataFrame, records or a dict of columns; or the path of a table, an image, a folder of images, a
                 .txt file of texts, or an .npz whose array `inputs` has samples; or a list of paths of images;
-                or PIL images, or arrays of images in either channel order.
+                or PIL images, the contents of image files, or arrays of images in either channel order.
             text: the column that a text model reads.
             mapping: TOML lines of a column mapping, which replace the mapping file beside a table.
 
@@ -202,15 +229,60 @@ class LoadedModel(nn.Module):
         """
         file = list(file) if isinstance(file, Iterator) else file
         with prediction_mode():
+            found = file if text or mapping else self._prepared(file, False)
+            if isinstance(found, TransformedImages):
+                return self._pixels(torch.from_numpy(found.stacked()))
+            if found is not file and isinstance(found, np.ndarray | torch.Tensor):
+                return self._as_read(found)
+            return self._read_tensor(found, text, mapping)
+
+    def _as_read(self, samples: Any) -> torch.Tensor:
+        """Samples that `_prepared` has converted, as `read` returns them."""
+        pixels = self._pixels(self._tensor(samples)).cpu()
+        return pixels / 255 if pixels.dtype == torch.uint8 else pixels
+
+    def _read_tensor(self, file: Any, text: str, mapping: str) -> torch.Tensor:
+        """`read` by the rules for imported data."""
+        with prediction_mode():
             if not (text or mapping) and (images := self._images(file)) is not None:
                 pixels = self._pixels(array_tensor(images, self.input_shape, self.preprocessing)).cpu()
                 return pixels / 255 if pixels.dtype == torch.uint8 else pixels.float()
             return torch.from_numpy(as_float(self._read(file, text, mapping)))
 
+    def _consumer(self) -> Consumer:
+        return Consumer(warn=self._warn_once, shape=self.input_shape)
+
+    def _prepared(self, inputs: Any, prepared: bool) -> Any:
+        """The result of `prepare`. A table's schema, a text encoder and an intensity range leave it nothing to do."""
+        if self.schema is not None or takes_text(self.preprocessing) or self.preprocessing.intensity is not None:
+            return inputs
+        return prepare(self._input_record, inputs, self._consumer(), prepared=prepared)
+
+    def _run(self, function: Callable[[Any], torch.Tensor], inputs: Any, prepared: bool) -> torch.Tensor:
+        """Prepare a caller's inputs, and apply a function to them, or to each block of transformed images."""
+        with prediction_mode():
+            inputs = self._prepared(inputs, prepared)
+        with _predicting():
+            if not isinstance(inputs, TransformedImages):
+                return function(inputs)
+            with prediction_mode():
+                outputs: torch.Tensor = _in_stream(lambda block: function(self._placed(block)), inputs)
+            return outputs
+
+    def _for_forward(self, inputs: Any) -> Any:
+        """The inputs of a direct call, as one batch. A tensor is taken as it is, unless it holds uint8 pixels."""
+        if _is_predicting.get() or (isinstance(inputs, torch.Tensor) and inputs.dtype != torch.uint8):
+            return inputs
+        found = self._prepared(inputs, False)
+        return self._placed(torch.from_numpy(found.stacked())) if isinstance(found, TransformedImages) else found
+
     def _images(self, inputs: Any) -> NDArray[Any] | None:
         """Images in memory as one batch; None for other inputs, and for a model that takes no images."""
         if self.schema is not None or takes_text(self.preprocessing):
             return None
+        first = inputs[0] if isinstance(inputs, list | tuple) and inputs else inputs
+        if is_recorded(self._input_record) and isinstance(first, np.ndarray) and first.dtype.kind == "f":
+            return as_batch(inputs, self.input_shape)
         return image_batch(inputs, self.input_shape, self.preprocessing.intensity, self._encoder)
 
     def _read(self, source: Any, text: str = "", mapping: str = "") -> NDArray[Any]:
@@ -288,11 +360,11 @@ class LoadedModel(nn.Module):
             logits: torch.Tensor = in_blocks(self, tensor)
         return logits
 
-    def _indices(self, inputs: Any, threshold: float | None, positive: object) -> torch.Tensor:
+    def _indices(self, inputs: Any, threshold: float | None, positive: object, prepared: bool) -> torch.Tensor:
         if positive != "" and positive is not None and positive not in self.class_names:
             positive = dict(zip(self.classes_.tolist(), self.class_names, strict=True)).get(positive, str(positive))
         rule = Threshold.of(threshold, str(positive or ""), self.class_names)
-        logits = self._logits(inputs)
+        logits = self._run(self._logits, inputs, prepared)
         return torch.from_numpy(predicted_labels(finite(as_array(logits)), rule)).to(logits.device)
 
     def _warn_once(self, text: str) -> None:

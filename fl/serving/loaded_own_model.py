@@ -1,6 +1,7 @@
 """A user's own model with the interface of `LoadedModel`. Importing this imports torch."""
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -20,6 +21,8 @@ from bflnode.fl.recipes.in_process import imported_recipe, running
 from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.tables.readers.formats import is_table
 
+from ._own_inputs import prepare_own
+from ._preparation import Consumer
 from ._torch_modes import prediction_mode, without_inference_tensors
 from .blocks import in_blocks
 from .given_inputs import OWN_MODEL_ADVICE, is_path, shared_tensor
@@ -54,17 +57,17 @@ class LoadedOwnModel(LoadedModel):
     def forward(self, inputs: Any, *more: Any, **named: Any) -> torch.Tensor:
         """Logits, or the output of a model with its own loss, for the arguments of the user's `forward` or their dict.
 
-        One uint8 tensor is divided by 255 where training did so.
+        One uint8 tensor passes through a recorded transform, or is divided by 255 where training did so.
         """
+        if isinstance(inputs, torch.Tensor) and self._scales_bytes and not (more or named):
+            inputs = self._for_forward(inputs)
+            inputs = self._placed(shared_tensor(inputs)) if isinstance(inputs, np.ndarray) else inputs
         if isinstance(inputs, str) or (isinstance(inputs, list) and all(isinstance(one, str) for one in inputs)):
             raise ValueError(OWN_MODEL_ADVICE)
         if more or named:
             given = Arguments(() if inputs is None else (inputs, *more), named)
         elif isinstance(inputs, torch.Tensor):
-            keeps_types = self._form.is_whole or self._form.collate is not None
-            is_scaled = inputs.dtype == torch.uint8 and not (
-                keeps_types and (self._spec.loads_data or not self.input_shape)
-            )
+            is_scaled = inputs.dtype == torch.uint8 and self._scales_bytes
             given = without_added_axes(inputs / 255 if is_scaled else inputs, self._spec.sample_shape)
         elif isinstance(inputs, Mapping | tuple | list):
             given = self._form.split(inputs if isinstance(inputs, Mapping) else [inputs])[0]
@@ -73,25 +76,49 @@ class LoadedOwnModel(LoadedModel):
         outputs: torch.Tensor = with_needed_gradients(self, lambda tree: call_model(self.classifier, tree), given)
         return self._adjusted(logits_of(outputs)) if self._spec.classes else outputs
 
-    def predict(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> torch.Tensor:
+    def predict(
+        self, inputs: Any, *, threshold: float | None = None, positive: str = "", prepared: bool = False
+    ) -> torch.Tensor:
         """`predict_classes`; but the outputs if the recipe defines `loss` or has no classes, and no rule is given."""
         if threshold is not None or positive or (self.class_names and not self._has_loss):
-            return self.predict_classes(inputs, threshold=threshold, positive=positive)
-        return self._apply_to(self.forward, inputs)
+            return self.predict_classes(inputs, threshold=threshold, positive=positive, prepared=prepared)
+        return self._run(partial(self._apply_to, self.forward), inputs, prepared)
 
-    def predict_classes(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> torch.Tensor:
+    def predict_classes(
+        self, inputs: Any, *, threshold: float | None = None, positive: str = "", prepared: bool = False
+    ) -> torch.Tensor:
         """Each sample's index into `class_names`, whatever the loss. Several inputs are a tuple or a dict."""
         if not self.class_names:
             raise ValueError(
                 "this model with its own loss has no classes: call `predict`, and leave out `threshold` and `positive`"
             )
-        return self._indices(inputs, threshold, positive)
+        return self._indices(inputs, threshold, positive, prepared)
 
-    def read(self, file: Any, *, text: str = "", mapping: str = "") -> torch.Tensor:
-        """Images for a model of imported images; otherwise only an .npz whose `inputs` are ready for the model."""
+    def _read_tensor(self, file: Any, text: str, mapping: str) -> torch.Tensor:
         if self._takes_images or text or mapping:
-            return super().read(file, text=text, mapping=mapping)
+            return super()._read_tensor(file, text, mapping)
         return torch.from_numpy(self._read(file))
+
+    def _as_read(self, samples: Any) -> torch.Tensor:
+        found = shared_tensor(samples) if isinstance(samples, np.ndarray) else samples.cpu()
+        return found / 255 if found.dtype == torch.uint8 and self._scales_bytes else found
+
+    def _consumer(self) -> Consumer:
+        return Consumer(
+            warn=self._warn_once,
+            shape=self.input_shape,
+            is_own=True,
+            reads_images=self._takes_images,
+            scales_bytes=self._scales_bytes,
+        )
+
+    def _prepared(self, inputs: Any, prepared: bool) -> Any:
+        return prepare_own(self, inputs, prepared)
+
+    @property
+    def _scales_bytes(self) -> bool:
+        keeps_types = self._form.is_whole or self._form.collate is not None
+        return not (keeps_types and (self._spec.loads_data or not self.input_shape))
 
     @property
     def _takes_images(self) -> bool:
@@ -100,7 +127,7 @@ class LoadedOwnModel(LoadedModel):
     def _read(self, source: Any, text: str = "", mapping: str = "") -> NDArray[Any]:
         if is_path(source) and not (self._takes_images or text or mapping):
             return read_model_inputs(Path(source)).inputs
-        if is_path(source) and is_table(Path(source)):
+        if is_path(source) and is_table(Path(source)) and self.schema is None:
             raise DatasetError(f"{source} is a table, but {OWN_MODEL_ADVICE}")
         return super()._read(source, text, mapping)
 
@@ -110,12 +137,7 @@ class LoadedOwnModel(LoadedModel):
             return None
         if isinstance(inputs, np.ndarray) and inputs.ndim == 4 and inputs.shape[1] == self.input_shape[0]:
             return inputs
-        if (images := super()._images(inputs)) is not None:
-            self._warn_once(
-                "the images are converted like imported image files, because the model's file does not record a "
-                "transform: if training had one, apply it yourself and give the tensor"
-            )
-        return images
+        return super()._images(inputs)
 
     def _advice(self) -> str:
         return OWN_MODEL_ADVICE

@@ -3,7 +3,6 @@
 The module gets its inputs as they are, since only the loop knows how it prepares them.
 """
 
-import json
 from collections.abc import Mapping
 from typing import Any
 
@@ -19,7 +18,8 @@ from bflnode.fl.tensors.bundles import unbundled
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.loop_trial import LoopSite
 
-from .program import ABOUT, EXAMPLES, Signature, exported_file
+from ._export_own import own_file
+from .program import EXAMPLES
 
 Response = tuple[dict[str, Any], Tensors]
 
@@ -73,10 +73,7 @@ def export(site: LoopSite, tensors: Tensors, *, form: str, about: dict[str, Any]
     shape = tuple(about["input_shape"]) or (() if first is None else tuple(first.shape))
     module = _OneOutput(model, has_classes=bool(about["classes"]))
     example = _working_example(module, shape, first)
-    kind = str(example.dtype).removeprefix("torch.")
-    about |= {"input": f"{kind} (samples, ...), as the recipe's model takes it", "input_shape": shape}
-    signature = Signature({"input": example}, {0: torch.export.Dim.DYNAMIC}, "outputs")
-    content = exported_file(module, signature, form, {ABOUT: json.dumps(about, ensure_ascii=False)})
+    content = own_file(module, example, "outputs", form, about)
     return {"size_bytes": len(content)}, {"file": np.frombuffer(content + bytes(-len(content) % 8), "<i8")}
 
 

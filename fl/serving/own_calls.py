@@ -3,7 +3,6 @@
 `counts` is the label prior, or empty for none. That process may have only NumPy and torch.
 """
 
-import json
 from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
@@ -23,8 +22,9 @@ from bflnode.fl.train.own_data import evaluation_batches
 from bflnode.fl.train.own_site import OwnSite, Response, evaluate_model, own_loss_pass
 from bflnode.fl.train.prior import WithPrior, folded_tensors, with_prior
 
+from ._export_own import own_file
 from .constant_prediction import is_no_better_than_constant
-from .program import ABOUT, EXAMPLES, Signature, exported_file
+from .program import EXAMPLES
 
 
 def predict(site: OwnSite, tensors: Tensors, *, counts: Sequence[int], as_classes: bool = False) -> Response:
@@ -128,12 +128,10 @@ def export(site: OwnSite, tensors: Tensors, *, counts: Sequence[int], form: str,
         sample = (as_tensor(first) if isinstance(first, np.ndarray) else first)[0]
         example = sample.new_zeros((EXAMPLES, *sample.shape))
     example = without_added_axes(example, site.network.sample_shape)
-    kind, output = str(example.dtype).removeprefix("torch."), "outputs"
-    about |= {"input": f"{kind} (samples, ...), as the recipe's model takes it", "input_shape": example.shape[1:]}
+    output = "outputs"
     if site.network.head is not None:
         module, output = nn.Sequential(module, nn.Softmax(dim=1)), "probabilities"
-    signature = Signature({"input": example}, {0: torch.export.Dim.DYNAMIC}, output)
-    content = exported_file(module, signature, form, {ABOUT: json.dumps(about, ensure_ascii=False)})
+    content = own_file(module, example, output, form, about)
     return {"size_bytes": len(content)}, {"file": np.frombuffer(content + bytes(-len(content) % 8), "<i8")}
 
 

@@ -10,8 +10,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import SEVERAL_INPUTS
-from bflnode.fl.data.samples import DatasetError, as_float, read_npz
-from bflnode.fl.loaders.datasets import PREDICTION_INPUTS
+from bflnode.fl.data.samples import DatasetError, as_float
 from bflnode.fl.recipes.installation import RecipeConfig, RecipeError
 from bflnode.fl.recipes.learner import RecipeLearner, defined_metrics
 from bflnode.fl.recipes.own_model import class_counts, run_on_module
@@ -22,6 +21,7 @@ from bflnode.fl.scoring.site_scores import Assessment
 from bflnode.fl.tensors.bundles import bundled
 from bflnode.fl.tensors.weights import Tensors, parse, serialize
 
+from ._preparation import SAVE_ADVICE, read_samples_as_given
 from .unlabelled import ARRAY_SUFFIX, Unlabelled
 
 STATE_DICT = "state-dict"
@@ -105,10 +105,10 @@ class OwnModel:
             raise RecipeError("the model does not return a logit for each class: try it with `bflnode recipe check`")
         return np.asarray(np.nan_to_num(found, nan=0.0), dtype=np.float64)
 
-    def outputs_file(self, samples: Unlabelled, model: str) -> bytes:
-        """An .npz with the `outputs`, the names of their `samples`, and the `model` that made them."""
-        file = io.BytesIO()
-        np.savez(file, outputs=self.outputs(samples.inputs), samples=list(map(str, samples.names)), model=model)
+    def outputs_file(self, samples: Unlabelled, model: str, outputs: NDArray[Any] | None = None) -> bytes:
+        """An .npz with the `outputs`, the names of their `samples`, and the `model`. Computes outputs not given."""
+        file, outputs = io.BytesIO(), self.outputs(samples.inputs) if outputs is None else outputs
+        np.savez(file, outputs=outputs, samples=list(map(str, samples.names)), model=model)
         return file.getvalue()
 
     def personalised_weights(self) -> bytes:
@@ -150,14 +150,8 @@ def read_model_inputs(path: Path) -> Unlabelled:
     Raises:
         DatasetError: the file has no such array.
     """
-    advice = f"save samples as the model takes them with numpy.savez(FILE, {PREDICTION_INPUTS}=samples)"
     if path.suffix.lower() != ARRAY_SUFFIX:
-        raise DatasetError(f"bflnode does not know how to prepare {path} for this recipe's model: {advice}")
-    inputs = read_npz(path, (PREDICTION_INPUTS,)).get(PREDICTION_INPUTS)
-    if inputs is None or not inputs.ndim or not inputs.size or inputs.dtype.kind not in "fiu":
-        raise DatasetError(f"{path} has no array {PREDICTION_INPUTS!r} of numbers: {advice}")
-    if not np.isfinite(inputs).all():
-        raise DatasetError(f"{path}: inputs have a NaN or an infinity, clean the data first")
-    is_integer = inputs.dtype.kind != "f" and inputs.dtype != np.uint8
-    converted: NDArray[Any] = inputs.astype(np.int64) if is_integer else as_float(inputs)
+        raise DatasetError(f"bflnode does not know how to prepare {path} for this recipe's model: {SAVE_ADVICE}")
+    inputs = read_samples_as_given(path)
+    converted: NDArray[Any] = inputs if inputs.dtype == np.int64 else as_float(inputs)
     return Unlabelled("sample", range(len(inputs)), converted)

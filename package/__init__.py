@@ -40,6 +40,7 @@ def load_model(
     class_rates: "GivenRates | None" = None,
     which: str = "",
     task: str | int = "",
+    trust: str = "",
 ) -> "LoadedModel":
     """Load a trained model as a torch module in evaluation mode.
 
@@ -53,6 +54,8 @@ def load_model(
             in the order of the classes, or "equal". Without it, a model that assumes equal rates logs a warning.
         which: with a home as `source`, its "global", "personalised", "local-only" or "best" model.
         task: with a home as `source`, the task's name, number or id; by default the one in service.
+        trust: instead of `recipe`, the hash of the code in the file, or at least its first 32 digits. That code then
+            runs in this process, so review it first with `bflnode model code FILE`.
 
     Returns:
         A module from images (samples, channels, height, width) to logits, with `input_shape` and `class_names`.
@@ -64,21 +67,34 @@ def load_model(
         ValueError: the file is not a model or is damaged; the message says what to do.
         bflnode.client.UnreachableError: the node does not respond.
     """
+    import os
+
     from bflnode.node.config.home import expanded
+    from bflnode.node.data._model_code import checked_trust
     from bflnode.node.data.model_files import load_model  # loads torch, which nobody else should have to wait for
 
+    if not isinstance(recipe, str | os.PathLike | None):
+        raise ValueError(
+            "`recipe` is the folder of the model's code, not a class or function: leave it out, and the error names the "
+            "`trust` for the code in the file. To use your own class, give `safetensors.torch.load_file(FILE)` to its "
+            "`load_state_dict(..., strict=False)`"
+        )
+    trust = checked_trust(trust)
     code = None if recipe is None else expanded(recipe)
     if not isinstance(source, bytes) and "://" not in str(source) and expanded(source).is_dir():
+        from bflnode.fl.models.model_file import _read_written
         from bflnode.node.operations.local_models import column_mapping
 
         content = _site_file(source, str(task), which or ("" if class_rates is None else "global"))
-        model = load_model(content, architecture, code, _home(home or source), class_rates)
+        weights, description = _read_written(content)
+        approving = _home(home or source)
+        model = load_model(weights, architecture, code, approving, class_rates, description=description, trust=trust)
         if model.schema is not None:
             model.column_mapping = column_mapping(_home(source), str(task))
         return model
     if which or task != "":
         raise ValueError("`which` and `task` choose among a home's models: give its folder, or leave them out")
-    return load_model(source, architecture, code, None if home is None else _home(home), class_rates)
+    return load_model(source, architecture, code, None if home is None else _home(home), class_rates, trust=trust)
 
 
 def _home(folder: "str | Path") -> "Home":

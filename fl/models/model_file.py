@@ -6,15 +6,17 @@ The network's own files are canonical (`weights`) and have no description, since
 belongs getting from one to the other. What is made of them with torch is in `loaded_model`.
 """
 
+import base64
 import hashlib
 import json
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, BinaryIO
 
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.data._input_record import InputRecord
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import FIRST_VERSION, TaskManifest
 from bflnode.fl.tensors.fingerprints import Fingerprint, fingerprint
@@ -22,7 +24,10 @@ from bflnode.fl.tensors.weights import HEADER_ALIGNMENT, SIZE_PREFIX, serialize
 
 IMAGES = "float32 (samples, channels, height, width), 0 to 1: bytes are divided by 255"
 ROWS = "float32 (rows, 1, 1, features), made of a table by the schema"
-"""What the two kinds of models take."""
+"""What the two kinds of models take. Only files from before version 0.10.0 have the first text."""
+
+_SAMPLES = "float32 (samples, channels, height, width), "
+_AS_TRAINED = f"{_SAMPLES}on the scale of the training samples: bytes are divided by 255, floats are not scaled"
 
 VALUES = "float32 (rows, 1): the predicted value of the target, in its original units"
 """The output of a regression model."""
@@ -42,6 +47,9 @@ _STATUS = ("differential_privacy", "unfinished")
 
 _ADDED_KEYS = (*_STATUS, "text_column")
 """Metadata that files from before version 0.9.0 lack."""
+
+_COMPLETING_KEYS = ("code", "input_record", "site_schema", "site_mapping", "local_tensors", "scaling")
+"""Metadata that files from before version 0.10.0 lack."""
 
 _MAX_HEADER_BYTES = 10**8
 """The limit of the safetensors format."""
@@ -68,6 +76,13 @@ class ModelDescription:
         differential_privacy: "yes" or "no", with details in brackets; empty in files from before version 0.9.0.
         unfinished: such as "round 2 of 8" if the task had not finished; otherwise empty.
         text_column: the column from which the exporting site's texts came; empty if unknown.
+        code: the recipe's files, as `fl.recipes._carried_code` packs them; empty if the file does not carry them.
+        input_record: the record that replaces the manifest's: a site's own, or one of the kind `prepared`.
+        site_schema: in a site's own file, the schema of its table if `schema` is empty.
+        site_mapping: in a site's own file, its column mapping if `column_mapping` is empty.
+        local_tensors: in a site's own file, a safetensors file of the tensors that an own loop does not exchange.
+            The id does not cover them.
+        scaling: a sentence if the model's tables are scaled by each site's schema, which this file lacks.
     """
 
     id: str
@@ -82,6 +97,21 @@ class ModelDescription:
     differential_privacy: str = ""
     unfinished: str = ""
     text_column: str = ""
+    code: str = field(default="", repr=False)
+    input_record: InputRecord | None = None
+    site_schema: str = ""
+    site_mapping: str = ""
+    local_tensors: bytes = field(default=b"", repr=False)
+    scaling: str = ""
+
+    @property
+    def _manifest(self) -> TaskManifest:
+        return TaskManifest.from_bytes(self.manifest.encode()) if self.manifest else TaskManifest()
+
+    @property
+    def _record(self) -> InputRecord | None:
+        """The record by which the model's inputs are prepared."""
+        return self.input_record or self._manifest.inputs
 
     @property
     def status(self) -> dict[str, str]:
@@ -90,7 +120,10 @@ class ModelDescription:
 
 
 def described_header(header: bytes, description: ModelDescription) -> bytes:
-    """What stands in the place of a canonical file's header, size included, so that the file says what it is."""
+    """What stands in the place of a canonical file's header, size included, so that the file says what it is.
+
+    An earlier description in the header is replaced.
+    """
     metadata = {
         "id": description.id,
         "architecture": description.architecture,
@@ -105,8 +138,27 @@ def described_header(header: bytes, description: ModelDescription) -> bytes:
         **({"column_mapping": description.column_mapping} if description.column_mapping else {}),
         **description.status,
         **({"text_column": description.text_column} if description.text_column else {}),
+        **_completing_metadata(description),
     }
-    return _header({_METADATA: metadata, **json.loads(header[SIZE_PREFIX:])})
+    tensors = {name: entry for name, entry in json.loads(header[SIZE_PREFIX:]).items() if name != _METADATA}
+    return _header({_METADATA: metadata, **tensors})
+
+
+def _storable(content: bytes) -> bytes:
+    """A described file as it is; raises `ModelFileError` if a site's local tensors make its header too large."""
+    if header_size(content) > _MAX_HEADER_BYTES:
+        raise ModelFileError(
+            "the site's personal layers are too large for a file's metadata: write all tensors with "
+            "`bflnode model export --format state-dict`"
+        )
+    return content
+
+
+def _completing_metadata(description: ModelDescription) -> dict[str, str]:
+    texts = {key: getattr(description, key) for key in _COMPLETING_KEYS}
+    texts["input_record"] = description.input_record and description.input_record.to_text()
+    texts["local_tensors"] = base64.b64encode(description.local_tensors).decode()
+    return {key: text for key, text in texts.items() if text}
 
 
 def without_description(content: bytes | memoryview) -> bytes | memoryview:
@@ -122,14 +174,29 @@ def without_description(content: bytes | memoryview) -> bytes | memoryview:
     return b"".join([_header(entries), content[size:]])
 
 
+def _description_in(content: bytes) -> ModelDescription:
+    """The description in a header that `described_header` has just written. The weights are not read."""
+    return _description(json.loads(content[SIZE_PREFIX : header_size(content)])[_METADATA])
+
+
+def _read_written(content: bytes) -> tuple[bytes, ModelDescription | None]:
+    """`read_model` for a file that this process has just made, whose header need not be `_storable`."""
+    if content[SIZE_PREFIX : SIZE_PREFIX + len(_MARKER)] != _MARKER or header_size(content) <= _MAX_HEADER_BYTES:
+        return read_model(content)
+    return bytes(without_description(content)), _description_in(content)
+
+
 def digest_without_status(file: BinaryIO) -> str:
-    """The SHA-256 of any file; for a model, without `status` and `text_column`, as for an earlier version's file."""
+    """The SHA-256 of any file; for a model, without the metadata that an earlier version's file lacks."""
     start = file.read(SIZE_PREFIX + len(_MARKER))
     if start[SIZE_PREFIX:] == _MARKER and len(start) < header_size(start) <= _MAX_HEADER_BYTES:
         start += file.read(header_size(start) - len(start))
         with suppress(ValueError, AttributeError, RecursionError):
             entries = json.loads(start[SIZE_PREFIX:])
-            kept = {key: text for key, text in entries[_METADATA].items() if key not in _ADDED_KEYS}
+            added = (*_ADDED_KEYS, *_COMPLETING_KEYS)
+            kept = {key: text for key, text in entries[_METADATA].items() if key not in added}
+            if kept.get("inputs", "").startswith(_SAMPLES):
+                kept["inputs"] = IMAGES
             if kept != entries[_METADATA]:
                 start = _header(entries | {_METADATA: kept})
     digest = hashlib.sha256(start)
@@ -204,16 +271,22 @@ def _description(metadata: dict[str, Any]) -> ModelDescription:
     version = max(FIRST_VERSION, int(metadata.get("input_version", FIRST_VERSION)))
     rates = ClassRates.from_json(json.loads(metadata["class_rates"]), names) if "class_rates" in metadata else None
     origin, mapping = str(metadata.get("origin", "")), str(metadata.get("column_mapping", ""))
-    added = (str(metadata.get(key, "")) for key in _ADDED_KEYS)
+    added: dict[str, Any] = {key: str(metadata.get(key, "")) for key in (*_ADDED_KEYS, *_COMPLETING_KEYS)}
+    added["input_record"] = InputRecord.from_text(added["input_record"]) if added["input_record"] else None
+    added["local_tensors"] = base64.b64decode(added["local_tensors"], validate=True)
     return ModelDescription(
-        metadata["id"], metadata["architecture"], names, schema, manifest, version, rates, origin, mapping, *added
+        metadata["id"], metadata["architecture"], names, schema, manifest, version, rates, origin, mapping, **added
     )
 
 
 def _inputs(description: ModelDescription) -> str:
-    manifest = TaskManifest.from_bytes(description.manifest.encode()) if description.manifest else TaskManifest()
+    manifest, record = description._manifest, description._record
     if manifest.recipe is not None:
         return f"defined by the recipe {manifest.recipe.name}"
     if (encoder := manifest.preprocessing.encoder) is not None:
         return f"float32 (samples, 1, 1, {encoder.dimension}): embeddings of {encoder.name}, of length {encoder.norm}"
-    return ROWS if description.schema else IMAGES
+    if description.schema:
+        return ROWS
+    if record is not None and record.transform is not None:
+        return f"{_SAMPLES}images after these steps: {record.transform.describe()}"
+    return _AS_TRAINED

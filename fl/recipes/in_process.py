@@ -10,6 +10,8 @@ from contextlib import chdir, contextmanager
 from pathlib import Path
 from types import ModuleType
 
+from ._carried_code import read_files
+from ._pickling import Source
 from .folder import recipe_digest
 from .installation import RecipeError
 
@@ -30,6 +32,8 @@ def defined_names(folder: Path) -> frozenset[str]:
 def imported_recipe(folder: Path, digest: str) -> Iterator[ModuleType]:
     """Import recipe.py from a temporary copy of the folder. Afterwards, Python forgets the recipe's modules.
 
+    The recipe's objects stay usable, and can then be pickled.
+
     Raises:
         RecipeError: the folder has another hash, or the import fails.
     """
@@ -37,10 +41,12 @@ def imported_recipe(folder: Path, digest: str) -> Iterator[ModuleType]:
         copy = Path(scratch, "recipe")
         if recipe_digest(folder, copy_to=copy) != digest:
             raise RecipeError(f"{folder} is not the recipe {digest[:12]}: restore its files")
-        with _importable(copy):
+        files, modules = read_files(copy), dict[str, ModuleType]()
+        with _importable(copy, modules):
             with _inside(copy, ()):
                 code = importlib.import_module("recipe")
             yield code
+        Source(imported_recipe, files, digest, modules)
 
 
 @contextmanager
@@ -67,8 +73,11 @@ def _inside(folder: Path, passed: tuple[type[Exception], ...]) -> Iterator[None]
 
 
 @contextmanager
-def _importable(code: Path) -> Iterator[None]:
-    """Keep the recipe's modules apart from the caller's and from other recipes', which may have the same names."""
+def _importable(code: Path, modules: dict[str, ModuleType]) -> Iterator[None]:
+    """Keep the recipe's modules apart from the caller's and from other recipes', which may have the same names.
+
+    They end in `modules`.
+    """
     roots = [code, code / "src"]
     names = {Path(file.relative_to(root).parts[0]).stem for root in roots for file in root.rglob("*.py")}
     names -= {"__main__", *sys.stdlib_module_names}
@@ -81,6 +90,6 @@ def _importable(code: Path) -> Iterator[None]:
     try:
         yield
     finally:
-        take_modules()
+        modules.update(take_modules())
         sys.modules.update(hidden)
         sys.path[:] = path

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.rejection import Rejection
+from bflnode.fl.data._input_record import IMPORTED
 from bflnode.fl.data.class_rates import EQUAL, ClassRates, GivenRates, equal_rates_notice
 from bflnode.fl.data.manifest import FIRST_VERSION, ManifestError, ModuleSpec, TaskManifest
 from bflnode.fl.data.samples import DatasetError, numbered_classes, printable
@@ -32,10 +33,11 @@ from bflnode.node.config.home import Home
 from bflnode.node.formatting import without_password
 from bflnode.node.task_profile import Personalisation, defines_inputs
 
+from ._model_code import CodeChoice, chosen_code
 from ._model_size import read_model_file
+from ._site_additions import table_about, unpacked_tensors
 from .datasets import summary
 from .model_status import unfinished_warning, with_status
-from .recipes import RecipeStore
 
 if TYPE_CHECKING:
     from bflnode.fl.data.samples import LabelledData
@@ -61,6 +63,7 @@ def load_model(
     class_rates: ClassRates | GivenRates | None = None,
     *,
     description: ModelDescription | None = None,
+    trust: str = "",
 ) -> "LoadedModel":
     """See `bflnode.load_model`. With a `description`, the source has only canonical weights, as a stored blob does."""
     name = "the model" if isinstance(source, bytes) else str(source)
@@ -78,9 +81,10 @@ def load_model(
                 "`bflnode model get --described --force`" + ", or give a built-in model's architecture" * (code is None)
             )
         if not defines_inputs(chosen):
-            return _with_metadata(_load_own_model(weights, description, code, home), description, class_rates)
-        if code is not None:
-            raise ModelFileError("is a built-in model: leave out `recipe`")
+            own = _load_own_model(weights, description, CodeChoice(code, home, trust), source)
+            return _with_metadata(own, description, class_rates)
+        if code is not None or trust:
+            raise ModelFileError(f"is a built-in model: leave out `{'trust' if trust else 'recipe'}`")
         model = task_model(chosen, description.manifest.encode() if description else b"")
         found = model.network
         names = description.class_names if description else numbered_classes(found.classes)
@@ -88,7 +92,7 @@ def load_model(
             raise ModelFileError(f"names {len(names)} classes, and {chosen} has {found.classes}")
         from bflnode.fl.serving.loaded_model import LoadedModel
 
-        schema = Schema.from_bytes(description.schema.encode()) if description and description.schema else None
+        schema = _schema_of(description) if description else None
         version = description.input_version if description else FIRST_VERSION
         preprocessing = model.manifest.preprocessing.with_version(version)
         loaded = LoadedModel(
@@ -106,8 +110,9 @@ def _with_metadata(
     model: "LoadedModel", description: ModelDescription | None, wanted: ClassRates | GivenRates | None
 ) -> "LoadedModel":
     model.origin = description.origin if description else ""
-    model.column_mapping = description.column_mapping.encode() if description else b""
+    model.column_mapping = (description.column_mapping or description.site_mapping).encode() if description else b""
     if description is not None:
+        model._input_record = description._record
         model.differential_privacy, model.unfinished = description.differential_privacy, description.unfinished
         model.text_column = description.text_column
     if model.unfinished:
@@ -146,37 +151,32 @@ def assumes_equal_rates(found: Mapping[str, Any]) -> bool:
     return is_classifier and model.classes > 1
 
 
+def _schema_of(description: ModelDescription) -> Schema | None:
+    text = description.schema or description.site_schema
+    return Schema.from_bytes(text.encode()) if text else None
+
+
 def _load_own_model(
-    weights: bytes, description: ModelDescription | None, code: Path | None, home: Home | None
+    weights: bytes, description: ModelDescription | None, choice: CodeChoice, source: str | Path | bytes
 ) -> "LoadedModel":
-    """A file never decides which code runs: the caller names the folder, or a home whose owner has approved it."""
-    text = description.manifest if description else ""
-    manifest = TaskManifest.from_bytes(text.encode()) if text else TaskManifest()
-    if not (manifest.module or manifest.loop):
+    spec = description._manifest.recipe if description else None
+    if description is None or spec is None or not (spec.module or spec.loop):
         raise ModelFileError(f"belongs to a recipe, whose code bflnode does not load here: {RECIPE_USE}")
-    spec = manifest.recipe
-    assert spec is not None and description is not None, "a module is part of a described recipe"  # noqa: PT018
-    if code is None and home is not None:
-        store = RecipeStore(home)
-        approval = next((one for one in store.approvals() if one.digest == spec.digest), None)
-        code = None if approval is None else store.place(spec.architecture_id) / "code"
-        if approval is not None and (approval.sandbox or approval.python):
-            raise ModelFileError(
-                "has code that is approved only for a sandbox or another interpreter: to run it in this process, "
-                f"give recipe={str(code)!r}"
-            )
-    if code is None:
-        raise ModelFileError(
-            f"needs the code of recipe {spec.name} ({spec.digest[:12]}), which will run in this process: give its "
-            "folder as `recipe`, or a `home` that has approved it"
-        )
-    if spec.module is None:
-        from bflnode.fl.serving.loaded_loop_model import LoadedLoopModel
+    schema = _schema_of(description)
+    with chosen_code(spec, description.code, choice, source) as code:
+        model: LoadedModel
+        if spec.module is None:
+            from bflnode.fl.serving.loaded_loop_model import LoadedLoopModel
 
-        return LoadedLoopModel(code, spec, weights, description.id)
-    from bflnode.fl.serving.loaded_own_model import LoadedOwnModel, imported_network
+            model = LoadedLoopModel(code, spec, weights, description.id, unpacked_tensors(description.local_tensors))
+        else:
+            from bflnode.fl.serving.loaded_own_model import LoadedOwnModel, imported_network
 
-    return LoadedOwnModel(imported_network(code, spec), spec.module, weights, description.id)
+            model = LoadedOwnModel(imported_network(code, spec), spec.module, weights, description.id)
+    record, shape = description._record, tuple(model.input_shape)
+    has_rows = record is not None and record.kind == IMPORTED and shape[:2] == (1, 1)  # for an exporter without data
+    model.schema, model._lacks_site_schema = schema, schema is None and bool(description.scaling or has_rows)
+    return model
 
 
 def own_module(found: Mapping[str, Any]) -> ModuleSpec | None:
@@ -234,17 +234,14 @@ def export_program(
     if encoder is not None and encoder.spec.modality == "text":
         about["input"] = "input_ids and attention_mask, int64 (texts, tokens), from the tokenizer in this file"
         return program_file(FromTokens(module, encoder), form, about)
-    if not description.schema:
+    if (schema := _schema_of(description)) is None:
         shape = "3, any height, any width" if encoder else ", ".join(map(str, chosen.input_shape))
         about["input"] = f"bytes (samples, {shape})"
         if preprocessing.intensity is not None:
             about["input"] = f"float32 (samples, {shape}): unscaled values, in the units of the intensity range"
             about["intensity"] = preprocessing.intensity
         return program_file(FromImages(module, chosen.input_shape, preprocessing.intensity, encoder), form, about)
-    schema = Schema.from_bytes(description.schema.encode())
-    about["input"] = "float32 (rows, columns): numbers, zero-based category indices, NaN for missing values"
-    about["columns"] = schema.to_document()["columns"]
-    about["column_names"] = [column.name for column in schema.columns]  # JSON parsers may reorder an object's keys
+    about |= table_about(schema)
     if schema.numeric_target is not None:
         about |= {"classes": (), "target": schema.target, "output": VALUES}
     return program_file(FromRows(module, schema, is_exact=bool(chosen.trees)), form, about)

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Self
 
@@ -32,6 +33,8 @@ from bflnode.node.api.site_model_types import BEST_MODEL, GLOBAL, LOCAL_ONLY
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.data._site_additions import SITE_SCALING, packed_tensors, table_about
+from bflnode.node.data._site_inputs import site_inputs
 from bflnode.node.data.datasets import read_data, recipe_input
 from bflnode.node.data.model_files import (
     assumes_equal_rates,
@@ -47,6 +50,7 @@ from bflnode.node.privacy.datasets._class_sources import class_name_files
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
 
+from ._file_contents import global_description
 from ._local_dataset import approved_dataset
 from .errors import OperationError
 from .local_models import (
@@ -131,7 +135,22 @@ class OwnPredictor(Predictor):
             "class_rates": None if rates is None else rates.to_json(),
             "input_shape": self.spec.input_shape,
         }
+        if (table := self._table()) is not None and self.is_personal:
+            about |= {"schema": table.schema.decode(), **table_about(Schema.from_bytes(table.schema))}
+        elif table is not None:
+            about["scaling"] = SITE_SCALING
         return self.own.export(form, about)
+
+    def _table(self) -> Shard | None:
+        """An own loop's predictor has no `dataset`, but bflnode has scaled its table too."""
+        path = self.own.run.path
+        if self.has_own_loop and not self.spec.loads_data and path is not None and read_samples(path) is None:
+            return dataset if (dataset := load_shard(path, exact=False)).schema else None
+        return Predictor._table(self)
+
+    def _local_tensors(self) -> bytes:
+        is_kept = isinstance(self.own, LoopModel) and self.own.is_personal
+        return packed_tensors(Path(self.own.run.learner.installation.state)) if is_kept else b""
 
     def read_labelled(self, home: Home, source: str, text: str, target: str) -> LabelledData:
         """All samples of a file, prepared as the local dataset is; of a home's own dataset, only the test split."""
@@ -177,17 +196,17 @@ def open_predictor(
         has_prior = is_personal and spec.classes > 0
         counts = class_counts(run.learner.installation, data_path(run), run.config) if has_prior else ()
         source, weights, has_memory = chosen_weights(home, found, kind, memory, notify, has_prior=is_personal)
+        records = site_inputs(home, found["task"], model.manifest.inputs)
+        build = partial(OwnPredictor, model, weights, has_memory, source=source, records=records, spec=spec)
         if run.learner.spec.loop is not None:
             loop = LoopModel(run, parse(weights, model.table), is_personal=has_memory or kind == LOCAL_ONLY)
-            yield OwnPredictor(model, weights, has_memory, None, None, False, source=source, own=loop, spec=spec)
+            yield build(None, None, False, own=loop)
             return
         is_imported = not spec.loads_data and run.path is not None and read_samples(run.path) is None
         dataset = load_shard(data_path(run), exact=False) if is_imported else None
         rates = ClassRates.of_counts(counts) if kind == GLOBAL and counts and assumes_equal_rates(found) else None
         own = OwnModel(run, parse(weights, model.table), () if kind == GLOBAL else counts, rates, source.smooths_rates)
-        yield OwnPredictor(
-            model, weights, has_memory, dataset, None, False, rates=rates, source=source, own=own, spec=spec
-        )
+        yield build(dataset, None, False, rates=rates, own=own)
 
 
 def training_counts(home: Home, found: Model) -> tuple[int, ...]:
@@ -335,5 +354,6 @@ def recipe_file(home: Home, found: Model, which: str, notify: Notify) -> tuple[M
     else:
         found = global_model(home, found, notify) if kind == GLOBAL else found
         weights = Path(stored_path(found)).read_bytes()
-    description = replace(complete_description(found, ()), id=content_id(weights), origin=origin_text(found))
+    description = global_description(home, found, complete_description(found, ()))
+    description = replace(description, id=content_id(weights), origin=origin_text(found))
     return found, with_description(weights, description)

@@ -1,11 +1,13 @@
 """A model with this site's personalisation, as evaluations, predictions and exports apply it."""
 
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Self
 
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.data._input_record import InputRecord
 from bflnode.fl.data.class_rates import EQUAL, SITE, ClassRates
 from bflnode.fl.data.manifest import FIRST_VERSION, Preprocessing
 from bflnode.fl.data.samples import DatasetError, Inputs, LabelledData, Shard, load_shard
@@ -20,6 +22,8 @@ from bflnode.node.api.learning_types import Model
 from bflnode.node.api.site_model_text import choice_text, class_labels, classes_text, rare_classes_text
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, SHARED, AppliedModel
 from bflnode.node.config.home import Home
+from bflnode.node.data._site_additions import file_record, with_table
+from bflnode.node.data._site_inputs import SiteInputs, site_inputs
 from bflnode.node.data.datasets import OTHER_SCHEMA, summary_of
 from bflnode.node.data.model_files import (
     assumes_equal_rates,
@@ -72,6 +76,7 @@ class Predictor:
         is_blended: whether the model is a head from class means, which is blended with heads fitted to `prior`.
         rates: the class rates for shared weights that assume equal ones; `prior` overrides them.
         source: None only where a released program has built the predictor.
+        records: the input records of this home; None leaves the manifest's.
     """
 
     model: TaskModel
@@ -84,12 +89,31 @@ class Predictor:
     is_blended: bool = False
     rates: ClassRates | None = None
     source: Source | None = None
+    records: SiteInputs | None = None
     _fitted: list[tuple[bytes, ModelFunction]] = field(default_factory=list, init=False, repr=False, compare=False)
 
     @property
     def is_personal(self) -> bool:
         """Whether the model holds more of the site's data than its class rates."""
         return any(self.to_json().values()) or (self.source is not None and self.source.kind == LOCAL_ONLY)
+
+    @property
+    def _input_record(self) -> InputRecord | None:
+        """The record by which this home prepares inputs."""
+        return self.model.manifest.inputs if self.records is None else self.records.local
+
+    @property
+    def _export_record(self) -> InputRecord | None:
+        """The record of an exported model. A global one never has the site's own."""
+        return self._file_record or self.model.manifest.inputs
+
+    @property
+    def _file_record(self) -> InputRecord | None:
+        return self.records and file_record(self.model.manifest, self.records, is_personal=self.is_personal)
+
+    def _local_tensors(self) -> bytes:
+        """The packed tensors of a personal model that its task does not exchange."""
+        return b""
 
     @property
     def applied(self) -> AppliedModel:
@@ -232,14 +256,33 @@ class Predictor:
         description = checked_model(content)[1]
         return None if self.is_personal or description is None else self.rates or description.class_rates
 
+    def _scaling_warning(self, form: str) -> str:
+        """Empty unless an export in a format other than safetensors lacks the scaling of an own model's table."""
+        if self.model.manifest.recipe is None or (self.is_personal and form != "state-dict") or not self._table():
+            return ""
+        return (
+            "This file takes scaled features, not a table's values: the site's schema is only in a safetensors, ONNX "
+            "or PyTorch file of its personalised or local-only model. `bflnode model predict` applies it too."
+        )
+
+    def _table(self) -> Shard | None:
+        """The local dataset, if it is a table that the model takes."""
+        dataset = self.dataset
+        return dataset if dataset and dataset.schema and dataset.input_shape == self.input_shape else None
+
     def _described(self, content: bytes, weights: bytes) -> bytes:
+        return with_description(weights, self._description(content, weights))
+
+    def _description(self, content: bytes, weights: bytes) -> ModelDescription:
         description = checked_model(content)[1]
         assert description is not None, "a personalised export is described"
         description = self._with_status(description)
         if self.dataset is not None and self.dataset.text_column and self.preprocessing.encoder is not None:
             description = replace(description, text_column=self.dataset.text_column)
+        description = replace(description, input_record=self._file_record, local_tensors=self._local_tensors())
+        description = with_table(description, self._table(), is_personal=self.is_personal)
         description = replace(description, id=content_id(weights), architecture=self.model.id, origin=self.origin)
-        return with_description(weights, replace(description, class_rates=self._assumed_rates(content)))
+        return replace(description, class_rates=self._assumed_rates(content))
 
 
 def choose_predictor(
@@ -263,14 +306,15 @@ def choose_predictor(
     is_blended = found["personalisation"] == Personalisation.BLEND
     is_fitted = is_newton or is_blended or found["personalisation"] == Personalisation.FINE_TUNING
     dataset, train = _local_data(home, found, prior, notify, is_needed=kind == LOCAL_ONLY, data=data)
+    build = partial(Predictor, records=site_inputs(home, found["task"], model.manifest.inputs))
     if kind == LOCAL_ONLY and (found.get("schema") or is_newton or is_blended):
         stored, weights = local_model(home, found, notify)
         model = trained_model({**found, "architecture": baseline_network(model.network, weights).id})
-        return Predictor(model, weights, False, dataset, None, True, True, source=Source(found, kind, stored.round))
+        return build(model, weights, False, dataset, None, True, True, source=Source(found, kind, stored.round))
     source, weights, has_memory = chosen_weights(home, found, kind, memory, notify, has_prior=train is not None)
     if kind == LOCAL_ONLY:
-        return Predictor(model, weights, False, dataset, train, False, source=source)
-    predictor = Predictor(model, weights, has_memory, dataset, train, is_fitted, is_newton, is_blended, source=source)
+        return build(model, weights, False, dataset, train, False, source=source)
+    predictor = build(model, weights, has_memory, dataset, train, is_fitted, is_newton, is_blended, source=source)
     if kind != GLOBAL:
         return predictor
     rates = ClassRates.of_counts(train.histogram()) if train is not None and assumes_equal_rates(found) else None

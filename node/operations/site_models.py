@@ -10,7 +10,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from bflnode.consensus.codec.types import Hash
-from bflnode.fl.models.model_file import content_fingerprint, read_model
+from bflnode.fl.models.model_file import _read_written, content_fingerprint
 from bflnode.fl.tensors.fingerprints import Fingerprint
 from bflnode.node.api.errors import METHOD_NOT_FOUND, InspectionError, RpcError
 from bflnode.node.api.learning_types import Model
@@ -46,7 +46,7 @@ def record_export(home: Home, task: str, file: bytes, notify: Notify, shared: by
         notify: receives a warning if the home cannot be written.
         shared: the model of the chain that the file was made from, if the user chose one.
     """
-    weights, description = read_model(file)
+    weights, description = _read_written(file)
     if not (kind := described_kind(description)):
         return
     with open_reader(home) as reader:

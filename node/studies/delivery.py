@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import BFLN_TERMS, SECOND_TRAINING_VERSION, terms_in_force, training_version
 from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE, ClassRates, GivenRates, equal_rates_notice
-from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.models.model_file import ModelDescription
+from bflnode.fl.models.model_file import ModelDescription, _description_in, _read_written, _storable
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
@@ -20,8 +19,11 @@ from bflnode.node.api.selection_types import BEST
 from bflnode.node.api.site_model_text import against_alone_text
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
 from bflnode.node.config.home import Home, expanded
+from bflnode.node.data._model_code import code_notice, with_code
+from bflnode.node.data._site_additions import site_notices
 from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
 from bflnode.node.formatting import printable, size_text
+from bflnode.node.operations._file_contents import global_description
 from bflnode.node.operations._local_dataset import unbound_choice_note
 from bflnode.node.operations.local_models import (
     HomeWork,
@@ -35,7 +37,6 @@ from bflnode.node.operations.local_models import (
 from bflnode.node.operations.own_predictor import (
     exported_kind,
     open_predictor,
-    open_recipe,
     shared_evaluations,
     site_model_file,
     training_counts,
@@ -97,7 +98,9 @@ def _require_exportable(found: Model) -> None:
 
 
 def _description(home: Home, found: Model) -> ModelDescription:
-    return replace(complete_description(found, ()), text_column=text_column(home, found))
+    return global_description(
+        home, found, replace(complete_description(found, ()), text_column=text_column(home, found))
+    )
 
 
 class Delivery:
@@ -132,8 +135,8 @@ class Delivery:
         if not self._is_global(home, site, which, rates):
             content = self._site_file(home, which)
             self._announce_loading()
-            model = load_model(content, "", code, self._sites.home)
-            return self._with_local_tensors(model, home, which)
+            weights, description = _read_written(content)
+            return load_model(weights, "", code, self._sites.home, description=description)
         found = self._result(home, best, cluster)
         description = _description(home, found)
         is_site_view = site is not None or which not in ("", GLOBAL)
@@ -160,17 +163,6 @@ class Delivery:
         if self._task["needs_code_approval"]:
             line += ": its code builds it, and then the task's trained weights replace the built ones"
         self._report(line)
-
-    def _with_local_tensors(self, model: "LoadedModel", home: Home, which: str) -> "LoadedModel":
-        """A site's model with the tensors that its own loop trains but does not exchange."""
-        from bflnode.fl.serving.loaded_loop_model import LoadedLoopModel
-
-        if isinstance(model, LoadedLoopModel) and model.may_have_local_tensors:
-            found = self._received(home)
-            is_baseline = bool(which) and chosen_kind(found, which, ignore) == LOCAL_ONLY
-            with suppress(DatasetError), open_recipe(home, found, is_baseline=is_baseline) as run:  # if it has trained
-                model.restore_local_tensors(Path(run.learner.installation.state))
-        return model
 
     @cached_property
     def _applies_rates(self) -> bool:
@@ -220,6 +212,15 @@ class Delivery:
         record_export(home, self._task["id"], rated, self._warn, content)
         return rated
 
+    def _completed(self, content: bytes, path: Path, *, includes_code: bool) -> tuple[bytes, list[str]]:
+        """A safetensors result of `file` with any code, and the lines to report once it is written to `path`."""
+        description, warning = _description_in(content), ""
+        if includes_code:
+            description, warning = with_code(description, self._sites.home, self._code)
+        lines = [printable(f"Warning: {text}") for text in filter(None, (warning, *site_notices(description)))]
+        lines += code_notice(description, path, "include_code=False").splitlines()
+        return _storable(with_description(content, description) if description.code else content), lines
+
     def _global_program(self, home: Home, found: Model, rates: ClassRates | None, form: str) -> bytes:
         _require_exportable(found)
         content = self._described(home, found)
@@ -245,6 +246,8 @@ class Delivery:
                 "a built-in model's ONNX or PyTorch export takes uint8 images, but this model was trained on floats: "
                 "save it as a .safetensors file for bflnode.load_model, or train your own module"
             )
+        if warning := predictor._scaling_warning(form):
+            self._warn(warning)
         self._report("exporting the model")
         return predictor.export(content, form)
 

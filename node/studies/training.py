@@ -234,8 +234,12 @@ class TrainingResults:
         which: str = "",
         class_rates: GivenRates | None = None,
         cluster: int | None = None,
+        include_code: bool = True,
     ) -> Path:
         """Write that model for `bflnode.load_model`. A global model's file contains class rates only if they are given.
+
+        An own model's file contains its code, unless `include_code` is False; `load_model` runs it only with `trust`.
+        A site's file also has its personal layers and the scaling of its table.
 
         As with `bflnode model export`, a name that ends in .onnx or .pt2 gives an ONNX graph or a `torch.export`
         program, which runs without bflnode.
@@ -248,10 +252,15 @@ class TrainingResults:
             path = expanded(file)
             form = {".onnx": "onnx", ".pt2": "torch"}.get(path.suffix.lower(), "")
             content = self._delivery.file(site, which, best, class_rates, cluster, form=form)
+            content, notices = (
+                (content, []) if form else self._delivery._completed(content, path, includes_code=include_code)
+            )
         if path.exists() and not (path.is_file() and (force or _has_model(path, content))):
             raise FileExistsError(f"{path} already exists: choose another name, or give force=True")
         with atomic_file(path) as stream:
             stream.write(content)
+        for notice in notices:
+            self._report(notice)
         return path
 
     def accuracy(self, metric: str = "") -> ResultTable:

@@ -30,6 +30,7 @@ from bflnode.node.commands.console.output import emit, paragraph, printable, tab
 from bflnode.node.commands.console.spellings import round_selector
 from bflnode.node.formatting import short, task_label
 
+from ._model_code import announce_code, carrying_code, model_code, no_code_option
 from .chosen_model import announce_model, choice_options, find_model, model_task_option, path_of, refuse_recipe
 from .class_rates import announce_rates, class_rates_option, export_command, rated_predictor, which_for_rates
 from .evaluation import model_eval
@@ -86,6 +87,7 @@ def model() -> None:
 model.add_command(model_use)
 model.add_command(model_eval)
 model.add_command(model_importance)
+model.add_command(model_code)
 
 
 @model.command(
@@ -279,7 +281,11 @@ def model_get(
         elif which or prior or runs_code:
             predictor = site_predictor(home, found, None if which else prior, memory, which)
             found["applied"] = predictor.applied
-        _write(output, _exported(home, found, content, form, predictor))
+        exported = _exported(home, found, content, form, predictor)
+        if is_described and form == "safetensors" and url is None:
+            _write_described(home, output, exported, includes_code=False)
+        else:
+            _write(output, exported)
     except ValueError as error:
         raise model_error(error) from error
     announce_model(found, as_json)
@@ -310,6 +316,7 @@ def model_get(
     help=f"{_FORMAT_HELP} Default: torch for a .pt2 file, onnx for an .onnx file, otherwise safetensors.",
 )
 @which_option("the model in service; the local-only model is written only if it is named here")
+@no_code_option
 @class_rates_option
 @local_options
 @model_task_option
@@ -322,13 +329,15 @@ def model_export(
     home: "Home",
     as_json: bool,
     task: str,
+    no_code: bool = False,
 ) -> None:
     """Write the model in service, with its classes and preprocessing.
 
     `bflnode.load_model(FILE)` and `bflnode model predict --model FILE` then predict without a node or its home. The
     file has this site's personalisation and class rates, and for tables its column mapping. `bflnode model get` writes
     the shared models, which have none of these. The global model's mapping omits cells that few persons have. The file
-    states whether it has differential privacy, and whether its task was unfinished.
+    states whether it has differential privacy, and whether its task was unfinished. An own model's safetensors file
+    contains its code, which runs only with the user's trust: see `bflnode model code`.
     """
     from bflnode.node.data.model_files import own_module
 
@@ -340,6 +349,7 @@ def model_export(
     found = find_model(home, identifier="", client="", cluster=None, number="", task=task)
     _check_format(found, form, prior=False)
     options = ["-o", str(output), *["--format", form] * (form != "safetensors"), *["--force"] * force]
+    options += ["--no-code"] * no_code
     kind = _kind_to_export(found, which, options)
     require_free(output, force)
     is_adapted = found["has_prior"] or kind == LOCAL_ONLY or bool(class_rates) or form != "safetensors"
@@ -359,12 +369,16 @@ def model_export(
             raise CommandError("this task's model does not assume equal class rates: leave out --class-rates")
         else:
             found, content = _recipe_file(home, found, which)
-        _write(output, _exported(home, found, content, form, predictor))
+        exported = _exported(home, found, content, form, predictor)
+        has_code = form == "safetensors" and _write_described(home, output, exported, includes_code=not no_code)
+        if form != "safetensors":
+            _write(output, exported)
     except ValueError as error:
         raise model_error(error) from error
     announce_model(found, as_json)
     answer = {**found, **(predictor.to_json() if predictor else {}), **announce_rates(found, predictor)}
-    answer |= {"output": str(output), "has_column_mapping": has_mapping, **announce_status(found, predictor)}
+    answer |= {"output": str(output), "has_column_mapping": has_mapping, "has_code": has_code}
+    answer |= announce_status(found, predictor)
     is_personal = kind == LOCAL_ONLY or (predictor is not None and predictor.is_personal)
     if predictor is not None and found["applied"]["kind"] == GLOBAL and found["applied"]["round"]:
         found["origin"] = f"global model of round {found['applied']['round']}"
@@ -522,17 +536,34 @@ def copy_model(found: "learning_types.Model", output: Path) -> None:
     _write(output, _stored(found, None))
 
 
-def export_model(home: "Home", found: "learning_types.Model", output: Path) -> None:
-    """Like `copy_model`, with the classes, schema and preprocessing in the file's metadata."""
-    _write(output, _stored(found, _complete_description(home, found)))
+def export_model(home: "Home", found: "learning_types.Model", output: Path, *, includes_code: bool = True) -> None:
+    """Like `copy_model`, with the classes, schema, preprocessing and an own model's code in the file's metadata."""
+    _write_described(home, output, _stored(found, _complete_description(home, found)), includes_code=includes_code)
+
+
+def _write_described(home: "Home", output: Path, content: bytes, *, includes_code: bool) -> bool:
+    """Write a described file, say what it has beside the weights, and return whether that includes code."""
+    from bflnode.fl.models.model_file import _description_in, _storable
+    from bflnode.node.data._site_additions import site_notices
+    from bflnode.node.data.model_files import with_description
+
+    description = _description_in(content)
+    if includes_code and (description := carrying_code(home, description)).code:
+        content = with_description(content, description)
+    _write(output, _storable(content))
+    for notice in site_notices(description):
+        warn(notice)
+    announce_code(description, output)
+    return bool(description.code)
 
 
 def _complete_description(home: "Home", found: "learning_types.Model") -> "ModelDescription":
     from bflnode.node.commands.datasets.data import data_sets
     from bflnode.node.data.model_files import complete_description
+    from bflnode.node.operations._file_contents import global_description
     from bflnode.node.privacy.datasets._class_sources import class_name_files
 
-    return complete_description(found, class_name_files(home, data_sets(home), found))
+    return global_description(home, found, complete_description(found, class_name_files(home, data_sets(home), found)))
 
 
 def _stored(found: "learning_types.Model", described: "ModelDescription | None") -> bytes:
@@ -581,6 +612,8 @@ def _program(content: bytes, form: str, predictor: "Predictor | None") -> bytes:
     if predictor is None:
         return export_program(content, form)
     warn_of_absent_classes(predictor, _SHARED_EXPORT)
+    if warning := predictor._scaling_warning(form):
+        warn(warning)
     return predictor.export(content, form)
 
 

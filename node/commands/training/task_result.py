@@ -30,6 +30,8 @@ from bflnode.node.commands.console.output import emit, facts, notify, paragraph,
 from bflnode.node.commands.proofs.proof import ANCHOR_KEYS, show_check_command, show_contents, start_option, write_proof
 from bflnode.node.wait_notices import FIRST_LINE_S
 
+from ._model_code import no_code_option
+
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
@@ -74,8 +76,9 @@ PROOF_KEYS = (*ANCHOR_KEYS, "in_proof")
 @click.option(
     "--described",
     is_flag=True,
-    help="Embed the model's classes, schema and preprocessing, for `bflnode.load_model` and `initial`.",
+    help="Embed the model's classes, schema, preprocessing and own code, for `bflnode.load_model` and `initial`.",
 )
+@no_code_option
 @click.option(
     "--csv",
     "tables",
@@ -110,6 +113,7 @@ def task_result(
     terms: tuple[str, ...] = (),
     best: bool = False,
     cluster: int | None = None,
+    no_code: bool = False,
 ) -> None:
     """Fetch a task's global model, or an analysis' table, with a proof.
 
@@ -130,6 +134,8 @@ def task_result(
 
     if terms and figures is None:
         raise click.UsageError("--term chooses the rows of forest plots: add --figures DIR")
+    if no_code and not described:
+        raise click.UsageError("only a file with --described has code: leave out --no-code")
     with reading(home) as reader, ExitStack() as reopened:
         if tables and not reference and any(task["name"] == str(tables) for task in reader.tasks()):
             name = printable(tables)
@@ -178,7 +184,7 @@ def task_result(
         asked = {"reference": found["id"], "number": proven_round, "task": found["task"]}
         proven = write_proof(reader, proof, kind="result", start=start, **asked)
         if described:
-            export_model(home, found, target)
+            export_model(home, found, target, includes_code=not no_code)
         else:
             copy_model(found, target)
         status = reader.task(reference=reference)["status"]

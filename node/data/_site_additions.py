@@ -1,0 +1,100 @@
+"""The parts of a model file that come from one site: its input record, its table's schema and its local tensors.
+
+Only a personalised or local-only file gets them. A global model's file learns at most that it lacks them.
+"""
+
+import zipfile
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data._input_record import ARRAYS, IMPORTED, PREPARED, InputRecord
+from bflnode.fl.data.manifest import TaskManifest
+from bflnode.fl.data.samples import DatasetError, Shard
+from bflnode.fl.models.model_file import ModelDescription, ModelFileError, read_tensors
+from bflnode.fl.recipes.runner.local_tensors import LOCAL_FILE
+from bflnode.fl.tables.loading import prediction_mapping
+from bflnode.fl.tables.schemas.schema import Schema
+
+from ._site_inputs import SiteInputs
+
+SITE_SCALING = "the inputs are a table's features, scaled by each site's own schema, which this file does not contain"
+
+_UNRECORDED = InputRecord(kind=PREPARED, reason="the task does not record how its samples were prepared")
+
+
+def file_record(manifest: TaskManifest, records: SiteInputs, *, is_personal: bool) -> InputRecord | None:
+    """The record that replaces the manifest's in a site's file; None to keep that."""
+    record, local = records.local if is_personal else records.shared, records.local
+    if record is None and local is not None and manifest.recipe is None:
+        # Without a record, a built-in model would take image files and bytes.
+        return None if local.kind == IMPORTED or (local.kind, local.dtype) == (ARRAYS, "uint8") else _UNRECORDED
+    return None if record == manifest.inputs else record
+
+
+def with_table(description: ModelDescription, table: Shard | None, *, is_personal: bool) -> ModelDescription:
+    """The description for a model that this site has trained on `table`; unchanged without one."""
+    is_own = description._manifest.recipe is not None
+    if table is None or not (is_own or description.schema):
+        return description
+    if not is_personal:
+        return replace(description, scaling=SITE_SCALING if is_own else "")
+    schema = description.schema or table.schema.decode()
+    mapping = (
+        "" if description.column_mapping else prediction_mapping(table.answers, Schema.from_bytes(schema.encode()))
+    )
+    return replace(description, site_schema="" if description.schema else schema, site_mapping=mapping, scaling="")
+
+
+def site_notices(description: ModelDescription) -> list[str]:
+    """The warnings for a written file about the site's parts that it has or lacks."""
+    mapping = "The file contains this site's column mapping, which may quote single persons' cells."
+    scaling = (
+        "Each site scales this model's table by its own schema, so the global model's file takes no table: predict "
+        "with `bflnode model predict` in a site's home, or write a site's own model."
+    )
+    return [text for text, applies in ((mapping, description.site_mapping), (scaling, description.scaling)) if applies]
+
+
+def table_about(schema: Schema) -> dict[str, Any]:
+    """The metadata on the inputs of an exported program that takes a table's values."""
+    return {
+        "input": "float32 (rows, columns): numbers, zero-based category indices, NaN for missing values",
+        "columns": schema.to_document()["columns"],
+        "column_names": [column.name for column in schema.columns],  # JSON parsers may reorder an object's keys
+    }
+
+
+def packed_tensors(state: Path) -> bytes:
+    """An own loop's local tensors in a recipe's state folder, in the safetensors format; empty if it has none.
+
+    Raises:
+        DatasetError: their file is damaged, or is a link, by which a sandboxed recipe could name any file.
+    """
+    from safetensors import SafetensorError
+    from safetensors.numpy import save
+
+    path = state / LOCAL_FILE
+    if not (path.exists() or path.is_symlink()):
+        return b""
+    damaged = f"the site's personal layers are damaged: delete {LOCAL_FILE} in the recipe's state, and train again"
+    if path.is_symlink() or not path.is_file():
+        raise DatasetError(damaged)
+    try:
+        with path.open("rb") as file, np.load(file) as saved:
+            return save({name: np.array(saved[name], order="C") for name in saved})
+    except (ValueError, TypeError, EOFError, zipfile.BadZipFile, SafetensorError) as error:
+        raise DatasetError(damaged) from error
+
+
+def unpacked_tensors(packed: bytes) -> dict[str, NDArray[Any]]:
+    """The inverse of `packed_tensors`; raises `ModelFileError`."""
+    from safetensors import SafetensorError
+
+    try:
+        return read_tensors(packed) if packed else {}
+    except SafetensorError as error:
+        raise ModelFileError(f"has damaged personal layers ({error}): get it again") from error

@@ -75,9 +75,9 @@ def load_model(
 
     if not isinstance(recipe, str | os.PathLike | None):
         raise ValueError(
-            "`recipe` is the folder of the model's code, not a class or function: leave it out, and the error names the "
-            "`trust` for the code in the file. To use your own class, give `safetensors.torch.load_file(FILE)` to its "
-            "`load_state_dict(..., strict=False)`"
+            "`recipe` is the folder of the model's code, not a class or function: leave it out, and the error names "
+            "the `trust` for the code in the file. To use your own class, give `safetensors.torch.load_file(FILE)` to "
+            "its `load_state_dict(..., strict=False)`"
         )
     trust = checked_trust(trust)
     code = None if recipe is None else expanded(recipe)

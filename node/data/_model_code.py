@@ -62,7 +62,7 @@ def chosen_code(spec: RecipeSpec, carried: str, choice: CodeChoice, source: str 
     """
     if not spec.digest.startswith(checked_trust(choice.trust)):
         raise ModelFileError(
-            f"belongs to other code than the trusted hash {choice.trust[:12]}: review it with `{review_command(source)}`"
+            f"belongs to other code than the trusted {choice.trust[:12]}: review it with `{review_command(source)}`"
         )
     if choice.folder is None and choice.trust and carried:
         with temporary_folder(code_files(spec, carried)) as folder:
@@ -125,9 +125,7 @@ def code_notice(description: ModelDescription, file: Path, option: str) -> str:
     """The statement that a written file contains code, with the `option` that leaves it out; otherwise empty."""
     if not description.code or (spec := description._manifest.recipe) is None:
         return ""
-    notice = (
-        f"The file contains the code of recipe {spec.name}: `{review_command(file)}` shows it, and {option} omits it."
-    )
+    notice = f"The file contains the code of recipe {spec.name}, which {option} omits: see `{review_command(file)}`."
     if spec.module or spec.loop:
         notice += f'\nIn Python: model = bflnode.load_model({str(file)!r}, trust="{spec.digest}")'
     return notice

@@ -4,7 +4,7 @@ Only a personalised or local-only file gets them. A global model's file learns a
 """
 
 import zipfile
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +19,16 @@ from bflnode.fl.recipes.runner.local_tensors import LOCAL_FILE
 from bflnode.fl.tables.loading import prediction_mapping
 from bflnode.fl.tables.schemas.schema import Schema
 
-from ._site_inputs import SiteInputs
+
+@dataclass(frozen=True, slots=True)
+class SiteInputs:
+    local: InputRecord | None
+    shared: InputRecord | None
+
+
+def site_inputs(_home: object, _task: str, published: InputRecord | None) -> SiteInputs:
+    return SiteInputs(published, published)
+
 
 SITE_SCALING = "the inputs are a table's features, scaled by each site's own schema, which this file does not contain"
 

@@ -168,7 +168,15 @@ def _load_own_model(
         if spec.module is None:
             from bflnode.fl.serving.loaded_loop_model import LoadedLoopModel
 
-            model = LoadedLoopModel(code, spec, weights, description.id, unpacked_tensors(description.local_tensors))
+            model = LoadedLoopModel(code, spec, weights, description.id)
+            if tensors := unpacked_tensors(description.local_tensors):
+                import tempfile
+
+                import numpy as np
+
+                with tempfile.TemporaryDirectory() as state:
+                    np.savez(Path(state, "bflnode-local.npz"), **tensors)
+                    model.restore_local_tensors(Path(state))
         else:
             from bflnode.fl.serving.loaded_own_model import LoadedOwnModel, imported_network
 

@@ -13,7 +13,15 @@ from typing import Self
 from bflnode.consensus.codec.keys import parse_account
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import ModuleSpec, Preprocessing
-from bflnode.fl.data.samples import DatasetError, Inputs, LabelledData, concatenated, load_shard, numbered_classes
+from bflnode.fl.data.samples import (
+    DatasetError,
+    Inputs,
+    LabelledData,
+    Shard,
+    concatenated,
+    load_shard,
+    numbered_classes,
+)
 from bflnode.fl.data.stored_samples import read_samples
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.loaders.options import LoadOptions
@@ -33,8 +41,7 @@ from bflnode.node.api.site_model_types import BEST_MODEL, GLOBAL, LOCAL_ONLY
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.data._site_additions import SITE_SCALING, packed_tensors, table_about
-from bflnode.node.data._site_inputs import site_inputs
+from bflnode.node.data._site_additions import SITE_SCALING, packed_tensors, site_inputs, table_about
 from bflnode.node.data.datasets import read_data, recipe_input
 from bflnode.node.data.model_files import (
     assumes_equal_rates,

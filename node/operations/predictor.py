@@ -22,8 +22,7 @@ from bflnode.node.api.learning_types import Model
 from bflnode.node.api.site_model_text import choice_text, class_labels, classes_text, rare_classes_text
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, SHARED, AppliedModel
 from bflnode.node.config.home import Home
-from bflnode.node.data._site_additions import file_record, with_table
-from bflnode.node.data._site_inputs import SiteInputs, site_inputs
+from bflnode.node.data._site_additions import SiteInputs, file_record, site_inputs, with_table
 from bflnode.node.data.datasets import OTHER_SCHEMA, summary_of
 from bflnode.node.data.model_files import (
     assumes_equal_rates,

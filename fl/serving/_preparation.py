@@ -106,12 +106,19 @@ def takes_arrays(record: InputRecord | None) -> bool:
 
 
 def read_samples_as_given(path: Path) -> NDArray[Any]:
-    """The array `inputs` of an .npz, with its values and axes: float32, int64 or uint8. Raises `DatasetError`."""
+    """The array `inputs` of an .npz, `as_given`; raises `DatasetError`."""
     inputs = read_npz(path, (PREDICTION_INPUTS,)).get(PREDICTION_INPUTS)
     if inputs is None or not inputs.ndim or not inputs.size or inputs.dtype.kind not in "fiu":
         raise DatasetError(f"{path} has no array {PREDICTION_INPUTS!r} of numbers: {SAVE_ADVICE}")
+    return as_given(inputs, f"{path}: {PREDICTION_INPUTS}")
+
+
+def as_given(inputs: NDArray[Any], name: str) -> NDArray[Any]:
+    """A file's array with its values and axes, as float32, int64 or uint8; raises `DatasetError`."""
+    if not inputs.ndim or inputs.dtype.kind not in "fiu":
+        raise DatasetError(f"{name} is not an array of numbers: save one sample in each row")
     if not np.isfinite(inputs).all():
-        raise DatasetError(f"{path}: inputs have a NaN or an infinity, clean the data first")
+        raise DatasetError(f"{name} have a NaN or an infinity, clean the data first")
     if inputs.dtype == np.uint8:
         return inputs
     return inputs.astype(np.float32 if inputs.dtype.kind == "f" else np.int64, copy=False)

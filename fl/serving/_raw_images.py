@@ -62,6 +62,10 @@ class TransformedImages:
         self.names: list[str] = []
         self.order: list[int] = []
 
+    def of(self, sources: Sequence[Any]) -> "TransformedImages":
+        """Other images with the same transform."""
+        return TransformedImages(self._transform, sources, self._shape, self._warn, self._progress)
+
     def blocks(self, max_values: int) -> Iterator[Block]:
         """Consecutive samples of equal shape, with up to `max_values` values; raises `DatasetError`."""
         keys: list[tuple[int, int]] = []

@@ -33,6 +33,8 @@ from .model_summary import print_next_step
 from .predictor import check_which, model_error, site_predictor, warn, warn_of_absent_classes, which_option
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from bflnode.fl.data.samples import LabelledData
     from bflnode.fl.scoring.comparison import Comparison, Outputs
     from bflnode.node.api import learning_types
@@ -75,6 +77,11 @@ if TYPE_CHECKING:
     help="With --data: the label column of texts or images.",
 )
 @click.option(
+    "--prepared",
+    is_flag=True,
+    help="With --data: state that the .npz file's inputs are ready for the model's `forward`, as in `model predict`.",
+)
+@click.option(
     "--prior/--no-prior",
     default=None,
     help="Adjust the logits with the local label prior; with Newton's method or differential privacy, fine-tune on "
@@ -102,6 +109,7 @@ def model_eval(
     as_json: bool,
     which: str = "",
     class_rates: str = "",
+    prepared: bool = False,
     **choice: Any,
 ) -> None:
     """Evaluate a model on the local or the global test set.
@@ -121,6 +129,8 @@ def model_eval(
         raise click.UsageError("--on global and --data contradict each other: give one of them.")
     if (text or target) and not source:
         raise click.UsageError("--text and --outcome need --data.")
+    if prepared and not source.lower().endswith(".npz"):
+        raise click.UsageError("--prepared needs --data with an .npz file.")
     check_which(which, prior, memory, choice)
     which = which_for_rates(class_rates, which, bool(prior or memory), choice)
     found = find_model(home, **choice)
@@ -141,7 +151,7 @@ def model_eval(
     try:
         if module is not None:
             other = source or (str(home.test_set) if has_other_data else "")
-            measured = _measure_own(home, found, make_predictor(), other, (text, target))
+            measured = _measure_own(home, found, make_predictor(), other, (text, target), prepared=prepared)
         elif not is_built_in:
             measured = _measure_recipe(home, found, which)
         else:
@@ -149,13 +159,16 @@ def model_eval(
             is_file = bool(source) and samples is None
             is_test_split = data == "own" and not is_file
             file = _explicit(source) if is_file else ""
+            if samples is None and not file:
+                samples = _test_set(home, found, data)
+            predictor, outputs = make_predictor(), None
             if samples is None:
-                samples = _read_labelled(home, found, file, text, target) if file else _test_set(home, found, data)
-            predictor = make_predictor()
+                read = partial(_read_labelled, home, found, file, text, target)
+                samples, outputs = _read_by_record(home, found, predictor, file, target, read, prepared=prepared)
             warn_of_absent_classes(predictor)
             if is_file:
                 _warn_of_differences(predictor, file)
-            measured = _measure(home, found, predictor, samples, is_test_split=is_test_split)
+            measured = _measure(home, found, predictor, samples, is_test_split=is_test_split, outputs=outputs)
     except MisfitError as error:
         show_findings([asdict(finding) for finding in error.findings], is_error=True)
         raise CommandError(error.summary) from error
@@ -261,6 +274,32 @@ def _read_labelled(home: "Home", found: "learning_types.Model", source: str, tex
     return concatenated([dataset.train, dataset.test])
 
 
+def _read_by_record(
+    home: "Home",
+    found: "learning_types.Model",
+    predictor: "Predictor",
+    source: str,
+    target: str,
+    read: "Callable[[], LabelledData]",
+    *,
+    prepared: bool,
+) -> "tuple[LabelledData, Outputs | None]":
+    """The samples of --data, prepared as in `model predict`, with their outputs if these are known already.
+
+    `read` reads them by the rules for imported data.
+    """
+    from bflnode.node.data.datasets import IMAGES, kind_and_place
+    from bflnode.node.operations._predictor_inputs import predictor_inputs
+    from bflnode.node.operations.local_models import dataset_file
+
+    is_dataset = not Path(source).exists() and dataset_file(home, source).is_file()
+    kind, path = ("", None) if is_dataset else kind_and_place(source)
+    is_table = bool(found.get("schema")) or predictor._table() is not None
+    inputs = predictor_inputs(predictor, warn, is_table=is_table, prepared=prepared)
+    names = description(home, found).class_names
+    return inputs.labelled(path if kind in (IMAGES, "npz") else None, names, target, read)
+
+
 def _warn_of_differences(predictor: "Predictor", source: str) -> None:
     """Other data may need the local dataset's column mapping."""
     from bflnode.fl.tables.schemas.mapping import answers_beside
@@ -281,6 +320,7 @@ def _measure(
     samples: "LabelledData",
     *,
     is_test_split: bool = False,
+    outputs: "Outputs | None" = None,
 ) -> dict[str, Any]:
     from bflnode.fl.data.text_flags import text_warnings
     from bflnode.fl.scoring.evaluation import evaluate_outputs, margin
@@ -288,10 +328,11 @@ def _measure(
     from bflnode.node.privacy.outputs.repeated_rows import comparison_without_verdict
     from bflnode.node.task_profile import Personalisation
 
-    predictor.require_inputs(samples.inputs)
+    if outputs is None:
+        predictor.require_inputs(samples.inputs)
     if samples.classes != predictor.model.classes:
         raise CommandError(f"the data has {samples.classes} classes, but the model has {predictor.model.classes}")
-    outputs = predictor.function()(samples.inputs)
+    outputs = predictor.function()(samples.inputs) if outputs is None else outputs
     result = evaluate_outputs(outputs, samples)
     is_compared = found.get("schema") or found["personalisation"] == Personalisation.BLEND
     comparison = _compare(home, found, predictor, samples, outputs) if is_compared else None
@@ -338,7 +379,13 @@ def _compare(
 
 
 def _measure_own(
-    home: "Home", found: "learning_types.Model", predictor: "Predictor", source: str, columns: tuple[str, str]
+    home: "Home",
+    found: "learning_types.Model",
+    predictor: "Predictor",
+    source: str,
+    columns: tuple[str, str],
+    *,
+    prepared: bool = False,
 ) -> dict[str, Any]:
     """An own model on its dataset's test split, or a classifier of imported data on `source`."""
     from bflnode.node.operations.own_predictor import OwnPredictor
@@ -346,7 +393,11 @@ def _measure_own(
     assert isinstance(predictor, OwnPredictor), "the caller has checked the manifest"
     warn_of_absent_classes(predictor)
     if source:
-        return _measure(home, found, predictor, predictor.read_labelled(home, source, *columns))
+        read = partial(predictor.read_labelled, home, source, *columns)
+        if not predictor.spec.classes:
+            return _measure(home, found, predictor, read())
+        labelled, outputs = _read_by_record(home, found, predictor, source, columns[1], read, prepared=prepared)
+        return _measure(home, found, predictor, labelled, outputs=outputs)
     metrics, samples = predictor.test_metrics()
     main = {name: metrics.get(name) for name in ("accuracy", "loss")}
     tested = {"dataset": predictor.own.run.dataset, "samples": samples, "metrics": metrics}

@@ -4,7 +4,7 @@ import os
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -27,12 +27,13 @@ from bflnode.node.formatting import percent
 from .chosen_model import announce_model, choice_options, description, find_model, model_task_option, refuse_recipe
 from .class_rates import announce_rates, class_rates_option, rated_predictor, which_for_rates
 from .exported_model import open_export
-from .predictor import check_which, model_error, site_predictor, switch, warn_of_absent_classes, which_option
+from .predictor import check_which, model_error, site_predictor, switch, warn, warn_of_absent_classes, which_option
 
 if TYPE_CHECKING:
-    from bflnode.fl.data.manifest import Preprocessing
-    from bflnode.fl.data.samples import Shard
+    from bflnode.fl.data.samples import Inputs, Shard
+    from bflnode.fl.scoring.comparison import Outputs
     from bflnode.fl.scoring.decision_rule import ModelFunction, Threshold
+    from bflnode.fl.serving._command_inputs import CommandInputs
     from bflnode.fl.serving.loaded_model import LoadedModel
     from bflnode.fl.serving.predictions import Predictions
     from bflnode.fl.serving.unlabelled import Unlabelled
@@ -54,6 +55,7 @@ class _Input:
     keep: tuple[str, ...]
     is_sentence: bool
     intensity: tuple[float, float] | None
+    is_prepared: bool = False
 
 
 @click.command(
@@ -77,6 +79,12 @@ class _Input:
     help="Predict with this file from `bflnode model export`, without a node or its home.",
 )
 @click.option(
+    "--trust",
+    default="",
+    metavar="HASH",
+    help="Run the code in the --model file, if it has this hash. Review it first with `bflnode model code`.",
+)
+@click.option(
     "--text",
     default="",
     metavar="COLUMN",
@@ -98,6 +106,12 @@ class _Input:
     type=(float, float),
     metavar="LOW HIGH",
     help="Grey range of the training images, if the task has none.",
+)
+@click.option(
+    "--prepared",
+    is_flag=True,
+    help="State that the .npz file's inputs are ready for the model's `forward`, including the steps of the task's "
+    "`step`, `collate` or own loop.",
 )
 @click.option(
     "-o",
@@ -145,13 +159,17 @@ def model_predict(
     which: str = "",
     class_rates: str = "",
     model_file: Path | None = None,
+    prepared: bool = False,
+    trust: str = "",
     **choice: Any,
 ) -> None:
     """Predict classes or numeric values with a model.
 
     INPUT is a table, an image, a folder or archive of images, or an .npz file whose array `inputs` has the shape
     (samples, channels, height, width). For a text model it is a sentence, a table, or a .txt file with one text per
-    line. By default this uses the personalised model; after a task of edition 7 or later, the global or local-only
+    line. Images pass through the transform that the task has recorded, if any.
+
+    By default this uses the personalised model; after a task of edition 7 or later, the global or local-only
     model instead if that scores higher on the site's test data.
 
     A table needs no target column, and is read with the column mapping of this node's dataset, or of the --model file.
@@ -162,15 +180,18 @@ def model_predict(
     from bflnode.fl.scoring.decision_rule import Threshold
     from bflnode.node.data.model_files import own_module
     from bflnode.node.data.prediction_file import PredictionFile
+    from bflnode.node.operations._predictor_inputs import predictor_inputs
 
     if output is not None:
         require_free(output, force)
     if path.endswith(".safetensors") and not sentence:
         raise CommandError(f"INPUT is the data to predict from: give {path} as --model")
-    source = _Input(path, text, keep, sentence, intensity)
+    source = _Input(path, text, keep, sentence, intensity, prepared)
+    if trust and model_file is None:
+        raise click.UsageError("--trust is for the code in a --model file: leave it out, or give that file.")
     if model_file is not None:
         with _prediction_errors(output):
-            model = open_export(model_file, class_rates)
+            model = open_export(model_file, class_rates, trust)
             rule = Threshold.of(threshold, positive, model.class_names)
             predictions, about = _predict_with_export(model, source, rule, output, as_json)
         _report(predictions, about, rule, output, as_json)
@@ -192,14 +213,16 @@ def model_predict(
             predictor = rated_predictor(home, found, which, class_rates)
         else:
             predictor = site_predictor(home, found, *wanted, which)
-        schema = _schema(home, found, predictor.dataset)
-        samples = _site_samples(source, predictor, schema)
+        schema = _schema(home, found, predictor.dataset or predictor._table())
+        inputs = predictor_inputs(predictor, warn, is_table=bool(schema), prepared=prepared, has_classes=bool(names))
+        samples, outputs = _site_samples(source, predictor, schema, inputs)
         found["applied"] = predictor.applied
         if output is not None and not names:
-            _write_outputs(output, predictor, samples, found, as_json)
+            outputs = inputs.function(samples.inputs) if outputs is None else outputs
+            _write_outputs(output, predictor, samples, outputs, found, as_json)
             return
-        predictor.require_inputs(samples.inputs)
-        predictions = _predictions(predictor.function(), samples, schema, names, keep=keep, rule=rule)
+        function = inputs.function if outputs is None else lambda _: outputs
+        predictions = _predictions(function, samples, schema, names, keep=keep, rule=rule)
         if output is not None:
             parts = (predictions.samples, predictions.prediction, predictions.class_names, predictions.kept)
             PredictionFile(*parts, model=found).write(output)
@@ -213,12 +236,41 @@ def _predict_with_export(
     model: "LoadedModel", source: _Input, rule: "Threshold | None", output: Path | None, as_json: bool
 ) -> "tuple[Predictions, dict[str, Any]]":
     """Predict, write any output file, and return the predictions with the model's keys for `--json`."""
+    from bflnode.fl.serving._command_inputs import CommandInputs
+    from bflnode.fl.serving._own_inputs import NO_SITE_SCHEMA
     from bflnode.node.data.prediction_file import ExportPredictionFile
 
     _check_output(output, has_classes=True, needs_classes=False)
     names, schema = model.class_names, model.schema
-    samples = _samples(source, model.input_shape, model.preprocessing, schema, model.column_mapping, model.text_column)
-    predictions = _predictions(model.prepared_outputs, samples, schema, names, keep=source.keep, rule=rule)
+    if not names:
+        raise CommandError("this model returns arrays instead of classes: call `bflnode.load_model(FILE).predict`")
+    if model._lacks_site_schema and not source.is_prepared:
+        raise CommandError(NO_SITE_SCHEMA)
+    consumer = replace(model._consumer(), warn=warn, is_command=True)
+
+    def checked_outputs(samples: "Inputs") -> "Outputs":
+        try:
+            return model.prepared_outputs(samples)
+        except (RuntimeError, TypeError, IndexError) as error:
+            if not consumer.is_own:
+                raise
+            raise CommandError(
+                f"the model fails on inputs of shape {samples.shape} ({printable(str(error))}): give samples as in "
+                "training"
+            ) from error
+
+    inputs = CommandInputs(
+        record=model._input_record,
+        consumer=consumer,
+        preprocessing=model.preprocessing,
+        function=checked_outputs,
+        is_table=schema is not None,
+        prepared=source.is_prepared,
+    )
+    shape = model.input_shape if consumer.reads_images or schema else None
+    samples, outputs = _samples(source, inputs, shape, schema, model.column_mapping, model.text_column)
+    function = inputs.function if outputs is None else lambda _: outputs
+    predictions = _predictions(function, samples, schema, names, keep=source.keep, rule=rule)
     identity = {
         "id": model.id,
         "origin": model.origin or f"model {model.id}",
@@ -290,15 +342,19 @@ def _check_output(output: Path | None, *, has_classes: bool, needs_classes: bool
 
 
 def _write_outputs(
-    output: Path, predictor: "Predictor", samples: "Unlabelled", found: "learning_types.Model", as_json: bool
+    output: Path,
+    predictor: "Predictor",
+    samples: "Unlabelled",
+    outputs: "Outputs",
+    found: "learning_types.Model",
+    as_json: bool,
 ) -> None:
     from bflnode.node.data.model_identity import origin_text
     from bflnode.node.operations.own_predictor import OwnPredictor
     from bflnode.storage.durable import write_durably
 
     assert isinstance(predictor, OwnPredictor), "a built-in model has classes or a target"
-    predictor.require_inputs(samples.inputs)
-    write_durably(output, predictor.own.outputs_file(samples, origin_text(found)))
+    write_durably(output, predictor.own.outputs_file(samples, origin_text(found), outputs))
     announce_model(found, as_json)
     answer = {**found, **predictor.to_json(), "output": str(output), "samples": len(samples.names)}
     emit(
@@ -306,44 +362,51 @@ def _write_outputs(
     )
 
 
-def _site_samples(source: _Input, predictor: "Predictor", schema: "Schema | None") -> "Unlabelled":
-    from bflnode.node.operations.own_predictor import OwnPredictor
+def _site_samples(
+    source: _Input, predictor: "Predictor", schema: "Schema | None", inputs: "CommandInputs"
+) -> "tuple[Unlabelled, Outputs | None]":
+    from bflnode.fl.serving.unlabelled import ARRAY_SUFFIX
 
-    answers = predictor.dataset.answers if predictor.dataset else b""
-    column = predictor.dataset.text_column if predictor.dataset else ""
-    has_own_loop = isinstance(predictor, OwnPredictor) and predictor.has_own_loop
-    return _samples(
-        source, predictor.input_shape, predictor.preprocessing, schema, answers, column, has_own_loop=has_own_loop
-    )
+    dataset, shape = predictor.dataset, predictor.input_shape
+    if dataset is None and schema and not source.given.lower().endswith(ARRAY_SUFFIX):  # an own loop's table
+        dataset = predictor._table()
+        shape = dataset.input_shape if dataset else shape
+    answers, column = (dataset.answers, dataset.text_column) if dataset else (b"", "")
+    return _samples(source, inputs, shape, schema, answers, column)
 
 
 def _samples(
     source: _Input,
+    inputs: "CommandInputs",
     shape: tuple[int, int, int] | None,
-    preprocessing: "Preprocessing",
     schema: "Schema | None",
     answers: bytes,
     trained_column: str,
-    *,
-    has_own_loop: bool = False,
-) -> "Unlabelled":
-    """Read and encode the command's input."""
+) -> "tuple[Unlabelled, Outputs | None]":
+    """Read and encode the command's input. Transformed images come with their outputs."""
     from bflnode.fl.serving.loop_model import read_loop_inputs
     from bflnode.fl.serving.own_model import read_model_inputs
-    from bflnode.fl.serving.unlabelled import encode_sentence, read_unlabelled, takes_text
+    from bflnode.fl.serving.unlabelled import ARRAY_SUFFIX, encode_sentence, read_unlabelled, takes_text
 
     given, text, keep, intensity = source.given, source.text, source.keep, source.intensity
-    path = OwnPath().convert(given, None, None)
+    path, preprocessing = OwnPath().convert(given, None, None), inputs.preprocessing
     if source.is_sentence and (text or keep):
         raise click.UsageError("--text and --keep name columns of a table: leave them out with --sentence.")
+    if source.is_prepared and (source.is_sentence or intensity or path.suffix.lower() != ARRAY_SUFFIX):
+        raise click.UsageError("--prepared is for an .npz file whose values are ready for the model: leave it out.")
     if source.is_sentence or (takes_text(preprocessing) and not (text or keep or _is_file_name(given))):
-        return encode_sentence(given, preprocessing)
-    if shape is None:
-        if text or keep or intensity:
-            raise click.UsageError("this model takes prepared arrays: leave out --text, --keep and --intensity.")
-        return read_loop_inputs(path) if has_own_loop else read_model_inputs(path)
+        return encode_sentence(given, preprocessing), None
+    if shape is None and (text or keep or intensity):
+        raise click.UsageError("this model takes prepared arrays: leave out --text, --keep and --intensity.")
+    if (text or keep or intensity) and inputs.record is not None and inputs.record.transform is not None:
+        raise click.UsageError("this model has its own transform: leave out --text, --keep and --intensity.")
     with reading_bar() as progress:
-        return read_unlabelled(
+        found = replace(inputs, consumer=replace(inputs.consumer, progress=progress)).unlabelled(path)
+        if found is not None and not (text or keep or intensity):  # the reader below applies or refuses these
+            return found
+        if shape is None:
+            return (read_model_inputs if inputs.consumer.scales_bytes else read_loop_inputs)(path), None
+        samples = read_unlabelled(
             path,
             shape,
             schema,
@@ -355,6 +418,7 @@ def _samples(
             keep=keep,
             intensity=intensity,
         )
+    return samples, None
 
 
 def _is_file_name(given: str) -> bool:

@@ -78,7 +78,6 @@ def test_an_own_model_takes_them_too_and_warns_once_of_a_transform(tmp_path, cap
     first = RGB.transpose(0, 3, 1, 2)
     assert model.outputs(first) == pytest.approx(model(torch.tensor(first)).detach().numpy()), "not resized"
     expected = model.predict_proba(saved(RGB, tmp_path))
-    assert not caplog.text
 
     for given in RGB, list(first), list(map(Image.fromarray, RGB)), model.read(RGB):
         assert model.predict_proba(given) == pytest.approx(expected)

@@ -290,9 +290,9 @@ def _read_by_record(
     """
     from bflnode.node.data.datasets import IMAGES, kind_and_place
     from bflnode.node.operations._predictor_inputs import predictor_inputs
-    from bflnode.node.operations.local_models import dataset_file
+    from bflnode.node.privacy.datasets.store import DatasetStore
 
-    is_dataset = not Path(source).exists() and dataset_file(home, source).is_file()
+    is_dataset = not Path(source).exists() and source in DatasetStore.of(home).names()
     kind, path = ("", None) if is_dataset else kind_and_place(source)
     is_table = bool(found.get("schema")) or predictor._table() is not None
     inputs = predictor_inputs(predictor, warn, is_table=is_table, prepared=prepared)

@@ -24,6 +24,7 @@ from bflnode.node.commands.console.output import emit, printable, reading_bar, t
 from bflnode.node.commands.datasets.tables import show_findings, table_of_task
 from bflnode.node.formatting import percent
 
+from ._model_code import trust_option
 from .chosen_model import announce_model, choice_options, description, find_model, model_task_option, refuse_recipe
 from .class_rates import announce_rates, class_rates_option, rated_predictor, which_for_rates
 from .exported_model import open_export
@@ -78,12 +79,7 @@ class _Input:
     metavar="FILE",
     help="Predict with this file from `bflnode model export`, without a node or its home.",
 )
-@click.option(
-    "--trust",
-    default="",
-    metavar="HASH",
-    help="Run the code in the --model file, if it has this hash. Review it first with `bflnode model code`.",
-)
+@trust_option
 @click.option(
     "--text",
     default="",

@@ -78,7 +78,7 @@ class CommandInputs:
         samples = read()
         found = self._prepare(samples.inputs)
         if not isinstance(found, TransformedImages):
-            return samples, None
+            return samples, self.function(samples.inputs) if self.consumer.is_own else None
         inputs, outputs = self._streamed(found)
         return replace(samples, inputs=inputs), outputs
 

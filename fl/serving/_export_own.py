@@ -25,6 +25,7 @@ def own_file(module: nn.Module, example: torch.Tensor, output: str, form: str, a
         rows = _FromOwnRows(module, schema, example)
         about["input_shape"] = rows.example.shape[1:]
         return graph_file(rows, Signature({"input": rows.example}, axes, output), form, about)
+    about = {key: value for key, value in about.items() if key not in ("columns", "column_names")}
     if (transform := graph_transform(record)) is not None and example.dtype == torch.float32:
         return raw_image_file(FromRawImages(module, transform, shape), output, form, about)
     about["input"] = prepared_input(record, str(example.dtype).removeprefix("torch."), shape)

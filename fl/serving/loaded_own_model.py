@@ -1,6 +1,7 @@
 """A user's own model with the interface of `LoadedModel`. Importing this imports torch."""
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, cast
@@ -17,6 +18,7 @@ from bflnode.fl.models.own_head import logits_of
 from bflnode.fl.models.own_hooks import with_needed_gradients
 from bflnode.fl.models.own_network import OwnNetwork, own_network, seeded, without_added_axes
 from bflnode.fl.models.own_scores import as_logits, scores_in
+from bflnode.fl.recipes._pickling import picklable
 from bflnode.fl.recipes.in_process import imported_recipe, running
 from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.tables.readers.formats import is_table
@@ -47,7 +49,7 @@ class LoadedOwnModel(LoadedModel):
             super().__init__(network, weights, spec.predicted_classes, identifier)
         self.classifier = cast(Any, self.classifier).model
         self.input_shape = cast(Any, spec.input_shape)
-        self._spec, self._form = spec, network.hooks.form
+        self._spec, self._form = spec, replace(network.hooks.form, collate=picklable(network.hooks.form.collate))
         self._has_loss = network.hooks.loss is not None
 
     def __call__(self, inputs: Any = None, *more: Any, **named: Any) -> Any:

@@ -26,6 +26,8 @@ def predictor_inputs(
     def outputs(inputs: Inputs) -> Outputs:
         if own is None or not prepared:  # a `collate` may have given `forward` any shape
             predictor.require_inputs(inputs)
+        if own and "collate" in own.spec.hooks and own.dataset and inputs.shape[1:] == own.dataset.input_shape:
+            inputs = inputs.reshape(len(inputs), *(own.dataset.sample_shape or own.dataset.input_shape))
         return predictor.function()(inputs) if own is None or has_classes else own.own.outputs(inputs)
 
     consumer = Consumer(

@@ -4,7 +4,7 @@ Only a personalised or local-only file gets them. A global model's file learns a
 """
 
 import zipfile
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -18,17 +18,10 @@ from bflnode.fl.models.model_file import ModelDescription, ModelFileError, read_
 from bflnode.fl.recipes.runner.local_tensors import LOCAL_FILE
 from bflnode.fl.tables.loading import prediction_mapping
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.node.config.home import Home
 
-
-@dataclass(frozen=True, slots=True)
-class SiteInputs:
-    local: InputRecord | None
-    shared: InputRecord | None
-
-
-def site_inputs(_home: object, _task: str, published: InputRecord | None) -> SiteInputs:
-    return SiteInputs(published, published)
-
+from ._site_inputs import SiteInputs
+from .recipes import RecipeStore
 
 SITE_SCALING = "the inputs are a table's features, scaled by each site's own schema, which this file does not contain"
 
@@ -75,6 +68,11 @@ def table_about(schema: Schema) -> dict[str, Any]:
         "columns": schema.to_document()["columns"],
         "column_names": [column.name for column in schema.columns],  # JSON parsers may reorder an object's keys
     }
+
+
+def has_local_tensors(home: Home, architecture_id: str, task: str) -> bool:
+    """Whether a recipe's own loop keeps tensors at this site in a task, which is given by its hexadecimal id."""
+    return any((RecipeStore(home).place(architecture_id) / "state").glob(f"{task[:32]}-*/{LOCAL_FILE}"))
 
 
 def packed_tensors(state: Path) -> bytes:

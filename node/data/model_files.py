@@ -168,15 +168,7 @@ def _load_own_model(
         if spec.module is None:
             from bflnode.fl.serving.loaded_loop_model import LoadedLoopModel
 
-            model = LoadedLoopModel(code, spec, weights, description.id)
-            if tensors := unpacked_tensors(description.local_tensors):
-                import tempfile
-
-                import numpy as np
-
-                with tempfile.TemporaryDirectory() as state:
-                    np.savez(Path(state, "bflnode-local.npz"), **tensors)
-                    model.restore_local_tensors(Path(state))
+            model = LoadedLoopModel(code, spec, weights, description.id, unpacked_tensors(description.local_tensors))
         else:
             from bflnode.fl.serving.loaded_own_model import LoadedOwnModel, imported_network
 
@@ -216,7 +208,8 @@ def export_program(
         ValueError: the file is no such model, or a package is missing.
     """
     from bflnode.fl.encoders import load_encoder
-    from bflnode.fl.serving.export import FromImages, FromRows, FromTokens, program_file
+    from bflnode.fl.serving._export_images import image_program
+    from bflnode.fl.serving.export import FromRows, FromTokens, program_file
     from bflnode.fl.serving.site_model import SiteModel
 
     weights, description = checked_model(content)
@@ -243,12 +236,7 @@ def export_program(
         about["input"] = "input_ids and attention_mask, int64 (texts, tokens), from the tokenizer in this file"
         return program_file(FromTokens(module, encoder), form, about)
     if (schema := _schema_of(description)) is None:
-        shape = "3, any height, any width" if encoder else ", ".join(map(str, chosen.input_shape))
-        about["input"] = f"bytes (samples, {shape})"
-        if preprocessing.intensity is not None:
-            about["input"] = f"float32 (samples, {shape}): unscaled values, in the units of the intensity range"
-            about["intensity"] = preprocessing.intensity
-        return program_file(FromImages(module, chosen.input_shape, preprocessing.intensity, encoder), form, about)
+        return image_program(module, chosen.input_shape, preprocessing, encoder, description._record, form, about)
     about |= table_about(schema)
     if schema.numeric_target is not None:
         about |= {"classes": (), "target": schema.target, "output": VALUES}

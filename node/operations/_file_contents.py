@@ -6,7 +6,8 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.node.api.learning_types import Model
 from bflnode.node.config.home import Home
-from bflnode.node.data._site_additions import SITE_SCALING, file_record, site_inputs
+from bflnode.node.data._site_additions import SITE_SCALING, file_record
+from bflnode.node.data._site_inputs import site_inputs
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.model_files import own_module
 

@@ -31,6 +31,7 @@ from bflnode.fl.recipes.own_model import Measured, class_counts, evaluate_model
 from bflnode.fl.recipes.state import baseline_state, is_current
 from bflnode.fl.scoring.decision_rule import ModelFunction
 from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.serving._export_about import RECORD_KEY
 from bflnode.fl.serving.loop_model import LoopModel
 from bflnode.fl.serving.own_model import OwnModel, RecipeRun
 from bflnode.fl.tables.loading import TableOptions
@@ -41,7 +42,8 @@ from bflnode.node.api.site_model_types import BEST_MODEL, GLOBAL, LOCAL_ONLY
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.data._site_additions import SITE_SCALING, packed_tensors, site_inputs, table_about
+from bflnode.node.data._site_additions import SITE_SCALING, packed_tensors, table_about
+from bflnode.node.data._site_inputs import site_inputs
 from bflnode.node.data.datasets import read_data, recipe_input
 from bflnode.node.data.model_files import (
     assumes_equal_rates,
@@ -142,6 +144,8 @@ class OwnPredictor(Predictor):
             "class_rates": None if rates is None else rates.to_json(),
             "input_shape": self.spec.input_shape,
         }
+        if (record := self._export_record) is not None:
+            about[RECORD_KEY] = record.to_json()
         if (table := self._table()) is not None and self.is_personal:
             about |= {"schema": table.schema.decode(), **table_about(Schema.from_bytes(table.schema))}
         elif table is not None:

@@ -22,7 +22,8 @@ from bflnode.node.api.learning_types import Model
 from bflnode.node.api.site_model_text import choice_text, class_labels, classes_text, rare_classes_text
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, SHARED, AppliedModel
 from bflnode.node.config.home import Home
-from bflnode.node.data._site_additions import SiteInputs, file_record, site_inputs, with_table
+from bflnode.node.data._site_additions import file_record, with_table
+from bflnode.node.data._site_inputs import SiteInputs, site_inputs
 from bflnode.node.data.datasets import OTHER_SCHEMA, summary_of
 from bflnode.node.data.model_files import (
     assumes_equal_rates,
@@ -434,6 +435,8 @@ def require_fit(dataset: Shard, path: Path, found: Model) -> Shard:
     """
     model = trained_model(found)
     known, manifest = summary_of(dataset), BlobId(bytes.fromhex(found.get("manifest", ""))) or NO_BLOB
+    if model.manifest.inputs is not None and not model.manifest.preprocessing:
+        manifest = NO_BLOB  # such a manifest asks nothing of a dataset's preprocessing
     if dataset.is_table or not len(dataset.train):
         raise DatasetError(f"{path} has no rows for this model: see `bflnode task show` for what its task needs")
     if misfit := known.manifest_misfit(manifest) or known.shape_misfit(model.network):

@@ -11,6 +11,7 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import BFLN_TERMS, SECOND_TRAINING_VERSION, terms_in_force, training_version
 from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE, ClassRates, GivenRates, equal_rates_notice
 from bflnode.fl.models.model_file import ModelDescription, _description_in, _read_written, _storable
+from bflnode.fl.serving._export_about import input_statement
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
@@ -20,7 +21,7 @@ from bflnode.node.api.site_model_text import against_alone_text
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data._model_code import code_notice, with_code
-from bflnode.node.data._site_additions import site_notices
+from bflnode.node.data._site_additions import has_local_tensors, site_notices
 from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
 from bflnode.node.formatting import printable, size_text
 from bflnode.node.operations._file_contents import global_description
@@ -241,7 +242,8 @@ class Delivery:
     def _program(self, predictor: Predictor, content: bytes, form: str) -> bytes:
         data, preprocessing = predictor.dataset, predictor.preprocessing
         takes_bytes = defines_inputs(predictor.model.id) and not (preprocessing.encoder or preprocessing.intensity)
-        if takes_bytes and data is not None and not data.schema and data.train.inputs.dtype.kind == "f":
+        has_floats = data is not None and not data.schema and data.train.inputs.dtype.kind == "f"
+        if takes_bytes and has_floats and predictor._export_record is None:  # as after training with version 0.9.0
             raise SettingsError(
                 "a built-in model's ONNX or PyTorch export takes uint8 images, but this model was trained on floats: "
                 "save it as a .safetensors file for bflnode.load_model, or train your own module"
@@ -249,7 +251,22 @@ class Delivery:
         if warning := predictor._scaling_warning(form):
             self._warn(warning)
         self._report("exporting the model")
-        return predictor.export(content, form)
+        program = predictor.export(content, form)
+        if statement := input_statement(program, form):
+            self._report(statement)
+        return program
+
+    def _local_tensor_notes(self) -> list[str]:
+        """The note on final scores if an own loop keeps tensors at its sites, which the global model's file lacks."""
+        architecture, task = self._task["architecture"], self._task["id"]
+        if not self._task["needs_code_approval"]:
+            return []
+        sites = [name for name, home in self._sites.homes.items() if has_local_tensors(home, architecture, task)]
+        note = (
+            f"The global model was scored with the personal layers or BatchNorm statistics of {', '.join(sites)}. "
+            "model() and its file lack them, and score differently; model(SITE) and its file have them."
+        )
+        return [note] if sites else []
 
     @cached_property
     def pooled_scores(self) -> dict[str, ModelScore]:

@@ -273,7 +273,8 @@ class TrainingResults:
         last = dict(trained or entries)
         with translated():
             if sites := final_scores(self._sites, self._task["id"]):
-                return final_table(sites, self._delivery.pooled_scores, last, metric)
+                table = final_table(sites, self._delivery.pooled_scores, last, metric)
+                return replace(table, notes=[*table.notes, *self._delivery._local_tensor_notes()])
             reasons = unscored_reasons(self._sites, self._task["id"])
         if reasons and not any(map(scores_of, last.values())):
             raise StudyError(" ".join(reasons))

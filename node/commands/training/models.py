@@ -387,6 +387,8 @@ def model_export(
         paragraph(f"Differential privacy: {answer['differential_privacy']}.")
     if answer["unfinished"] and home.is_in_testnet():
         warn(f"`bflnode testnet resume {shlex.quote(str(home.root.parent))}` finishes an interrupted trial.")
+    if not (is_personal or found["defines_inputs"]):
+        _warn_of_local_tensors(home, found)
     if has_mapping:
         warn("The file contains this site's column mapping, and reads tables with this site's names, units and codes.")
     if form == "safetensors" and found["defines_inputs"] and not as_json:
@@ -395,6 +397,17 @@ def model_export(
             from bflnode.fl.encoders.store import encoder_notice
 
             click.echo(encoder_notice(encoder))
+
+
+def _warn_of_local_tensors(home: "Home", found: "learning_types.Model") -> None:
+    from bflnode.node.data._site_additions import has_local_tensors
+    from bflnode.node.data.model_files import own_module
+
+    if own_module(found) is not None and has_local_tensors(home, found["architecture"], found["task"]):
+        warn(
+            "This site scores and predicts with its own personal layers or BatchNorm statistics. The global model's "
+            "file lacks them, and gives other results: --which personalised writes a file that has them."
+        )
 
 
 @command_errors()
@@ -605,16 +618,21 @@ def _weights(content: bytes, predictor: "Predictor | None") -> bytes:
 
 def _program(content: bytes, form: str, predictor: "Predictor | None") -> bytes:
     """The file of a program, made of a model's described file."""
+    from bflnode.fl.serving._export_about import input_statement
     from bflnode.node.data.model_files import export_program
 
     if sys.stderr.isatty():
         click.echo("exporting the model; with an encoder this takes about half a minute", err=True)
     if predictor is None:
-        return export_program(content, form)
-    warn_of_absent_classes(predictor, _SHARED_EXPORT)
-    if warning := predictor._scaling_warning(form):
-        warn(warning)
-    return predictor.export(content, form)
+        program = export_program(content, form)
+    else:
+        warn_of_absent_classes(predictor, _SHARED_EXPORT)
+        if warning := predictor._scaling_warning(form):
+            warn(warning)
+        program = predictor.export(content, form)
+    if statement := input_statement(program, form):
+        click.echo(statement, err=True)
+    return program
 
 
 def _write(output: Path, content: bytes) -> None:

@@ -2,7 +2,7 @@
 
 import logging
 import shlex
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -15,6 +15,8 @@ from bflnode.fl.data.samples import DatasetError, LabelledData
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text, read_text
 
+from .checks import _time_zones
+from .checks._omitted_cells import NOTE, may_need_omitted_cells, omission_finding
 from .checks.checking import Checked, checked
 from .checks.guessing import FEW
 from .checks.losses import row_notes
@@ -30,7 +32,8 @@ from .readers.in_memory import MemoryTable
 from .readers.kinds import CATEGORY_QUESTION
 from .readers.limits import MAX_DRAFT_COLUMNS
 from .readers.reading import SharedRead, read_source
-from .schemas._stored_mapping import StoredMapping
+from .schemas._finding_kinds import UnlistedFinding, WeakUnitFinding
+from .schemas._stored_mapping import StoredMapping, with_lines
 from .schemas.columns import DATE, CategoryColumn, NumberColumn
 from .schemas.derived import can_derive
 from .schemas.findings import Finding, UnitFinding
@@ -61,6 +64,8 @@ class TableOptions:
         schema_file: the file that has the schema, for advised commands; None if it is unknown.
         unoffered: columns left out of a data dictionary or a draft, which the column mapping may still name.
         shared_read: may already hold the table.
+        accepts_unlisted: given the finding's text, whether the owner counts values that the schema does not list as
+            `other`. It comes from commands that have `--accept-unlisted`; None refuses such a table.
     """
 
     schema: Schema | None = None
@@ -71,6 +76,7 @@ class TableOptions:
     schema_file: Path | None = field(default=None, compare=False)
     unoffered: Container[str] = ()
     shared_read: SharedRead | None = field(default=None, compare=False, repr=False)
+    accepts_unlisted: Callable[[str], bool] | None = field(default=None, compare=False, repr=False)
 
 
 UNKNOWN = TableOptions()
@@ -202,21 +208,24 @@ def read_rows(
     records = table.rows_where(is_record) if is_record.any() and not is_record.all() else table
     findings = (*checked(records, schema, site).findings, *check_column_rules(table, schema, own))
     findings += tuple(finding for finding in questions if not finding.is_serious)
+    findings += tuple(_time_zones.check_for_prediction(_time_columns(table, schema, site), site.reading))
+    is_partial = answers.startswith(NOTE.encode()) and may_need_omitted_cells(table, earlier, own)
+    omission = (omission_finding(place),) * is_partial
     faults = tuple(finding for finding in findings if finding.is_serious)
     if faults:
         raise MisfitError(
             f"{table.path} does not match the model's schema: review these suggestions and write the correct ones "
             f"into {place}",
-            faults,
+            (*faults, *omission),
         )
     columns = tuple(translated(table, column, site) for column in schema.columns)
     categorical = {one.own.name for one in columns if one.own is not None and isinstance(one.column, CategoryColumn)}
     doubts = tuple(
         one for one in table.doubts if one.column not in categorical or CATEGORY_QUESTION not in one.question
     )
-    remarks = (*table.notes, *open_questions(replace(table, doubts=doubts), findings))
+    remarks = (*table.notes, *open_questions(replace(table, doubts=doubts), (*omission, *findings)))
     notes = row_notes(table, columns, site, schema.clip)
-    doubted = {finding.column for finding in findings if isinstance(finding, UnitFinding)}
+    doubted = {one.column for one in findings if isinstance(one, UnitFinding) and not isinstance(one, WeakUnitFinding)}
     for found in (one for one in columns if one.column.name in doubted):
         rows = np.flatnonzero(~np.isnan(found.values)).tolist()
         if len(rows) >= FEW:
@@ -231,6 +240,13 @@ def table_mapping(source: Path | MemoryTable, mapping: str = "") -> tuple[Answer
         return parse_answers(read_mapping_file(place, is_needed=False), place), place
     place = Path("`model.read(table, mapping='LINES')`")
     return parse_answers(mapping.encode(), place), place
+
+
+def _time_columns(table: Table, schema: Schema, answers: Answers) -> list[_time_zones.TimeColumn]:
+    """The file's columns of dates that the schema uses, also in expressions."""
+    dates = (one.name for one in schema.columns if isinstance(one, NumberColumn) and one.unit == DATE)
+    names = [answers.column.get(name, name) for name in dates]
+    return list(_time_zones.time_columns(table, [*filter(None, names), *(one.name for one in table.parsed.values())]))
 
 
 def _with_empty_dates(table: Table, schema: Schema) -> Table:
@@ -377,6 +393,8 @@ def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
         findings += [*questions, *check_column_rules(whole, schema, answers)]
     used = without_left_out(whole, answers)
     findings += check_privacy_unit(used, schema, answers)
+    if schema is not None:
+        findings += _time_zones.check_for_training(_time_columns(used, schema, answers), answers.reading)
     cells = None if schema is None else match_cells(whole, answers)
     if cells is not None:
         cells = cells[~left_out_rows(whole, answers)]
@@ -418,20 +436,18 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
         schema = draft.schema
         for line in (*draft.decisions(), DRAFT_WARNING):
             _log.warning("%s: %s", path, line)
+        findings = site.check(schema).findings
     else:
-        site = _select_rows(site, schema)
-    findings = site.check(schema).findings
+        site, findings = _with_accepted_values(site, schema, options)
     if isinstance(options.answers, StoredMapping):
         findings += tuple(_ignored_columns(site, schema))
     serious = [finding for finding in findings if finding.is_serious]
     if serious:
-        questions = "this" if len(serious) == 1 else f"this and {len(serious) - 1} more"
-        raise DatasetError(
-            f"{path} doesn't fit the schema: {f'{serious[0].column} {serious[0].text}'.strip()} "
-            f"({_check_advice(path, options)} asks about {questions}, and saves your answers in the column mapping "
-            "file)"
-        )
+        raise DatasetError(_refusal(path, options, serious))
     log_questions(site.table, findings)
+    times = _time_columns(site.table, schema, site.answers)
+    conventions = list(_time_zones.applied_conventions(site.table, times, site.answers.reading))
+    site = replace(site, answers_text=with_lines(site.answers_text, conventions))
     data = encoded(site.table, schema, site.answers)
     if warning := repeats_warning(data):
         _log.warning("%s: %s", path, warning)
@@ -451,6 +467,39 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     return SiteData(data, schema, site.answers_text, site.table.unit, unlabelled)
 
 
+def _with_accepted_values(
+    whole: SiteTable, schema: Schema, options: TableOptions
+) -> tuple[SiteTable, tuple[Finding, ...]]:
+    """Select and check the rows. If only unlisted values stop the table, the owner may count them as `other`."""
+    site = _select_rows(whole, schema)
+    findings = site.check(schema).findings
+    serious, accepts = [one for one in findings if one.is_serious], options.accepts_unlisted
+    if accepts is None or not serious or not all(isinstance(one, UnlistedFinding) for one in serious):
+        return site, findings
+    if not all(accepts(f"{one.column} {one.text}") for one in serious):
+        return site, findings
+    lines = [line for one in serious for line in one.answers]
+    text = with_lines(whole.answers_text, lines)
+    added = parse_answers("\n".join(lines).encode(), Path("the accepted values"))
+    answers = replace(whole.answers, value=added.after(whole.answers).value)
+    site = _select_rows(replace(whole, answers=answers, answers_text=text), schema)
+    return site, site.check(schema).findings
+
+
+def _refusal(path: Path, options: TableOptions, serious: Sequence[Finding]) -> str:
+    """The first obstacle and the next step. Unlisted values come last, since other answers may change them."""
+    first = min(serious, key=lambda one: isinstance(one, UnlistedFinding))
+    start, more = f"{path} doesn't fit the schema: {f'{first.column} {first.text}'.strip()}", len(serious) - 1
+    if not isinstance(first, UnlistedFinding):
+        questions = f"this and {more} more" if more else "this"
+        check = _check_advice(path, options)
+        return f"{start} ({check} asks about {questions}, and saves your answers in the column mapping file)"
+    others = f", and the same for {more} more column{'s' * (more > 1)}" if more else ""
+    if options.accepts_unlisted is None:
+        return f"{start} To accept that{others}, run {_check_advice(path, options, '--accept-unlisted')}"
+    return f"{start} To accept that{others}, repeat the command with --accept-unlisted"
+
+
 def _ignored_columns(site: SiteTable, schema: Schema) -> Iterator[Finding]:
     """Columns that an earlier export may have lacked. They stay unused, since the mapping may also withhold them."""
     for column in schema.columns:
@@ -467,7 +516,7 @@ def prediction_mapping(text: bytes, schema: Schema) -> str:
     """
     document = parse_toml_text(decode(text))
     kept: dict[str, Any] = {key: document[key] for key in ("decimal", "day_first") if key in document}
-    for key in ("missing", "decimal_in", "suffix"):
+    for key in ("missing", "decimal_in", "suffix", "time_zone"):
         kept[key] = {name: value for name, value in document.get(key, {}).items() if name != document.get("unit")}
     used = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
     for key in _BY_SCHEMA_COLUMN:
@@ -477,12 +526,12 @@ def prediction_mapping(text: bytes, schema: Schema) -> str:
     return mapping_text({key: value for key, value in kept.items() if value != {}})
 
 
-def _check_advice(path: Path, options: TableOptions) -> str:
+def _check_advice(path: Path, options: TableOptions, *flags: str) -> str:
     """The command that checks the table with the same options, after one that drafts the schema if there is none."""
     given = {"--answers": options.answers if isinstance(options.answers, Path) else None, "--unit": options.unit}
     kept = [word for option, value in given.items() if value for word in (option, str(value))]
     place = "schema.toml" if options.schema is None else str(options.schema_file or "SCHEMA_FILE")
-    check = f"`bflnode data check {shlex.join([str(path), '--schema', place, *kept])}`"
+    check = f"`bflnode data check {shlex.join([str(path), '--schema', place, *kept, *flags])}`"
     if options.schema is not None:
         return check
     draft = [str(path), "--outcome", options.target, *options.draft.arguments(), *kept, "-o", place]

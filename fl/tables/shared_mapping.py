@@ -2,12 +2,15 @@
 
 import logging
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Self
 
 from bflnode.fl.data.samples import Shard
 
+from .checks._omitted_cells import NOTE
 from .checks.mapped_cells import entry_names, rare_cells, without_cells
 from .loading import prediction_mapping
+from .schemas.mapping import parse_answers
 from .schemas.schema import Schema
 from .values.table import MIN_PERSONS
 
@@ -18,7 +21,9 @@ def shared_mapping(dataset: Shard, schema: Schema) -> tuple[str, list[str]]:
     """The dataset's `prediction_mapping` without rare cells, and the names of the entries that had some."""
     mapping = prediction_mapping(dataset.answers, schema).encode()
     rare = rare_cells(dataset, mapping)
-    return without_cells(mapping, rare).decode(), entry_names(rare)
+    entries = parse_answers(mapping, Path("the stored column mapping"))
+    quotes_cells = bool(entries.value) or any(entries.reading.missing.values())
+    return NOTE * quotes_cells + without_cells(mapping, rare).decode(), entry_names(rare)
 
 
 def omission_warning(entries: Sequence[str]) -> str:

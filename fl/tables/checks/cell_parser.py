@@ -15,6 +15,7 @@ from bflnode.fl.tables.schemas.columns import (
     text_of,
 )
 from bflnode.fl.tables.schemas.translation import OTHER
+from bflnode.fl.tables.values._zones import utc_offset_s
 from bflnode.fl.tables.values.cells import Cell, as_text, is_missing_category, match_key, plain
 from bflnode.fl.tables.values.dates import days_since_epoch, written_date
 from bflnode.fl.tables.values.numerals import is_limit, number_in, numeral
@@ -48,7 +49,12 @@ class CellParser:
     """Parses the cells of one input column, or of the target."""
 
     def __init__(
-        self, entry: SchemaColumn | tuple[TargetClass, ...], renamed: Mapping[str, str], missing: tuple[str, ...] | None
+        self,
+        entry: SchemaColumn | tuple[TargetClass, ...],
+        renamed: Mapping[str, str],
+        missing: tuple[str, ...] | None,
+        *,
+        in_utc: bool = False,
     ) -> None:
         """Prepare the lookups.
 
@@ -56,6 +62,7 @@ class CellParser:
             entry: the schema's column, or the classes of the target.
             renamed: the site's `value` answers for the column.
             missing: the site's `missing` answer for the column, if there is one.
+            in_utc: whether a time with a zone counts in UTC instead of as written.
         """
         levels, aliases = list[str](), list[str]()
         if isinstance(entry, CategoryColumn):
@@ -69,6 +76,7 @@ class CellParser:
         known = [*aliases, *levels, *renamed]
         self._exact = {comparable(text): text for text in known}
         self._loose = {match_key(text): text for text in known}
+        self._in_utc = in_utc
         self._missing = missing
         self._missing_texts = {plain(text).casefold() for text in missing or ()}
         self._missing_numbers = set(map(number_in, missing or ()))
@@ -111,7 +119,9 @@ class CellParser:
             return days_since_epoch(cell)
         date = written_date(text)
         days = None if date is None else date.days(day_first=notation.day_first == "true")
-        return math.nan if days is None else days
+        if days is None:
+            return math.nan
+        return days - (utc_offset_s(text) or 0) / 86_400 if self._in_utc else days
 
 
 def _are_numbers(texts: list[str]) -> bool:

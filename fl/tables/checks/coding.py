@@ -7,6 +7,9 @@ from functools import cached_property
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.data.samples import printable
+from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding
+from bflnode.fl.tables.schemas._unlisted import unanswered
 from bflnode.fl.tables.schemas.columns import CategoryColumn, comparable
 from bflnode.fl.tables.schemas.findings import (
     FEWEST,
@@ -29,6 +32,12 @@ from .losses import unread_counts
 
 MAX_OTHER_SHARE = 0.1
 """An unlisted value in more of the rows, while a level has none, is probably that level under another name."""
+
+_MAX_OTHER_LINES = 5000
+"""Mapping lines that one answer adds, for the most frequent values. They stay well within a mapping's size limit."""
+
+_MAX_LISTED_CHARACTERS = 100
+"""Of a list of values or levels in a message, beyond its first item."""
 
 
 def shifted_codes(values: Collection[str], levels: Collection[str]) -> dict[str, str]:
@@ -94,8 +103,10 @@ class CodingCheck:
         assert own is not None
         has_other = OTHER in map(comparable, column.levels)
         unread = unread_counts(self._table, own, self._answers)
-        strange = {**found.strange, **unread}
+        unlisted = unanswered(found, self._answers)
+        strange = {**unlisted, **unread}
         rows, present = sum(strange.values()), found.values[~np.isnan(found.values)]
+        known = len(present) + sum(found.strange.values()) * (not has_other) - sum(unlisted.values())
         seen = set(np.unique(present).tolist())
         lacks_level = any(place not in seen and comparable(one) != OTHER for place, one in enumerate(column.levels))
         # A rare code next to the listed ones is what `other` is for.
@@ -103,10 +114,10 @@ class CodingCheck:
             yield shift
             return
         if not strange:
-            if not seen:
+            if not known:
                 yield Finding(name, "is empty here, and counts as missing in all rows")
             return
-        named = ", ".join(column.levels[:SHOWN_VALUES]) + ", …" * (len(column.levels) > SHOWN_VALUES)
+        named = _listed(column.levels)
         if meant := guessing.values(strange, column.levels):
             text = f"has {counts_text(strange)}, but the schema has {named}. Do they mean the same?"
             is_serious = lacks_level or not has_other or self._recurs(own, strange)
@@ -114,33 +125,47 @@ class CodingCheck:
             return
         if has_other:
             fate = f"{OTHER} or as missing" if unread else OTHER
-            known = len(present) - sum(found.strange.values())
             is_common = rows > known or max(strange.values()) > MAX_OTHER_SHARE * (rows + known)
             is_replaced = self._schema.version > 1 and lacks_level and is_common and self._recurs(own, strange)
             is_serious = (rows >= FEWEST and not known) or is_replaced
         else:
             fate = "missing"
             if self._schema.version == 1:  # its models were trained with the unread cells as missing values
-                is_serious = are_many(sum(found.strange.values()), len(present))
+                is_serious = are_many(sum(unlisted.values()), known)
             else:
-                is_serious = are_many(rows, len(present)) or self._recurs(own, strange)
-        if self._table.reading.for_prediction and (has_other or len(present)):
+                is_serious = are_many(rows, known) or self._recurs(own, strange)
+        if self._table.reading.for_prediction and (has_other or known):
             # A task may list fewer levels than a site's dictionary, so training may have had these values too.
             is_serious = False
+        is_mistyped = not self._answers.value.get(name, {}).keys().isdisjoint(strange)  # mapped, but to no level
+        if is_serious and known and not is_mistyped:
+            yield self._ask_about_other(column, unlisted, unread)
+            return
         if len(strange) > SHOWN_VALUES:
             fate += f", in {share_text(rows / self._table.rows)} of the rows"
         text = (
             f"has {counts_text(strange)}, which the schema does not list ({named}): they count as {fate}. To map a "
             f'value, write {mapping_line("value", name, "…", next(iter(strange)))} with a level, or with "" for missing'
         )
-        if self._schema.is_dictionary:
-            text += (
-                ". To keep it as a further level, add it to a copy of the dictionary, and give that copy as --schema. "
-                "The network's dictionary is config/schema.toml in each home: a new site joins without --data, and "
-                "then runs `bflnode data add NAME FILE --schema COPY`. Tasks can use the level once all their sites "
-                "have registered their tables with that copy"
-            )
         yield Finding(name, text, is_serious=is_serious)
+
+    def _ask_about_other(
+        self, column: CategoryColumn, unlisted: Mapping[str, int], unread: Mapping[str, int]
+    ) -> UnlistedFinding:
+        """Offer to confirm how the values count now: unlisted ones as `other`, and unreadable ones as missing."""
+        counts = {**unlisted, **unread}
+        values, name = sorted(counts, key=lambda value: -counts[value]), column.name
+        share = share_text(sum(counts.values()) / self._table.rows)
+        text = (
+            f"has {len(values)} value{'s' * (len(values) > 1)} that the schema does not list, in {share} of the rows: "
+            f"{_listed([repr(printable(value)) for value in values])}. The schema has {_listed(column.levels)}. Map "
+            f"other spellings of those as in {mapping_line('value', name, '…', printable(values[0]))}; the rest can "
+            f'count as "{OTHER}"'
+        )
+        if OTHER not in map(comparable, column.levels):
+            text += ", which is a missing value in tasks without that level"
+        meant = {value: "" if value in unread else OTHER for value in values[:_MAX_OTHER_LINES]}
+        return UnlistedFinding(name, f"{text}.", _lines(name, meant), is_serious=True)
 
     def _shift(self, name: str, own: Column, levels: Sequence[str]) -> Finding | None:
         """Ask about shifted codes until each is mapped: mapping only the unknown code would merge two levels."""
@@ -164,6 +189,13 @@ class CodingCheck:
     @cached_property
     def _persons(self) -> NDArray[np.uint64]:
         return likely_persons(self._table)
+
+
+def _listed(texts: Sequence[str]) -> str:
+    shown = list(texts[:SHOWN_VALUES])
+    while len(", ".join(shown[1:])) > _MAX_LISTED_CHARACTERS:
+        shown.pop()
+    return ", ".join(shown) + ", …" * (len(texts) > len(shown))
 
 
 def _lines(name: str, meant: Mapping[str, str]) -> tuple[str, ...]:

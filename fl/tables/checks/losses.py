@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from bflnode.fl.data.samples import printable
+from bflnode.fl.tables.schemas._unlisted import unanswered
 from bflnode.fl.tables.schemas.columns import NumberColumn, text_of
 from bflnode.fl.tables.schemas.mapping import Answers
 from bflnode.fl.tables.schemas.translation import OTHER, Translated, distinct, matching_labels
@@ -101,9 +102,9 @@ def _column_notes(table: Table, found: Translated, answers: Answers, clip: float
     unread = unread_cells(table, found.own, answers) | unread_cells(table, found.own, answers, ambiguous=True)
     for row, text in unread.items():
         yield row, f"{printable(text)!r} counts as missing"
-    if found.strange:
+    if strange := unanswered(found, answers):
         texts, places = distinct(found.own)
-        unknown = [place for place, text in enumerate(texts) if text in found.strange]
+        unknown = [place for place, text in enumerate(texts) if text in strange]
         for row in np.flatnonzero(np.isin(places, unknown)).tolist():
             yield (
                 row,

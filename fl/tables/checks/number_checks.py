@@ -7,6 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.tables.readers.gaps import CODE_QUESTION, codes_among, missing_line
+from bflnode.fl.tables.schemas._finding_kinds import WeakUnitFinding
 from bflnode.fl.tables.schemas.columns import DATE, NumberColumn, text_of
 from bflnode.fl.tables.schemas.derived import operands
 from bflnode.fl.tables.schemas.findings import (
@@ -166,7 +167,7 @@ def _check_unit(
         estimate = f" (the typical values suggest about {factor:.2g})" if ratio else ""
         text += f". If it is in another unit, write {mapping_line('factor', name, 1)[:-1]}…{estimate}. {keep}"
         is_serious = is_training and len(numbers) >= guessing.FEW and (is_far or is_rescaled)
-        yield UnitFinding(name, text, is_serious=is_serious)
+        yield (UnitFinding if is_far or is_rescaled else WeakUnitFinding)(name, text, is_serious=is_serious)
     elif stated and column.unit and unit_key(stated) != unit_key(column.unit):
         text = f"is in {stated} here, but in {column.unit} in the schema: add a factor. {keep}"
         yield UnitFinding(name, text, is_serious=schema.version > 1)

@@ -42,6 +42,7 @@ from bflnode.fl.tables.schemas.translation import (
     own_column,
     translated_labels,
 )
+from bflnode.fl.tables.values._zones import UTC, stated_convention
 from bflnode.fl.tables.values.cells import Cell, plain
 from bflnode.fl.tables.values.numerals import limit_of, number_in
 from bflnode.fl.tables.values.raw import IndexedCells, NumericCells, PackedCells
@@ -76,7 +77,8 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
         if own is None or own.raw is None:
             continue
         renamed, missing = answers.value.get(name, {}), answers.reading.missing_in(own.name)
-        parser = parsers[name] = CellParser(entry, renamed, missing)
+        in_utc = stated_convention(answers.reading, own.name) == UTC
+        parser = parsers[name] = CellParser(entry, renamed, missing, in_utc=in_utc)
         own, about_dates = as_stored(own, entry, [*renamed, *(missing or ())])
         questions += [replace(finding, column=name) for finding in about_dates]
         own = resolve_labels(own, entry, parser, missing)
@@ -114,7 +116,8 @@ def _derive_columns(
 
     def days(own: Column) -> NDArray[np.float64]:
         if own.raw is not None:
-            parser = CellParser(NumberColumn(name=DATE, unit=DATE), {}, answers.reading.missing_in(own.name))
+            missing, convention = answers.reading.missing_in(own.name), stated_convention(answers.reading, own.name)
+            parser = CellParser(NumberColumn(name=DATE, unit=DATE), {}, missing, in_utc=convention == UTC)
             own, found = _parse_column(own, parser, inference)
             questions.extend(found)
         cells, codes = own.cells()

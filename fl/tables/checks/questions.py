@@ -4,6 +4,7 @@ import logging
 from collections.abc import Iterable
 
 from bflnode.fl.tables.readers.gaps import CODE_QUESTION
+from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding
 from bflnode.fl.tables.schemas.derived import operands
 from bflnode.fl.tables.schemas.findings import Finding
 from bflnode.fl.tables.values.table import Doubt, Table, name_key
@@ -30,7 +31,14 @@ def open_doubts(table: Table) -> tuple[Doubt, ...]:
 def open_questions(table: Table, findings: Iterable[Finding] = ()) -> tuple[str, ...]:
     """Return the reader's questions and the findings, one line each, with the mapping entries that resolve them."""
     doubts = [f"{doubt.question} {doubt.remedy}" for doubt in open_doubts(table)]
-    return (*doubts, *(" ".join([one.column, one.text, "; ".join(one.answers)]).strip() for one in findings))
+    return (*doubts, *map(_line, findings))
+
+
+def _line(finding: Finding) -> str:
+    answers = finding.answers
+    if isinstance(finding, UnlistedFinding) and answers[1:]:
+        answers = (answers[0], "…")
+    return " ".join([finding.column, finding.text, "; ".join(answers)]).strip()
 
 
 def log_questions(table: Table, findings: Iterable[Finding] = ()) -> None:

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from itertools import compress
 
+from bflnode.fl.tables.schemas._unlisted import mapped_to_other
 from bflnode.fl.tables.schemas.columns import NumberColumn, comparable
 from bflnode.fl.tables.schemas.findings import SHOWN_VALUES, Finding
 from bflnode.fl.tables.schemas.mapping import Answers
@@ -57,5 +58,6 @@ def check_column_rules(table: Table, schema: Schema, answers: Answers) -> Iterat
                 yield Finding("", text)
         if name in answers.value:
             present = set(map(comparable, distinct(column)[0]))
+            present |= mapped_to_other(answers, name)  # a later export need not have them all
             if idle := [value for value in answers.value[name] if comparable(value) not in present]:
                 yield Finding("", f"value.{toml_key(name)} matches no row with {toml_value(idle)}: check the spelling")

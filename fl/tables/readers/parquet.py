@@ -11,6 +11,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import printable
 from bflnode.fl.support.progress import Progress
+from bflnode.fl.tables.values._zones import LOCAL, stated_convention
 from bflnode.fl.tables.values.numerals import MAX_DIGITS
 from bflnode.fl.tables.values.raw import IndexedCells
 from bflnode.fl.tables.values.table import Column, Kind, Reading, Remarks, UnreadableTable
@@ -201,8 +202,7 @@ def _column(name: str, cells: Any, reading: Reading, remarks: Remarks) -> Column
     if types.is_integer(kind):
         is_number = all(abs(end or 0) < 10**MAX_DIGITS for end in compute.min_max(cells).as_py().values())
     if types.is_date(kind) or types.is_timestamp(kind):
-        microseconds = _floats(cells.cast(pa.timestamp("us"), safe=False).cast(pa.int64()))
-        column = Column(name, Kind.NUMBER, microseconds / _PER_DAY["us"], is_date=True)
+        column = _time_column(name, cells, is_local=stated_convention(reading, name) == LOCAL)
     elif types.is_duration(kind) and not reading.stored_units:
         remarks.notes.append(f"{name}: durations are read in days.")
         if reading.stored_units is None:
@@ -218,6 +218,30 @@ def _column(name: str, cells: Any, reading: Reading, remarks: Remarks) -> Column
         with suppress(pa.ArrowInvalid):  # a time zone that this machine does not know
             return replace(column, display=_texts(cells))
     return column
+
+
+def _time_column(name: str, cells: Any, *, is_local: bool) -> Column:
+    """Dates or timestamps as days. Arrow stores those with a zone in UTC."""
+    import pyarrow as pa
+    from pyarrow import compute
+
+    def microseconds(times: Any) -> Any:
+        return _floats(times.cast(pa.timestamp("us"), safe=False).cast(pa.int64()))
+
+    stored = microseconds(cells)
+    if not (zone := getattr(cells.type, "tz", None)):
+        return Column(name, Kind.NUMBER, stored / _PER_DAY["us"], is_date=True)
+    try:
+        local = microseconds(compute.local_timestamp(cells))
+    except pa.ArrowInvalid as error:
+        if is_local:
+            raise UnreadableTable(
+                f"has {name!r} in the time zone {printable(zone)!r}, which this machine does not know: install the "
+                "system's tzdata, or export local times without a zone"
+            ) from error
+        local = stored
+    days = (local if is_local else stored) / _PER_DAY["us"]
+    return Column(name, Kind.NUMBER, days, is_date=True, utc_offsets_s=(local - stored) / 1e6)
 
 
 def _floats(cells: Any) -> Any:

@@ -76,7 +76,7 @@ def read_table(path: Path, reading: Reading = NOTHING_SAID, progress: Progress =
     table = Table(
         path, columns, len(first), tuple(remarks.notes), tuple(remarks.doubts), remarks.structure, reading=reading
     )
-    for name in (*reading.missing, *reading.decimal_in, *reading.suffix):
+    for name in (*reading.missing, *reading.decimal_in, *reading.suffix, *reading.time_zone):
         table.column(name)
     stored = table.structure.other_units
     return table if stored is None else _with_variants(table, read_table(path, replace(reading, stored_units=stored)))
@@ -95,7 +95,7 @@ def read_source(source: Path | MemoryTable, reading: Reading, progress: Progress
         raise DatasetError(f"{IN_MEMORY} does not fit in memory twice: give fewer rows or columns at once") from None
     rows = len(source.columns[0][1])
     table = Table(IN_MEMORY, columns, rows, tuple(remarks.notes), tuple(remarks.doubts), reading=reading)
-    for name in (*reading.missing, *reading.decimal_in, *reading.suffix):
+    for name in (*reading.missing, *reading.decimal_in, *reading.suffix, *reading.time_zone):
         table.column(name)
     return table
 

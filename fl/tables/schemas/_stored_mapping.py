@@ -1,6 +1,7 @@
 """The column mapping that a dataset has stored, as the mapping of a later import and as text for its owner."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -62,6 +63,30 @@ def editable_lines(text: bytes) -> list[str]:
         f"{_name(path)} = {'[FILL IN THE VALUES]' if _is_erased(path, value) else toml_value(value)}"
         for path, value in _entries(text)
     ]
+
+
+def with_lines(text: bytes, lines: Sequence[str]) -> bytes:
+    """A mapping with further entries, which replace equal keys.
+
+    The lines are appended if TOML allows it. After a section or an inline table, the mapping loses its comments.
+    """
+    if not lines:
+        return text
+    added = "".join(f"{line}\n" for line in lines).encode()
+    entries = dict(_entries(text)) | dict(_entries(added))
+    appended = text + b"\n" * (bool(text) and not text.endswith(b"\n")) + added
+    with suppress(ValueError):
+        if dict(_entries(appended)) == entries:
+            return appended
+    return "".join(f"{_name(path)} = {toml_value(value)}\n" for path, value in entries.items()).encode()
+
+
+def without_entries(text: bytes, key: str) -> bytes:
+    """A mapping without the last lines that `with_lines` has appended under `key`."""
+    lines = text.splitlines(keepends=True)
+    while lines and lines[-1].startswith(f"{key}.".encode()):
+        lines.pop()
+    return b"".join(lines)
 
 
 def _entries(text: bytes) -> Iterator[tuple[tuple[str, ...], Any]]:

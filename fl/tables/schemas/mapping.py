@@ -4,6 +4,7 @@ They stand in a flat TOML file beside the data, one line each, so that a line ca
 
     decimal = ","                       how the file is to be read: the fields of `Reading`
     missing.age = ["999"]               by the file's names of columns
+    time_zone.seen = "UTC"              times with a zone count in UTC, or as "local" time
     leave_out.consent = ["no"]          rows that are never used
     unit = "patient_id"                 the column that identifies the person
     column.chol = "Cholesterin"         by the schema's names: what the column is called here; "" if it isn't here
@@ -22,6 +23,7 @@ from typing import Any
 from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.support.text_file import TextFileError, atomic_text, decode, parse_toml_text, read_text
 from bflnode.fl.tables.readers.formats import table_name
+from bflnode.fl.tables.values._zones import LOCAL, UTC
 from bflnode.fl.tables.values.table import Reading
 
 from .columns import text_of
@@ -156,6 +158,12 @@ def _quoting(value: object) -> str:
     raise DatasetError(f'{printable(repr(value))} should be "double" or "none"')
 
 
+def _convention(value: object) -> str:
+    if value in (UTC, LOCAL):
+        return _text(value)
+    raise DatasetError(f'{printable(repr(value))} should be "{UTC}" or "{LOCAL}"')
+
+
 def _value(value: object) -> str:
     if isinstance(value, str | int | float):
         return text_of(value)
@@ -212,6 +220,7 @@ _READING: Mapping[str, Callable[[object], Any]] = {
     "decimal_in": lambda value: {name: _mark(mark) for name, mark in _table(value).items()},
     "suffix": lambda value: {name: _text(suffix) for name, suffix in _table(value).items()},
     "keep_all_rows": _flag,
+    "time_zone": lambda value: {name: _convention(one) for name, one in _table(value).items()},
 }
 """Fields of `Reading`."""
 

@@ -80,6 +80,7 @@ class Column:
         stored: (rows,) the numbers exactly as the file stores them, where the reader made decimals or dates of them.
         index: spares a pass over `texts`. It is void once they are replaced.
         hashes: the cache of `persons.hash_identifiers`, by the listed missing values.
+        utc_offsets_s: (rows,) for Parquet timestamps with a zone, local time minus UTC; NaN where missing.
     """
 
     name: str
@@ -96,6 +97,7 @@ class Column:
     hashes: dict[tuple[str, ...], NDArray[np.uint64]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
+    utc_offsets_s: NDArray[np.float64] | None = field(default=None, repr=False, compare=False)
 
     def verbatim(self) -> list[str]:
         """Return each row's cell as the file has it; an empty cell is an empty string. Call this before `take`."""
@@ -131,6 +133,7 @@ class Column:
             display=self.display and IndexedCells(self.display.values, self.display.codes[rows]),
             variants={stored: column.take(rows) for stored, column in self.variants.items()},
             stored=None if self.stored is None or not isinstance(self.raw, IndexedCells) else self.stored[rows],
+            utc_offsets_s=None if self.utc_offsets_s is None else self.utc_offsets_s[rows],
         )
 
 
@@ -228,6 +231,7 @@ class Reading:
         max_columns: the limit on columns.
         quoting: `double` if double quotes enclose cells, as in CSV; `none` if they are ordinary characters.
         known_names: columns that the schema or the command names. A row that has them is the header.
+        time_zone: by column, whether times with a zone count in `UTC` or as `local` time.
     """
 
     encoding: str | None = None
@@ -247,6 +251,7 @@ class Reading:
     max_columns: int = MAX_COLUMNS
     quoting: str | None = None
     known_names: tuple[str, ...] = field(default=(), compare=False)
+    time_zone: Mapping[str, str] = field(default_factory=dict)
 
     def missing_in(self, name: str) -> tuple[str, ...] | None:
         """Return the missing-value codes stated for a column, here or for an earlier file."""

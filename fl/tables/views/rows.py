@@ -17,11 +17,13 @@ from bflnode.fl.data.splitting import held_out, split_mark
 from bflnode.fl.support.mapped_arrays import Spool
 from bflnode.fl.tables.checks.changes import MADE_MISSING, MERGED, REPEATED, UNLISTED
 from bflnode.fl.tables.encoding import fill_inputs
+from bflnode.fl.tables.schemas._stored_mapping import with_lines
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable
 from bflnode.fl.tables.schemas.mapping import parse_answers
 from bflnode.fl.tables.schemas.translation import NOTHING, OTHER
 from bflnode.fl.tables.values.numerals import number_in
 
+from ._merged_levels import merged_level_lines
 from .derivation import Derivation, Filter, level_labels, level_places
 
 BLOCK_CELLS = 2**19
@@ -42,8 +44,10 @@ def view_of(table: Shard, derived: Derivation, folder: Path | None = None) -> Sh
     split = split_mark(table.split, has_test_rows=bool(len(test)))
     if not len(test):
         test = train.take(np.arange(1)) if len(train) else _stand_in(train)
+    lines = merged_level_lines(derived, parse_answers(table.answers, Path("the stored column mapping")))
+    schema, answers = derived.schema.to_bytes(), with_lines(table.answers, list(lines))
     return replace(
-        table, train=train, test=test, schema=derived.schema.to_bytes(), split=split, dropped=dropped, is_view=True
+        table, train=train, test=test, schema=schema, answers=answers, split=split, dropped=dropped, is_view=True
     )
 
 

@@ -8,12 +8,13 @@ import click
 
 from bflnode.node.commands.console.options import Function, OwnPath
 
+from ._unlisted_values import unlisted_consent, unlisted_option
 from .tables import known_table, table_options
 
 if TYPE_CHECKING:
     from bflnode.node.data.ingest import Source
 
-SOURCE_OPTIONS = ("schema", "target", "answers", "unit", "text", "labels", "image_column")
+SOURCE_OPTIONS = ("schema", "target", "answers", "unit", "text", "labels", "image_column", "accept_unlisted")
 
 MAX_LISTED_CLASSES = 20
 """Class names that a command prints; a task may have 1,000, and --json has them all."""
@@ -37,7 +38,7 @@ def source_options(function: Function) -> Function:
     image_column = click.option(
         "--image-column", default="", metavar="COLUMN", help="For images: the labels table's column of file names."
     )
-    return table_options(unit(text(labels(image_column(function)))))
+    return table_options(unlisted_option(unit(text(labels(image_column(function))))))
 
 
 def parse_source(data: tuple[str, Path | None] | None, classes: str | None, near: Path, **given: Any) -> "Source":
@@ -56,6 +57,9 @@ def parse_source(data: tuple[str, Path | None] | None, classes: str | None, near
 
     kind, text = data and data[0], given.pop("text", "")
     labels = LabelOptions(table=given.pop("labels", None), image_column=given.pop("image_column", ""))
+    accepts_unlisted = given.pop("accept_unlisted", False)
+    if accepts_unlisted and (kind != TABLE or text):
+        raise click.UsageError("--accept-unlisted applies only to a table with a schema: leave it out.")
     if text and (kind != TABLE or given.get("schema")):
         raise click.UsageError("--text names a column of a table, and takes no --schema: give your data as table:FILE.")
     if kind == IMAGES:
@@ -64,6 +68,8 @@ def parse_source(data: tuple[str, Path | None] | None, classes: str | None, near
     elif labels != NO_LABELS:
         raise click.UsageError("--labels and --image-column apply only to images: give them as imagefolder:FOLDER.")
     table = TableOptions(**given) if text else known_table(kind == TABLE, near, **given)
+    if kind == TABLE and not text:
+        table = replace(table, accepts_unlisted=unlisted_consent(is_given=accepts_unlisted))
     names = None if classes is None else tuple(name.strip() for name in classes.split(","))
     return Source(data=data, class_names=names, table=table, text=text, labels=labels)
 

@@ -1,7 +1,7 @@
 """The verbs about tables: `data schema` drafts what all sites share, `data check` holds a site's table against it."""
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -22,6 +22,7 @@ from bflnode.node.commands.console.options import (
 from bflnode.node.commands.console.output import emit, printable, reading_bar
 from bflnode.node.commands.console.spellings import RenamedOption
 
+from ._unlisted_values import unlisted_consent, unlisted_option
 from .text_check import check_texts, class_counts
 
 if TYPE_CHECKING:
@@ -34,6 +35,9 @@ if TYPE_CHECKING:
     from bflnode.node.config.home import Home
 
 FILE = OwnPath()
+
+_SHOWN_LINES = 12
+"""Mapping lines that are printed together: a column may have thousands of unlisted values. JSON has them all."""
 
 answers_option = click.option(
     "--answers",
@@ -288,11 +292,19 @@ def _render_draft(answer: dict[str, Any], draft: "Draft") -> None:
     is_flag=True,
     help="Save the safe suggestions in the column mapping file; guesses still need your review.",
 )
+@unlisted_option
 @answers_option
 @unit_option
 @json_option
 def data_check(
-    file: Path, place: Path | None, accept: bool, answers: Path | None, as_json: bool, *, unit: str = ""
+    file: Path,
+    place: Path | None,
+    accept: bool,
+    answers: Path | None,
+    as_json: bool,
+    *,
+    unit: str = "",
+    accept_unlisted: bool = False,
 ) -> None:
     """Validate a table against a network's schema.
 
@@ -309,12 +321,13 @@ def data_check(
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.tables.encoding import encoded
     from bflnode.fl.tables.loading import TableOptions, read_site
+    from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding
     from bflnode.fl.tables.schemas.findings import Finding
     from bflnode.fl.tables.schemas.mapping import add_answers, answers_beside
 
     if check_texts(file, place, answers, unit, as_json=as_json):
         return
-    kept = answers or answers_beside(file)
+    kept, consents = answers or answers_beside(file), unlisted_consent(is_given=accept_unlisted)
     asked, accepted = set[tuple[str, ...]](), list[str]()
     try:
         schema = _schema(place)
@@ -323,8 +336,8 @@ def data_check(
                 site = read_site(file, TableOptions(schema=schema, answers=answers, unit=unit), progress)
             found = site.check(schema)
             suggested = [finding for finding in found.findings if finding.answers and finding.answers not in asked]
-            if accept:
-                suggested = [finding for finding in suggested if finding.is_safe]
+            unlisted = [one for one in suggested if isinstance(one, UnlistedFinding)]
+            suggested = [one for one in suggested if one not in unlisted and (one.is_safe or not accept)]
             lines, rejected = list[str](), set[str]()
             for one in suggested:
                 asked.add(one.answers)
@@ -332,6 +345,11 @@ def data_check(
                     lines += one.answers
                 elif one.answers[0].startswith("column."):
                     rejected.add(one.column)  # Further suggestions are about the wrong column.
+            if not lines and (accept_unlisted or not accept):  # last, since other answers may change these values
+                for one in unlisted:
+                    if one.column in site.table.parsed:  # not a column whose name is only guessed
+                        asked.add(one.answers)
+                        lines += one.answers if consents(f"{one.column} {one.text}") else ()
             if not lines:
                 break
             add_answers(kept, lines)
@@ -351,7 +369,8 @@ def data_check(
         "accepted": accepted,
         **_remarks(site.table),
     }
-    emit(answer, as_json, _render_check)
+    has_unlisted = any(isinstance(one, UnlistedFinding) for one in found.findings)
+    emit(answer, as_json, lambda shown: _render_check(shown, has_unlisted=has_unlisted))
     if not found.fits:
         raise click.exceptions.Exit(VERIFICATION_FAILED)
 
@@ -411,11 +430,17 @@ def show_findings(findings: list[dict[str, Any]], *, is_error: bool = False) -> 
     for finding in findings:
         text = " ".join(filter(None, (finding["column"], finding["text"])))
         click.echo(f"{'!' if finding['is_serious'] else '-'} {printable(text)}", err=is_error)
-        for line in finding["answers"]:
-            click.echo(f"    {printable(line)}", err=is_error)
+        _show_lines(finding["answers"], is_error=is_error)
 
 
-def _render_check(answer: dict[str, Any]) -> None:
+def _show_lines(lines: Sequence[str], *, is_error: bool = False) -> None:
+    for line in lines[:_SHOWN_LINES]:
+        click.echo(f"    {printable(line)}", err=is_error)
+    if len(lines) > _SHOWN_LINES:
+        click.echo(f"    and {len(lines) - _SHOWN_LINES} more lines", err=is_error)
+
+
+def _render_check(answer: dict[str, Any], *, has_unlisted: bool = False) -> None:
     _render_remarks(answer)
     from bflnode.fl.tables.schemas.schema import ROWS
 
@@ -426,11 +451,12 @@ def _render_check(answer: dict[str, Any]) -> None:
     show_findings(answer["findings"])
     if answer["accepted"]:
         click.echo(f"Added to {answer['answers_file']}:")
-        for line in answer["accepted"]:
-            click.echo(f"    {printable(line)}")
+        _show_lines(answer["accepted"])
     if answer["fits"]:
         click.echo("The table fits the schema.")
     else:
         is_suggested = any(finding["is_serious"] and finding["is_safe"] for finding in answer["findings"])
         remedy = f"add the correct mappings to {answer['answers_file']}{', or give --accept' if is_suggested else ''}"
         click.echo(f"Resolve the findings marked with ! first: {remedy}.")
+        if has_unlisted:
+            click.echo('--accept-unlisted counts the values that the schema does not list as "other".')

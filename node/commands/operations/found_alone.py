@@ -12,6 +12,7 @@ import click
 from bflnode.node.commands.console.guest_link import release_link
 from bflnode.node.commands.console.options import CommandError, Function, OwnPath
 from bflnode.node.commands.console.output import emit, facts, notify, paragraph, printable, reading_bar
+from bflnode.node.commands.datasets._unlisted_values import unlisted_option
 from bflnode.node.commands.datasets.data_policy import print_warnings
 from bflnode.node.commands.datasets.data_tables import offer_options
 from bflnode.node.commands.datasets.tables import answers_option, unit_option
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
 FOUNDER_OPTIONS = (
     *("name", "address", "data", "start", "schema", "answers", "unit"),
-    *("columns", "exclude", "host", "port", "rpc_port"),
+    *("columns", "exclude", "host", "port", "rpc_port", "accept_unlisted"),
 )
 """The parameters of `founder_options`."""
 
@@ -44,6 +45,7 @@ _OPTIONS = (
     click.option("--start", is_flag=True, help="Also start your node, in the background."),
     click.option("--schema", type=OwnPath(), help="The network's data dictionary; default: drafted from your table."),
     answers_option,
+    unlisted_option,
     unit_option,
     offer_options,
     click.option("--host", callback=host_only, help="Address to listen on; default: all interfaces with --address."),

@@ -20,6 +20,7 @@ from bflnode.fl.data.samples import DatasetError, Shard, load_shard, save_shard
 from bflnode.fl.data.splitting import is_split_by, split_by_key
 from bflnode.fl.dp.former_people import Former, former_file, load_former
 from bflnode.fl.tables.checks.mapped_cells import without_cells, without_counts
+from bflnode.fl.tables.schemas._stored_mapping import without_entries
 from bflnode.fl.tables.values.table import Table
 from bflnode.fl.tables.views import keys
 from bflnode.fl.tables.views.derivation import Derivation, Filter, NotDerivableError
@@ -258,7 +259,12 @@ class DatasetStore:
         return stored
 
     def _pinned_form(self, name: str, shard: Shard, mapping: bytes, pinned: Collection[str]) -> Shard:
-        """The dataset as it was stored before 0.9.0, if that has a pinned version; otherwise unchanged."""
+        """The dataset as an earlier release stored it, if that has a pinned version; otherwise unchanged."""
+        if (unzoned := without_entries(mapping, "time_zone")) != mapping:  # before 0.10.0, imports did not add these
+            for answers in (unzoned, unzoned.removesuffix(b"\n")):
+                earlier = self._pinned_form(name, replace(shard, answers=answers), answers, pinned)
+                if self._version_for(name, earlier) in pinned:
+                    return earlier
         if shard.train.mapped_cells is None and shard.answers == mapping and not shard.text_column:
             return shard
         for answers in (mapping, without_cells(mapping)):  # the latter after a withdrawal from such a dataset

@@ -2,6 +2,7 @@
 
 import copy
 import pickle
+import re
 import tomllib
 
 import pytest
@@ -11,9 +12,11 @@ from bflnode.fl.dp.row_matching import identifier_hashes, without_rows
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.checks.mapped_cells import untraced_entries, without_counts
-from bflnode.fl.tables.loading import TableOptions
+from bflnode.fl.tables.loading import MisfitError, TableOptions, load_rows
+from bflnode.fl.tables.schemas._stored_mapping import editable_lines
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.shared_mapping import SiteMapping, shared_mapping
+from tests.fl.tables.tables import csv_of
 
 COLUMNS = {"smoker": {"levels": ["no", "yes"]}, "age": {"centre": 50, "scale": 10}}
 SCHEMA = Schema.from_document({"target": "ill", "classes": {"no": [0], "yes": [1]}, "columns": COLUMNS})
@@ -62,3 +65,41 @@ def test_a_pickle_has_only_the_shared_mapping(tmp_path, caplog):
     assert mapping == MAPPING.encode()
     assert pickle.loads(pickle.dumps(mapping)) == shared_mapping(shard, SCHEMA)[0].encode()
     assert "omits the cells in missing.age, value.smoker" in caplog.text
+
+
+def test_prediction_warns_of_omitted_cells_until_the_table_has_the_whole_mapping(tmp_path):
+    shard = without_counts(dataset(tmp_path))
+    mapping, new = shared_mapping(shard, SCHEMA)[0].encode(), tmp_path / "new.csv"
+    new.write_text("patient_id,smoker,age\nA,no,4321\nB,yes,40\n")
+    at_home = load_rows(new, SCHEMA, shard.answers)
+
+    remark = load_rows(new, SCHEMA, mapping).remarks[0]
+
+    assert remark.startswith("For privacy")
+    assert not re.search(r"\b(age|smoker|4321)\b", remark)
+    assert remark not in at_home.remarks
+    assert f"into {new.with_suffix('.toml')}" in remark
+    new.with_suffix(".toml").write_text("\n".join(editable_lines(shard.answers)))
+    rows = load_rows(new, SCHEMA, mapping)
+    assert rows.inputs.tolist() == at_home.inputs.tolist()
+    assert remark not in rows.remarks
+
+
+def test_a_refusal_says_that_the_mapping_may_lack_the_codes(tmp_path):
+    mapping = shared_mapping(without_counts(dataset(tmp_path)), SCHEMA)[0].encode()
+    (tmp_path / "new.csv").write_text("smoker,age\n" + "five,40\n" * 5)
+    with pytest.raises(MisfitError, match="For privacy"):
+        load_rows(tmp_path / "new.csv", SCHEMA, mapping)
+
+
+def test_the_note_is_the_same_whether_or_not_a_person_has_an_omitted_cell(tmp_path):
+    def exported(cells, lines):
+        path = csv_of(tmp_path / "a.csv", lines, smoker=cells, age=range(30, 50), ill=[0, 1] * 10)
+        return shared_mapping(load("table", path, LoadOptions(table=TableOptions(schema=SCHEMA))), SCHEMA)
+
+    cells, common = ["yes", "quit"] * 10, 'value.smoker.quit = "no"'
+    mapping, omitted = exported(["since May", *cells[1:]], f'{common}\nvalue.smoker."since May" = "yes"')
+
+    assert (omitted, exported(cells, common)) == (["value.smoker"], (mapping, []))
+    assert exported(["yes", "no"] * 10, "") == ("", [])
+    assert load_rows(csv_of(tmp_path / "b.csv", smoker=["quit"], age=[40]), SCHEMA, mapping.encode()).remarks == ()

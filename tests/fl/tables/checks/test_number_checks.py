@@ -71,3 +71,11 @@ def test_suspected_code_is_a_value_until_a_person_declares_it(tmp_path: Path, co
         path, options = csv_of(tmp_path / "a.csv", mapping, chol=cells), TableOptions(schema=draft.schema)
         np.testing.assert_equal(load_table(path, options).data.exact[-1, 0], value)
         assert len(read_site(path, options).check(draft.schema).findings) == (not mapping)
+
+
+def test_a_population_that_training_accepts_gets_one_remark_and_no_row_notes(tmp_path: Path) -> None:
+    schema = schema_of(distance={"centre": 1000, "scale": 700})
+    path = csv_of(tmp_path / "a.csv", distance=np.linspace(2250, 2600, 40))
+    load_table(path, TableOptions(schema=schema))
+    rows = load_rows(path, schema)
+    assert (rows.notes, ["factor.distance = 1" in remark for remark in rows.remarks]) == ({}, [True])

@@ -1,0 +1,99 @@
+"""A site whose categories the dictionary lacks can count them as "other", and is asked first."""
+
+import re
+import shlex
+
+import numpy as np
+import pytest
+
+from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.tables.loading import TableOptions, load_rows, load_table
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import read_schema
+from bflnode.node.commands.datasets import _unlisted_values
+from tests.consensus.economy.contract_harness import TERMS, network, publish
+from tests.fl.tables.tables import csv_of
+from tests.node.command_line import complaint, read, run
+from tests.node.stored_homes import home_of
+
+LINES = ['value.dest.RDU = "other"', 'value.dest.CMH = "other"', 'value.dest.BNA = "other"']
+
+
+def flights(folder, places="ORD RDU CMH BNA", name="south"):
+    path = csv_of(folder / f"{name}.csv", dest=places.split() * 20, hour=np.arange(20 * len(places.split())) / 8 + 8)
+    path.with_suffix(".toml").unlink()
+    return path
+
+
+@pytest.fixture(params=["", ', "other"'])
+def dictionary(request, tmp_path):
+    columns = f'dest = {{ levels = ["BOS", "ORD", "SFO"{request.param}] }}\nhour = {{ centre = 13, scale = 5 }}\n'
+    (tmp_path / "dictionary.toml").write_text(f"[schema]\nversion = 2\n[schema.columns]\n{columns}")
+    return tmp_path / "dictionary.toml"
+
+
+@pytest.fixture
+def home(tmp_path):
+    publish(harness := network(edition=LATEST_EDITION), TERMS)
+    return "--home", home_of(tmp_path / "home", harness).root
+
+
+def test_the_flag_stores_the_answer_and_later_exports_ask_only_about_new_values(tmp_path, dictionary, home):
+    add = ("data", "add", "flights", flights(tmp_path), "--schema", dictionary, *home)
+    refusal = complaint(run(*add), 1)
+    assert "dest has 3 values that the schema does not list, in 75 % of the rows" in refusal
+    assert refusal.strip().endswith("repeat the command with --accept-unlisted")
+
+    assert "75 % of the rows" in run(*add, "--accept-unlisted").stderr
+
+    assert read("data", "mapping", "flights", *home)["lines"] == LINES
+    fewer = run("data", "add", "flights", flights(tmp_path, "ORD RDU", "july"), "--force", *home)
+    assert (fewer.exit_code, "dest has" in fewer.stderr, "spelling" in fewer.stderr) == (0, False, False)
+    later = ("data", "add", "flights", flights(tmp_path, "ORD RDU MSP", "august"), "--force", *home)
+    refusal = complaint(run(*later), 1)
+    assert "has 1 value that the schema does not list, in 33 % of the rows: 'MSP'" in refusal
+    assert len(refusal.replace(str(tmp_path), "")) < 700
+    read(*later, "--accept-unlisted")
+    assert read("data", "mapping", "flights", *home)["lines"] == [*LINES, 'value.dest.MSP = "other"']
+
+
+def test_a_terminal_is_asked(tmp_path, dictionary, home, monkeypatch):
+    monkeypatch.setattr(_unlisted_values, "has_terminal", lambda: True)
+    path = flights(tmp_path)
+    for command, refused in ((("add", "flights", path, *home), 1), (("check", path), 4)):
+        for answer, code in (("n\n", refused), ("y\n", 0)):
+            done = run("data", *command, "--schema", dictionary, typed=answer)
+            assert (done.exit_code, done.stderr.count('Count them as "other"?')) == (code, 1)
+    assert path.with_suffix(".toml").read_text().splitlines()[1:] == LINES
+
+
+def test_only_its_own_flag_makes_check_save_the_answer(tmp_path, dictionary):
+    path, options = flights(tmp_path), TableOptions(schema=read_schema(dictionary), schema_file=dictionary)
+    refused = run("data", "check", path, "--schema", dictionary, "--accept")
+    assert (refused.exit_code, "--accept-unlisted" in refused.stdout) == (4, True)
+    with pytest.raises(DatasetError) as error:
+        load_table(path, options)
+
+    assert read(*shlex.split(re.search("`bflnode (.*)`", str(error.value))[1]))["accepted"] == LINES
+
+    assert len(load_table(path, options).data) == 80
+
+
+def test_a_column_without_any_listed_value_stays_refused(tmp_path, dictionary, home):
+    path = flights(tmp_path, "KBOS KORD KSFO")
+    assert run("data", "check", path, "--schema", dictionary, "--accept-unlisted").exit_code == 4
+    refusal = complaint(run("data", "add", "flights", path, "--schema", dictionary, "--accept-unlisted", *home), 1)
+    assert "--accept-unlisted" not in refusal
+    assert len(refusal.replace(str(tmp_path), "")) < 700
+
+
+@pytest.mark.parametrize(("rest", "fate", "inputs"), [([], "missing", [0, 0, 0]), (["other"], "other", [0, 0, 0, 2])])
+def test_prediction_notes_only_values_that_were_not_accepted(tmp_path, rest, fate, inputs):
+    columns = {"dest": {"levels": ["BOS", "ORD", "SFO", *rest]}}
+    schema = Schema.from_document({"version": 2, "target": "y", "classes": {"a": [0], "b": [1]}, "columns": columns})
+
+    rows = load_rows(flights(tmp_path, "RDU MSP"), schema, "\n".join(LINES).encode())
+
+    assert rows.inputs[:, 0, 0].tolist() == [inputs] * 40
+    assert rows.notes == dict.fromkeys(range(1, 40, 2), (f"dest 'MSP' counts as {fate}",))

@@ -246,6 +246,9 @@ class Terms(Record):
     """Whether absent sites count, and only comparable updates form groups; see `groups.roster`. The chain sets it."""
     has_size_allowance: bool = False
     """Whether contribution evaluation clips a large site's update less; see `size_allowances`. The chain sets it."""
+    plain_manifest: BlobId | None = None
+    """If the manifest has an input record: its id without that record, or `NO_BLOB` if the task would have none. Sites
+    match datasets against it before they have the manifest. Consensus never reads it."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -333,6 +336,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "has_group_models": rules.has_group_models,
         "has_stable_groups": rules.has_stable_groups,
         "has_size_allowance": rules.has_size_allowance,
+        "plain_manifest": rules.has_input_records,
         "screen": rules.screens_updates,
         "local_training": rules.has_regularised_training,
         "min_steps": rules.has_regularised_training,

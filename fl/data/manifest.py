@@ -186,6 +186,7 @@ class RecipeSpec:
         has_baseline: whether a recipe with its own loop asks for the local-only baseline.
         loop: the torch module that a recipe.py trains in its own loop, described as one with its own loss. None for
             other models, for apps, and before edition 8.
+        inputs: the same as `TaskManifest.inputs`, so that it stays with the description wherever that goes.
     """
 
     name: str
@@ -196,6 +197,7 @@ class RecipeSpec:
     module: ModuleSpec | None = None
     has_baseline: bool = False
     loop: ModuleSpec | None = None
+    inputs: InputRecord | None = None
 
     def __post_init__(self) -> None:
         try:
@@ -277,7 +279,8 @@ NO_PREPROCESSING = Preprocessing()
 class TaskManifest:
     """Either a recipe, or a classifier's class names in label order with its preprocessing.
 
-    A dataset fits a classifier's manifest if its own class names and preprocessing give the same bytes.
+    A dataset fits a classifier's manifest if its own class names and preprocessing give the same bytes, apart from
+    `inputs`.
 
     `inputs` records how the requester's raw inputs became samples; None if the task does not say.
     """
@@ -290,6 +293,9 @@ class TaskManifest:
     def __post_init__(self) -> None:
         _require(_are_names(self.class_names), "classes need unique, printable names")
         _require(not (self.recipe and (self.class_names or self.preprocessing)), "a recipe prepares its own inputs")
+        if self.recipe is not None and self.recipe.inputs != self.inputs:
+            object.__setattr__(self, "inputs", self.inputs or self.recipe.inputs)
+            object.__setattr__(self, "recipe", replace(self.recipe, inputs=self.inputs))
 
     @property
     def recipe_settings(self) -> Values:

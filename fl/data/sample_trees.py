@@ -10,7 +10,7 @@ import math
 import sys
 from collections import namedtuple
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from enum import Enum
 from functools import cache
 from importlib import import_module
@@ -19,6 +19,8 @@ from typing import Any, Self, cast
 
 import numpy as np
 from numpy.typing import NDArray
+
+from ._input_record import InputRecord
 
 NUMBER_KINDS = "biufc"
 
@@ -91,6 +93,7 @@ class ArrayForm:
         test_loader: likewise for the test data.
         hugging_face: None unless the samples are the rows of such a `Dataset`.
         label_names: the names of the target's `ClassLabel`, unless `hugging_face` has them.
+        inputs: how the program prepared the test samples; None in the files of version 0.9.0 and earlier.
     """
 
     sample_shape: tuple[int, ...] = ()
@@ -101,6 +104,7 @@ class ArrayForm:
     test_loader: LoaderForm | None = None
     hugging_face: HuggingFaceForm | None = None
     label_names: tuple[str, ...] | None = None
+    inputs: InputRecord | None = field(default=None, compare=False)
 
     @property
     def class_label_names(self) -> tuple[str, ...]:
@@ -112,7 +116,8 @@ class ArrayForm:
 
     def to_bytes(self) -> bytes:
         """As JSON."""
-        return json.dumps({name: value for name, value in asdict(self).items() if value is not None}).encode()
+        fields = asdict(self) | {"inputs": self.inputs and self.inputs.to_json()}
+        return json.dumps({name: value for name, value in fields.items() if value is not None}).encode()
 
     @classmethod
     def from_bytes(cls, content: bytes) -> Self:
@@ -122,6 +127,8 @@ class ArrayForm:
             loaders = {name: LoaderForm(**fields[name]) for name in ("train_loader", "test_loader") if name in fields}
             if "hugging_face" in fields:
                 fields["hugging_face"] = HuggingFaceForm(**fields["hugging_face"])
+            if "inputs" in fields:
+                fields["inputs"] = InputRecord.from_json(fields["inputs"])
             if "label_names" in fields:
                 fields["label_names"] = tuple(map(str, fields["label_names"]))
             return cls(**fields | loaders | {"sample_shape": tuple(map(int, fields["sample_shape"]))})

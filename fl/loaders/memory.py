@@ -13,6 +13,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.data._dataset_inputs import array_record, checked_indices, dataset_record, hugging_face_record
+from bflnode.fl.data._input_record import InputRecord
 from bflnode.fl.data.class_labels import conflicting_columns, target_class_names, with_common_labels
 from bflnode.fl.data.sample_trees import (
     NUMBER_KINDS,
@@ -60,6 +62,7 @@ class MemoryData:
         sampling_weights: each sample's weight in the training loader's sampler, if it has any.
         rows: None unless the samples are those of a Hugging Face `Dataset`, and are stored as one.
         label_names: the names of the Hugging Face `ClassLabel` that the targets come from, if any.
+        input_record: how the program prepared the test samples, or all samples if it gave no test set.
     """
 
     count: int
@@ -77,6 +80,7 @@ class MemoryData:
     sampling_weights: NDArray[np.float64] | None = None
     rows: HuggingFaceRows | None = None
     label_names: tuple[str, ...] = ()
+    input_record: InputRecord | None = None
 
     def to_shard(self, seed: int) -> Shard:
         """With the program's own train/test split, or else a seeded one; raises `DatasetError`."""
@@ -91,7 +95,7 @@ class MemoryData:
             form = replace(form, label_names=self.label_names)
         data = replace(
             data,
-            form=replace(form, train_loader=self.train_loader, test_loader=self.test_loader),
+            form=replace(form, train_loader=self.train_loader, test_loader=self.test_loader, inputs=self.input_record),
             units=None if self.units is None else self.units[kept],
             sampling_weights=None if self.sampling_weights is None else self.sampling_weights[kept],
         )
@@ -191,7 +195,8 @@ def _read_dataset(dataset: Any, seed: int, unit: str) -> MemoryData:
     samples, units = read_dataset(dataset, seed), None
     if unit:
         samples, units = samples_without_unit(samples, unit)
-    part = _read_samples(samples)
+    record = dataset_record(dataset, {index: samples[index] for index in checked_indices(len(samples))})
+    part = replace(_read_samples(samples), input_record=record)
     return replace(part, declared=() if part.targets is None else declared_classes(dataset), unit=unit, units=units)
 
 
@@ -202,7 +207,8 @@ def _read_hugging_face(dataset: Any, unit: str) -> MemoryData:
         row = dataset[index]
         return {name: one for name, one in row.items() if name != unit} if isinstance(row, Mapping) else row
 
-    return MemoryData(len(dataset), sample, None, rows.targets(), None, unit=unit, units=units, rows=rows)
+    part = MemoryData(len(dataset), sample, None, rows.targets(), None, unit=unit, units=units, rows=rows)
+    return replace(part, input_record=hugging_face_record())
 
 
 def _read_samples(samples: Sequence[Any]) -> MemoryData:
@@ -238,7 +244,8 @@ def _joined(train: MemoryData, test: MemoryData) -> MemoryData:
     joined = replace(train, count=train.count + test.count, sample=sample, inputs=inputs, targets=targets, rows=rows)
     if (weights := train.sampling_weights) is not None:
         joined = replace(joined, sampling_weights=np.concatenate([weights, np.ones(test.count)]))
-    return replace(joined, test_loader=test.test_loader, declared=declared, units=units, train_count=train.count)
+    joined = replace(joined, test_loader=test.test_loader, input_record=test.input_record)
+    return replace(joined, declared=declared, units=units, train_count=train.count)
 
 
 def _require_alike(train: MemoryData, test: MemoryData) -> None:
@@ -298,7 +305,8 @@ def _read_columns(data: Any) -> MemoryData:
     targets = None if key is None else _single_values(columns[key])
     inputs = _built_in_inputs(columns[0]) if key == 1 else None
     names = tuple(str(name) for frame in frames for name in frame.columns)
-    return MemoryData(shapes[0][0], lambda index: _row(columns, index), inputs, targets, None, names)
+    part = MemoryData(shapes[0][0], lambda index: _row(columns, index), inputs, targets, None, names)
+    return replace(part, input_record=array_record([part.sample(index) for index in checked_indices(part.count)]))
 
 
 def _leaves(columns: Any, *, is_root: bool = True) -> Iterator[Any]:

@@ -55,8 +55,8 @@ def read_dataset(dataset: Any, seed: int) -> list[Any]:
         if any(_record(dataset, index) != first_reads[index] for index in repeated):
             _log.warning(
                 "the Dataset has a random transform, but the sites store one draw of each sample, for training and "
-                "testing. To augment in every epoch, apply the transform in your own `train`, or else in `step`; or "
-                'give each site "folder:PATH", and use load_data'
+                'testing. To augment in every epoch, give each site "folder:PATH", and build its datasets in '
+                "load_data(path, split)"
             )
     return samples
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import cast
 
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, input_version, manifest_id
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, input_version
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import AccountKey
@@ -43,6 +43,7 @@ from bflnode.node.config.home import expanded
 from bflnode.node.task_profile import task_profile
 
 from ._examples import EXAMPLES, PREFIX, explicit_source
+from ._plain_manifest import plain_manifest_id
 
 SUFFIX = ".npz"
 
@@ -184,7 +185,7 @@ class Summary:
         if not (profile := task_profile(specification, terms)).defines_inputs:
             return self._module_misfit(specification, terms) if profile.takes_imported_data else ""
         model, classes = architecture(specification.architecture), len(self.class_names)
-        misfit = self.manifest_misfit(manifest_id(terms)) or self.shape_misfit(model)
+        misfit = self.manifest_misfit(plain_manifest_id(terms)) or self.shape_misfit(model)
         misfit = misfit or self.version_misfit(input_version(terms))
         if misfit or ((terms is None or is_named) and classes <= specification.classes):
             return misfit

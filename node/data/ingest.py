@@ -26,6 +26,7 @@ from bflnode.fl.tables.loading import UNKNOWN, TableOptions
 from bflnode.node.config.home import HomeError
 from bflnode.node.task_profile import task_profile
 
+from ._plain_manifest import plain_manifest_id
 from .datasets import FOLDER, IMAGES, NEEDS_SCHEMA, OTHER_SCHEMA, TABLE, summary_of
 from .label_mapping import in_network_classes, own_names
 
@@ -121,7 +122,8 @@ def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: b
     stated = model.manifest.preprocessing.with_version(input_version(terms))
     if terms is None:
         return Learnt(specification.name, model.network, (), preprocessing=stated)
-    names, blob = model.manifest.class_names or terms.class_names, manifest_id(terms)
+    blob = plain_manifest_id(terms)
+    names = terms.class_names if blob == NO_BLOB else model.manifest.class_names or terms.class_names
     preprocessing = stated if manifest or blob == NO_BLOB else None
     return Learnt(specification.name, model.network, names, terms.schema, blob, preprocessing)
 

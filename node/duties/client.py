@@ -57,6 +57,7 @@ from bflnode.node.workers.aggregation_jobs import stored_memory
 from bflnode.node.workers.worker_protocol import LookAhead, Memory, PersonalFiles, StatisticJob, TrainJob, TrainResult
 from bflnode.storage.errors import MissingError, QuotaError, disk_errors
 
+from ._input_records import note_inputs
 from .base_choice import BaseChoice
 from .context import Tools, Work, look_at_data
 from .errors import CannotFulfilError
@@ -382,6 +383,8 @@ class ClientWork(Work):
         training = await complete_training(tools, duty, job, plan)
         result = await tools.trainer.run(training.job)
         self._log_training(slot, result)
+        note = partial(note_inputs, self._gate.store.home, slot.task.hex(), plan.entry.version, training.job, result)
+        await look_at_data(duty.specification, note)
         record_steps(self._gate.store.home, slot, "task", result.steps)
         measured = _journal_fields(result, reports_metrics=training.reports_metrics)
         if job.personal is None:

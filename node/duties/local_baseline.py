@@ -18,7 +18,7 @@ from pathlib import Path
 import trio
 
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id
+from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.fl.data.samples import DatasetError
@@ -28,6 +28,7 @@ from bflnode.fl.recipes.state import baseline_state
 from bflnode.fl.support.devices import cpu_fallback
 from bflnode.node.api.site_model_types import LOCAL_ONLY
 from bflnode.node.config.home import HomeError
+from bflnode.node.data._plain_manifest import plain_manifest_id
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.used_data import is_awaited, require_present
@@ -397,7 +398,7 @@ def _fits(test_set: Path, trained: Trained) -> bool:
     if task_profile(trained.specification, trained.terms).needs_code_approval:
         return False  # a recipe is approved for its datasets only
     try:
-        is_named = manifest_id(trained.terms) == NO_BLOB
+        is_named = plain_manifest_id(trained.terms) == NO_BLOB
         return not summary(test_set).misfit(trained.specification, trained.terms, is_named=is_named)
     except DatasetError as error:
         _log.warning("the global test set cannot be used: %s", error)

@@ -20,6 +20,7 @@ from bflnode.fl.recipes.installation import SECRET_SEEDS, Installation
 from bflnode.fl.sums import methods
 from bflnode.fl.sums.task import SumTask
 from bflnode.node.config.home import HomeError
+from bflnode.node.data._site_inputs import has_record
 from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_models import model_of
@@ -202,7 +203,7 @@ async def complete_training(tools: Tools, duty: Train, job: TrainJob, plan: Plan
     data = await look_at_data(duty.specification, partial(recipe_input, Path(job.shard_path)))
     # Training may span all attempts at a round, each extended once; it is cancelled when the round ends.
     timeout_s = 2 * MAX_ATTEMPTS * duty.specification.deadlines.commit_ms / 1000
-    profile = task_profile(duty.specification, duty.terms)
+    profile, home = task_profile(duty.specification, duty.terms), tools.open_gate().store.home
     recipe = replace(
         recipe,
         round=duty.slot.number,
@@ -210,6 +211,7 @@ async def complete_training(tools: Tools, duty: Train, job: TrainJob, plan: Plan
         rounds=duty.specification.rounds,
         is_published=profile.colluders is None,
         needs_loss=profile.valuation_needs_approval,
+        records_inputs=not await trio.to_thread.run_sync(has_record, home, duty.slot.task.hex(), plan.entry.version),
     )
     job = replace(job, shard_path=str(data), recipe=recipe)
     return Training(job, replace(plan, entry=replace(plan.entry, note=SECRET_SEEDS)), reports_metrics=True)

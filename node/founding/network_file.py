@@ -41,6 +41,7 @@ from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes, shown
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.privacy.outputs.supplied_files import SuppliedFiles
+from bflnode.node.tasks._input_records import without_record
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import RECIPE_PHASE_MS, OrderError, fit_on_chain
 from bflnode.node.tasks.conditions import violations
@@ -312,7 +313,7 @@ def provisional_task(network: NetworkFile, folder: Path, sealed: SealedSet = _PE
     """The founding task before the members and the edition are known; it defines the data that founders need."""
     # The edition is not chosen yet, so no method on sums is a default. A recipe's description stays whole, because
     # founders sign it, and `join` derives the genesis of any edition from their copy of it.
-    rules = replace(rules_of(3), has_second_training_version=True)
+    rules = replace(rules_of(3), has_second_training_version=True, has_input_records=True)
     participants = len(network.founders) if network.needs_all_updates else 1
     return founding_task(network, folder, rules, participants, venue=network.venue, sealed=sealed)
 
@@ -354,7 +355,7 @@ def founding_task(
             )
         # Version 0.7.0 keeps the fingerprint of a base model in the genesis that it derives, so edition 8 has it too.
         described = start[0] if rules.has_second_training_version else for_edition(start[0], rules)
-        settings, spec = with_recipe(settings, described)
+        settings, spec = with_recipe(settings, described if rules.has_input_records else without_record(described))
         task = draft_recipe(resolve_settings(settings, venue, rules), spec, start[1], venue=venue)
         return replace(task, supplied=SuppliedFiles(supplied_models(settings, folder)))
     samples = replace(_probe_set(network, folder), sealed=sealed if settings.pay == "shapley" else None)

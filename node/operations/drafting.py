@@ -31,6 +31,7 @@ from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import disk_errors
 
+from ._recorded_draft import with_input_record
 from .datasets import require_code_access
 from .errors import ArgumentError, OperationError
 from .propensity import with_propensity_models
@@ -53,6 +54,7 @@ def draft_task(
     is_dry_run: bool = False,
     progress: Progress = silent,
     notify: Notify = ignore,
+    dataset: str = "",
 ) -> Draft:
     """The task, with the defaults that depend on the chain's edition and members. This runs the task's recipe.
 
@@ -64,6 +66,7 @@ def draft_task(
         is_dry_run: run a recipe or an encoder even if the chain cannot accept it; the review names that obstacle.
         progress: of reading samples.
         notify: is told while the node fetches an earlier task's result, and while a slow recipe runs.
+        dataset: the one whose input record a built-in model publishes; by default the home's only one.
 
     Raises:
         OrderError: the settings conflict, or their files cannot be used.
@@ -95,6 +98,8 @@ def draft_task(
             draft = build_draft(
                 settings, folder, rules, progress, site=site, input_version=version, validators=validators
             )
+        if rules.has_input_records:
+            draft = with_input_record(home, draft, dataset)
     if not rules.has_manifests and settings.columns is not None and (keys := settings.columns.format_4_keys):
         draft = replace(draft, warnings=(*draft.warnings, NEW_SCHEMA.format(keys=", ".join(keys))))
     return with_analysis_version(draft, rules)

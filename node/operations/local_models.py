@@ -31,6 +31,7 @@ from bflnode.node.api.wait_types import download_text
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.data._site_inputs import site_warning
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.model_files import task_model_of
 from bflnode.node.data.recipes import RecipeStore
@@ -75,11 +76,15 @@ def current_model(reader: Reader, notify: Notify = ignore, **choice: Any) -> Mod
 
 
 def recipe_cautions(home: Home, found: Model | Task, task: str) -> list[str]:
-    """This site's warnings about a recipe's result, such as trained tensors that the model file lacks."""
+    """This site's warnings about a recipe's result, such as trained tensors that the model file lacks.
+
+    For any model, they include an input record that differs from the task's.
+    """
+    differences = list(filter(None, [site_warning(home, task)]))
     if not found["needs_code_approval"]:
-        return []
+        return differences
     warnings = RecipeStore(home).training_warnings(found["architecture"], bytes.fromhex(task))
-    return [f"At this site, {text}." for text in warnings]
+    return [*(f"At this site, {text}." for text in warnings), *differences]
 
 
 def ask_peers(reader: Reader, found: Model) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.specification import unsupported_choice
-from bflnode.consensus.chain.terms import INITIAL_MODEL, WHOLE, task_files, terms_in_force
+from bflnode.consensus.chain.terms import INITIAL_MODEL, NO_BLOB, WHOLE, task_files, terms_in_force
 from bflnode.consensus.chain.transaction import TaskPublish, Transaction
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.rounds.publication import price_factor
@@ -120,8 +120,11 @@ def has_settings_of(task: Task, body: TaskPublish) -> bool:
 
 
 def _settings(specification: dict[str, Any], terms: dict[str, Any] | None) -> dict[str, Any]:
-    omitted = dict.fromkeys(("validation_set", "seal", "has_fixed_delta", "input_version"))
-    return {**specification, **(terms or {}), **omitted}
+    """An input record does not count, since a task from before the chain's upgrade has none."""
+    omitted = dict.fromkeys(("validation_set", "seal", "has_fixed_delta", "input_version", "plain_manifest"))
+    settings = {**specification, **(terms or {})}
+    manifest = settings.get("plain_manifest") or settings.get("manifest") or NO_BLOB.hex()
+    return {**settings, **omitted, "manifest": manifest}
 
 
 def duplicate_warning(task: str) -> str:

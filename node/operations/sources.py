@@ -39,8 +39,9 @@ def task_inputs(home: Home, reference: str) -> tuple[Learnt, bool]:
         return learnt_by_module(task["name"], model.manifest.module), False
     if model.manifest.loop is not None:
         return learnt_by_loop(task["name"], model.manifest.loop), False
-    schema, manifest = (BlobId(bytes.fromhex(terms.get(key, "")) or NO_BLOB) for key in ("schema", "manifest"))
-    names = model.manifest.class_names or tuple(terms.get("class_names", ()))
+    keys = ("schema", "plain_manifest" if terms.get("plain_manifest") else "manifest")
+    schema, manifest = (BlobId(bytes.fromhex(terms.get(key, "")) or NO_BLOB) for key in keys)
+    names = (() if manifest == NO_BLOB else model.manifest.class_names) or tuple(terms.get("class_names", ()))
     preprocessing = model.manifest.preprocessing.with_version(terms.get("input_version") or FIRST_VERSION)
     inputs = Learnt(task["name"], model.network, names, schema, manifest, preprocessing)
     return inputs, bool(terms.get("epsilon_milli"))

@@ -8,6 +8,7 @@ from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.node.api import learning_types
 from bflnode.node.api.errors import missing_manifest
 from bflnode.node.api.methods import Questions
+from bflnode.node.data._plain_manifest import plain_manifest_id
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError
@@ -43,7 +44,7 @@ def model_label(task: Task, model: TaskModel | None) -> str:
 
 def task_class_names(task: Task, model: TaskModel | None) -> list[str]:
     """Class names from the manifest, or else from the terms; empty if the task names none."""
-    if model is not None and model.manifest.class_names:
+    if model is not None and model.manifest.class_names and plain_manifest_id(task.terms) != NO_BLOB:
         return list(model.manifest.class_names)
     return [] if task.terms is None else list(task.terms.class_names)
 

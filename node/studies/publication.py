@@ -29,6 +29,7 @@ from bflnode.node.privacy.disclosure.on_chain import chain_notice
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.state.unconfirmed import IsAttempt
 from bflnode.node.task_profile import profile_of
+from bflnode.node.tasks._input_records import record_notes
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.recipe_task import RecipeSite
 from bflnode.node.tasks.task_file import Order
@@ -180,8 +181,9 @@ class Request:
         for note in own.notes:
             self.report(note)
         record = own.recording(self.home, repetition.record_attempt)
+        shown = (*order.warnings, *record_notes(order.model.manifest, order.body.terms))
         for note in plan["notes"]:
-            if note.startswith("Warning") or note in order.warnings:
+            if note.startswith("Warning") or note in shown:
                 self.report(note)
         for line in chain_notice(plan["on_chain"]):
             self.report(line)
@@ -219,9 +221,10 @@ class Request:
             settings = Order.model_validate({**self.settings, **self.resolved})
         except ValidationError as error:
             raise SettingsError(": ".join(filter(None, first_fault(error)))) from None
+        dataset = self.call.data if self.call is not None else ""
         site = self.recipe_site if settings.needs_code_approval else None
         with translated(SettingsError):
-            order = draft_task(self.home, settings, Path(), site=site, notify=self.report)
+            order = draft_task(self.home, settings, Path(), site=site, notify=self.report, dataset=dataset)
         if self.is_named:
             return order
         digest = hashlib.sha256(self._identity(order).encode()).hexdigest()

@@ -23,6 +23,7 @@ from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictio
 from bflnode.node.operations.waiting import ignore
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import Reader, open_reader
+from bflnode.node.tasks._input_records import plain_manifest
 from bflnode.node.tasks.initial_model import default_model, initial_network
 from bflnode.node.tasks.publish import Draft, complete_architecture
 from bflnode.node.tasks.recipe_task import NEEDS_EIGHTH_EDITION, RecipeSite
@@ -95,7 +96,8 @@ class TrainingRequest(Request):
     def _identity(self, order: Draft) -> str:
         """The settings and the task's files, without the defaults that change as members join."""
         settings = {key: value for key, value in self.settings.items() if key not in _INPUT_KEYS}
-        return name_identity(settings, order.body.specification, order.manifest, order.schema)
+        manifest = plain_manifest(order.model.manifest, order.body.terms)  # a chain's upgrade must not change the name
+        return name_identity(settings, order.body.specification, manifest, order.schema)
 
     def _difference(self, found: Task, order: Draft) -> str:
         return self._repetition(order).settings_warning(found)

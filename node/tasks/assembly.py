@@ -14,9 +14,11 @@ from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, Terms, update_bytes
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
 from bflnode.node.task_profile import has_loop_module, recipe_training
 
+from ._input_records import without_record
 from .builder import (
     OrderError,
     Spelling,
@@ -185,6 +187,8 @@ def task_inputs(
     plan = b"" if (planned := plan_of(settings)) is None else planned.to_bytes()
     contents = tuple(filter(None, (initial, probe, sealed, schema, plan, manifest)))
     ids = {b"": NO_BLOB} | {content: manifest_of([content]).id for content in contents}
+    recipe = model.manifest.recipe
+    plain = TaskManifest(recipe=without_record(recipe)).to_bytes() if recipe and recipe.inputs else b""
     return TaskInputs(
         model.id,
         model.classes,
@@ -198,6 +202,7 @@ def task_inputs(
         key=key,
         recipe_training=recipe_training(model.manifest.recipe),
         has_loop_module=has_loop_module(model.manifest.recipe),
+        plain_manifest=manifest_of([plain]).id if plain else None,
         compressed_bytes=0 if settings.compression == "none" else compressed_format(model).size_bytes,
         files=tuple((ids[content], content) for content in contents),
     )
@@ -227,6 +232,7 @@ def assemble(settings: TaskSettings, inputs: TaskInputs, venue: Venue) -> tuple[
 def _terms(settings: TaskSettings, inputs: TaskInputs, venue: Venue, specification: TaskSpecification) -> Terms | None:
     terms = build_terms(settings, inputs.key, inputs.schema, inputs.manifest)
     terms = replace(terms, recipe_training=inputs.recipe_training, has_loop_module=inputs.has_loop_module)
+    terms = replace(terms, plain_manifest=inputs.plain_manifest)
     if terms != BFLN_TERMS:
         terms = replace(terms, compressed_bytes=inputs.compressed_bytes, **venue.valuation_deadlines)
     elif venue.omits_default_terms:

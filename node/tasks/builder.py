@@ -117,6 +117,7 @@ class TaskInputs:
     plan: BlobId = NO_BLOB
     recipe_training: RecipeTraining = RecipeTraining.LOOP
     has_loop_module: bool = False
+    plain_manifest: BlobId | None = None
 
 
 PLAN_SETTINGS = "an analysis plan (formula, subset, outcome or analyses)"

@@ -19,6 +19,7 @@ from bflnode.node.formatting import duration
 from bflnode.node.privacy.guarantee import MODEL_RISK, SITE_FIGURES, epsilon_asked, has_exact_sums
 from bflnode.node.task_profile import method_label
 
+from ._input_records import record_notes
 from .builder import noise_warning
 from .policy import costs_against
 from .task_file import MILLI
@@ -178,8 +179,9 @@ def task_notes(specification: TaskSpecification, terms: Terms | None, manifest: 
         yield from _class_means_notes(terms.sums.shares_noise)
     else:
         yield from _noise_notes(specification, terms, manifest)
-    if terms and terms.epsilon_milli and manifest.class_names:
+    if terms and terms.epsilon_milli and manifest.class_names and terms.plain_manifest != NO_BLOB:
         yield "The class names are public, outside the privacy guarantee: do not derive them from private records."
+    yield from record_notes(manifest, terms)
     has_samples = {specification.probe_set, specification.validation_set} != {NO_BLOB}
     if manifest.preprocessing.encoder is not None and has_samples:
         yield (

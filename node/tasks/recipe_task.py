@@ -35,6 +35,7 @@ from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, read_data
 from bflnode.node.data.recipes import RecipeStore
 
+from ._input_records import with_found_inputs, without_record
 from .builder import OrderError
 from .declared import AGGREGATION_KEYS
 from .selection_settings import CLASS_METRICS
@@ -93,7 +94,8 @@ def described_start(settings: TaskSettings, folder: Path) -> tuple[RecipeSpec, b
     weights, spec = _read_initial(path)
     if spec is None or spec.digest != digest:
         return None
-    return replace(spec, settings=values), _checked(weights, spec, path)
+    described = spec if values == spec.settings else without_record(spec)  # a setting may change the transform
+    return replace(described, settings=values), _checked(weights, spec, path)
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +147,8 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
         is_unknown = bool(is_hash or is_flower(code)) and not any(map(settings.is_given, AGGREGATION_KEYS))
         is_unknown = is_unknown and described[0].module is None and not settings.evaluate  # which aggregates nothing
         declaration = Declaration(notes=(_NOT_RUN,) * is_unknown + (_UNCHECKED,) * has_other_settings)
-        return RecipeStart(*described, declaration, () if is_hash else _try_described(settings, code, site, *described))
+        spec, untried = (described[0], ()) if is_hash else _try_described(settings, code, site, *described)
+        return RecipeStart(spec, described[1], declaration, untried)
     if is_hash:
         raise OrderError("recipe is a hash, and initial is not a model of that recipe: name the recipe's folder")
     with recipe_errors():
@@ -164,6 +167,8 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
                 spec, learner = named, recipe_learner(installation, named)
             declaration = declare(installation, config, data)
             untried = _try_training(settings, learner, tensors, replace(site, data=data))
+            spec, unrecorded = _recorded(settings, spec, installation, data)
+            untried += unrecorded
             declaration = replace(declaration, notes=logged_warnings(installation))
     if spec.module is not None:
         _check_metric(settings.select, defined_names(code), has_classes=bool(spec.module.classes or spec.module.scores))
@@ -217,17 +222,31 @@ def _try_training(
 
 def _try_described(
     settings: TaskSettings, code: Path, site: RecipeSite, spec: RecipeSpec, weights: bytes
-) -> tuple[str, ...]:
-    """The trial of a task that continues from a model file. Without readable samples, the recipe still does not run."""
+) -> tuple[RecipeSpec, tuple[str, ...]]:
+    """The trial of a task that continues from a model file, which renews the input record.
+
+    Without readable samples, the recipe still does not run.
+    """
     if (
         site.data is None
         or (site.data.is_dir() and takes_imported_data(code))
-        or not _needs_trial(settings, spec, site)
+        or settings.evaluate
+        or not (spec.module or spec.loop)
     ):
-        return ()
+        return spec, ()
     with recipe_errors(), _installed(code, site, spec.settings) as installation:
         untried = _try_training(settings, recipe_learner(installation, spec), parse(weights, spec.table), site)
-        return (*(f"Warning: {text}." for text in logged_alerts(Path(installation.log))), *untried)
+        spec, unrecorded = _recorded(settings, spec, installation, site.data)
+        return spec, (*(f"Warning: {text}." for text in logged_alerts(Path(installation.log))), *untried, *unrecorded)
+
+
+def _recorded(
+    settings: TaskSettings, spec: RecipeSpec, installation: Installation, data: Path | None
+) -> tuple[RecipeSpec, tuple[str, ...]]:
+    if data is None:
+        return spec, ()
+    config = RecipeConfig(**settings.training.model_dump(), rounds=settings.rounds, seed=settings.seed)
+    return with_found_inputs(spec, recipe_learner(installation, spec), data, config)
 
 
 def takes_imported_data(code: Path) -> bool:
@@ -344,6 +363,7 @@ def for_edition(spec: RecipeSpec, rules: Rules) -> RecipeSpec:
     Raises:
         OrderError: nodes of that version could not run the recipe.
     """
+    spec = spec if rules.has_input_records else without_record(spec)
     if spec.loop is None or rules.has_third_training_version:
         return spec
     if rules.has_second_training_version:

@@ -23,6 +23,7 @@ from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.models.task_model import TaskModel, task_model
+from bflnode.fl.recipes._input_call import find_inputs
 from bflnode.fl.recipes._output import error_lines
 from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, RecipeLearner, recipe_learner
@@ -412,7 +413,19 @@ class ExternalLearner:
             post_metrics=tuple(post.items()),
             training_metrics=tuple(training.items()),
             warnings=logged_alerts(Path(self.run.installation.log)),
+            input_record=self._input_record(data, config),
         )
+
+    def _input_record(self, data: Path, config: RecipeConfig) -> str:
+        """Asked for after training, which it therefore cannot affect or fail."""
+        if not self.run.records_inputs:
+            return ""
+        try:
+            record = find_inputs(self._learner, data, config).record
+        except RecipeError as error:
+            _log.warning("this site's inputs are not recorded, so its models follow the task's record: %s", error)
+            return ""
+        return "" if record is None else record.to_text()
 
     def _training_config(self, job: TrainJob | PersonalJob, threads: int) -> RecipeConfig:
         if _is_private(job):
@@ -542,6 +555,7 @@ class ModuleLearner(ExternalLearner):
             warnings=logged_alerts(Path(self.run.installation.log)),
             needs_personal_job=files is not None and has_classes,
             generators=found.generators,
+            input_record=self._input_record(Path(job.shard_path), config),
             steps=counter.steps,
         )
 

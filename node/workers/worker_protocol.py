@@ -116,6 +116,8 @@ class RecipeRun:
     """The id of the task with which the recipe's process ends."""
     batch_size: int = 32
     loader_workers: int = 0
+    records_inputs: bool = False
+    """Whether a training job also finds the site's input record."""
 
     def site_config(self, device: str, threads: int) -> RecipeConfig:
         """The settings of a call on the site's own data."""
@@ -215,6 +217,7 @@ class TrainResult:
         generators: the states of a recipe's global random generators after such a training. Empty unless the job
             `is_repeatable`: a secret state must not leave the recipe's process.
         steps: the optimiser steps of the training; 0 with noise, and for a recipe's own loop.
+        input_record: the text of the site's `InputRecord`, if the recipe's run has asked for it and found one.
     """
 
     received_accuracy: float
@@ -231,6 +234,7 @@ class TrainResult:
     needs_personal_job: bool = False
     generators: str = field(default="", repr=False)
     steps: int = 0
+    input_record: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -113,6 +113,10 @@ class ModuleRecipe:
         """Pass a warning to the node's log and status."""
         alert(text)
 
+    def _given_samples(self, split: str) -> Any:
+        """The result of `load_data` for a split that `data` has loaded."""
+        return self._splits[split].samples
+
     def _build(self, request: dict[str, Any], path: Path | None, config: Config) -> None:
         """The model follows the task's description. Without a task, a trial makes one.
 

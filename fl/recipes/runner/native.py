@@ -256,11 +256,14 @@ class NativeRecipe:
             raise Failure(Fault.INTERFACE, "build_model must return a torch.nn.Module, or get_weights a dict.")
         return weights
 
-    def _load(self, tensors: OwnedArrays, config: Config, *, is_training: bool) -> None:
+    def _require_model(self, config: Config) -> None:
         if self._model is None:
             self._build_at_site(config)
             self._local = LocalTensors(self._model, self._weights(), config.state)
             self._local.restore()
+
+    def _load(self, tensors: OwnedArrays, config: Config, *, is_training: bool) -> None:
+        self._require_model(config)
         if self.is_verified and self._base and (expected := (self.task_module or {}).get("frozen")):
             require_same_precision(self._base, expected)
         if self._is_module:
@@ -337,6 +340,24 @@ class NativeSite:
     def evaluate(self, tensors: Arrays, config: Config, limit: int) -> dict[str, float]:
         """See `LoopSite`."""
         return self.recipe.evaluate(dict(tensors), self._data, self.config, shown=config, limit=limit)
+
+    def _count(self) -> int | None:
+        """The number of training samples; None for a stream."""
+        samples = self.samples("train")
+        with suppress(TypeError):
+            return sample_count(samples)
+        return None
+
+    def _held_model(self) -> Any:
+        """The recipe's module in evaluation mode, with the weights that it has."""
+        self.recipe._require_model(self.config)
+        return self.recipe._model.to(self.config.device).eval()
+
+    @contextmanager
+    def _test_samples(self, limit: int) -> Iterator[Any]:
+        """At most `limit` test samples, or all for 0. Their random generators are restored afterwards."""
+        with self.recipe._split(self._data, "test", self.config).evaluation() as samples:
+            yield _limited(samples, limit)
 
     @property
     def _data(self) -> Path:

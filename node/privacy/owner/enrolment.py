@@ -17,6 +17,7 @@ from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.recipes.learner import with_module
 from bflnode.fl.tables.views.derivation import NotOfferedError
 from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.data._plain_manifest import plain_manifest_id
 from bflnode.node.data.datasets import data_commitment, summary, uniform_histogram
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.formatting import short
@@ -67,7 +68,7 @@ def usable_datasets(
     """The datasets that fit a task and whose policy and budget allow it; raises with the reasons if there is none."""
     found = candidates(gate, context, task, consent, named=named)
     usable = [name for name, reason in found.items() if not reason]
-    if not found and manifest_id(task.terms) != NO_BLOB:
+    if not found and plain_manifest_id(task.terms) != NO_BLOB:
         raise DatasetError(missing_dataset_text(gate.store.home, task))
     if not usable:
         try:

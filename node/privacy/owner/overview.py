@@ -5,7 +5,7 @@ from contextlib import suppress
 from math import floor
 
 from bflnode.consensus.chain._dropped import is_dropped
-from bflnode.consensus.chain.terms import NO_BLOB, manifest_id, selection_of
+from bflnode.consensus.chain.terms import NO_BLOB, selection_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.economy.payment import net_round_pay
 from bflnode.fl.data.samples import DatasetError
@@ -13,6 +13,7 @@ from bflnode.fl.dp.accounting import delta_for, epsilon_at, right_picks
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api import chain_types
 from bflnode.node.config.home import HomeError
+from bflnode.node.data._plain_manifest import plain_manifest_id
 from bflnode.node.privacy.accounting.budget import balance, last_registration, shared_cost, tasks_without_noise
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import load_former_use, needs_new_approval
@@ -96,7 +97,7 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
         return []
     pending = []
     for task in context.open_tasks:
-        decision, has_manifest = gate.ledger.decision(task.key), manifest_id(task.terms) != NO_BLOB
+        decision, has_manifest = gate.ledger.decision(task.key), plain_manifest_id(task.terms) != NO_BLOB
         profile = task.profile
         is_manual = not context.is_automatic or needs_new_approval(gate.store, task)
         needs_decision = decision is None and (is_manual or _has_filters(gate, task))

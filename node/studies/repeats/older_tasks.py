@@ -32,6 +32,7 @@ from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.fl.tensors.sketch import is_same_fingerprint
 from bflnode.node.api.learning_types import Task
 from bflnode.node.config.home import Home
+from bflnode.node.data._plain_manifest import plain_manifest_id
 from bflnode.node.studies.errors import SettingsError
 from bflnode.node.studies.recipe_source import write_recipe
 from bflnode.node.studies.recipe_values import COPIES_AMP_STATE
@@ -180,7 +181,7 @@ class OlderTasks:
             return self._has_same_schema(terms)
         own = self._draft.body.terms
         has_same_shape = specification.architecture.partition("/")[2] == wanted.architecture.partition("/")[2]
-        has_same_files = (terms.manifest, terms.schema) == (own.manifest, own.schema)
+        has_same_files = (plain_manifest_id(terms), terms.schema) == (plain_manifest_id(own), own.schema)
         return has_same_shape and has_same_files and terms.class_names == own.class_names
 
     def _involves_code(self, specification: TaskSpecification) -> bool:

@@ -20,7 +20,7 @@ class FoundInputs:
     """The result of `find_inputs`.
 
     Attributes:
-        record: None if the recipe has no torch module or cannot read the data, or an earlier version has stored it.
+        record: None if the recipe has no torch module or fails on the data, or an earlier version has stored it.
         samples: the number of training samples that `load_data` gives, for a public record; otherwise None.
         has_probabilities: for a public record of an own loop, whether `forward` returns probabilities.
     """

@@ -42,10 +42,7 @@ def record_module(site: Any, _: Tensors, *, loads_data: bool, is_public: bool) -
 
     For a record that `is_public`, the response has the number of training samples that `load_data` gives.
     """
-    try:
-        data, response = site.data("test"), _counted(len(site.data("train")) if is_public and loads_data else None)
-    except Exception:  # noqa: BLE001 - a requester's dataset need not be one that the recipe reads
-        return {}, {}
+    data, response = site.data("test"), _counted(len(site.data("train")) if is_public and loads_data else None)
     record = _given_record(site._given_samples("test")) if loads_data else _stored_record(site.path)
     if record is None:
         return {}, {}
@@ -73,11 +70,8 @@ def record_module(site: Any, _: Tensors, *, loads_data: bool, is_public: bool) -
 
 def record_loop(site: Any, _: Tensors, *, loads_data: bool, is_public: bool) -> Response:
     """Likewise for a recipe with its own `train`; `site` is its `NativeSite`. Also finds `has_probabilities`."""
-    try:
-        site.samples("test")
-        response = _counted(site._count() if is_public and loads_data else None)
-    except Exception:  # noqa: BLE001 - a requester's dataset need not be one that the recipe reads
-        return {}, {}
+    site.samples("test")
+    response = _counted(site._count() if is_public and loads_data else None)
     model, call, leaves, limit = site._held_model(), None, list[torch.Tensor](), 0
     with site._test_samples(0) as samples:
         record = _given_record(samples) if loads_data else _stored_record(site.path)

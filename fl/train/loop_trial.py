@@ -57,8 +57,30 @@ def try_round(site: LoopSite, tensors: Tensors) -> tuple[dict[str, Any], Tensors
     with suppress(Exception):  # a loop may need all of its samples; the next call then reports any real failure
         report = _round(site, tensors, config, max(TRIAL_SAMPLES, 2 * site.config.batch_size))
     if not report.get("has_changed"):
-        report = _round(site, tensors, config, 0)
+        try:
+            report = _round(site, tensors, config, 0)
+        except RuntimeError:
+            _refuse_other_channels(site, tensors)
+            raise
     return report | {"used_fields": sorted(used_fields)}, {}
+
+
+def _refuse_other_channels(site: LoopSite, tensors: Tensors) -> None:
+    """Name the remedy if the model itself fails on grey images and takes RGB ones, or the reverse."""
+    import torch
+
+    from bflnode.fl.models._input_failures import refuse_other_channels
+
+    samples, model = site.samples("train"), site.model(tensors)
+    try:
+        images = getattr(samples, "dataset", samples)[0][0][None].to(site.config.device)
+    except (TypeError, LookupError, AttributeError, NotImplementedError):  # the samples are no pairs of tensors
+        return
+    with torch.no_grad():
+        try:
+            model(images)
+        except (RuntimeError, TypeError, ValueError):
+            refuse_other_channels(model, images, has_head=False)
 
 
 def _round(site: LoopSite, tensors: Tensors, config: Any, limit: int) -> dict[str, Any]:

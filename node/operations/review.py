@@ -29,6 +29,7 @@ from bflnode.node.queries.reader import Reader
 from bflnode.node.state.decision_file import MORE_TOKENS
 from bflnode.node.state.unconfirmed import IsAttempt, unconfirmed_payments
 from bflnode.node.task_profile import profile_of, training_text
+from bflnode.node.tasks._input_records import missing_record_notes
 from bflnode.node.tasks.builder import unsupported_setting
 from bflnode.node.tasks.conflicts import missing_rule
 from bflnode.node.tasks.notes import participation_notes, publishing_notes, selection_notes, task_notes, visibility_text
@@ -144,6 +145,7 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
         if any(ANALYSIS_KINDS[one.kind].is_regression and one.site_effects == "fixed" for one in planned.analyses):
             yield "By default, a regression gives each site its own intercept or baseline hazard (`site_effects`)."
     yield from task_notes(specification, terms, manifest)
+    yield from missing_record_notes(manifest, rules_of(reader.edition()["edition"]))
     yield from participation_notes(manifest)
     yield from publishing_notes(specification, terms)
     yield from training_notes(order, rules_of(reader.edition()["edition"]))

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
+from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.terms import Terms
 from bflnode.fl.data._dataset_inputs import with_scaling, without_statistics
 from bflnode.fl.data._input_record import ARRAYS, PREPARED, InputRecord
@@ -19,18 +20,16 @@ MIN_PERSONS = 10
 """A mean of fewer persons' samples says too much about each."""
 
 _NOT_RECORDED = (
-    "Warning: the recipe's inputs could not be recorded here, so saved global models will not repeat its transform. "
-    "Apply the transform yourself when you predict, or check the recipe with `bflnode recipe check`."
+    "The task records no transform, so saved global models will need tensors that you have prepared. To record one, "
+    "publish with data whose test split load_data can read (--recipe-data, or `data` in Python)."
 )
 
 
-def with_found_inputs(
-    spec: RecipeSpec, learner: RecipeLearner, data: Path, config: RecipeConfig
-) -> tuple[RecipeSpec, tuple[str, ...]]:
-    """A description with the record of the requester's data, if the recipe can read that, and any warning."""
-    module = spec.module or spec.loop
-    if module is None:
-        return spec, ()
+def with_found_inputs(learner: RecipeLearner, data: Path, config: RecipeConfig) -> RecipeSpec:
+    """The learner's description with the record of the requester's data, if the recipe can read that."""
+    spec = learner.spec
+    if (module := spec.module or spec.loop) is None:
+        return spec
     config = replace(config, timeout_s=TIME_LIMIT_S, device="cpu")
     try:
         if spec.module is not None:
@@ -38,14 +37,14 @@ def with_found_inputs(
         else:
             with trial_device(learner.installation) as device:  # its `evaluate` may need a GPU
                 found = find_inputs(learner, data, replace(config, device=device), is_public=True)
-    except RecipeError:
-        return spec, (_NOT_RECORDED,)
+    except RecipeError:  # a limit of this machine
+        return spec
     if (record := found.record) is None:
-        return spec, ()
+        return spec
     if (found.samples or 0 if module.loads_data else summary(data).units) < MIN_PERSONS:
         record = _without_mean(record)
     loop = spec.loop and replace(spec.loop, has_probabilities=found.has_probabilities and bool(spec.loop.scores))
-    return replace(spec, inputs=record, loop=loop), ()
+    return replace(spec, inputs=record, loop=loop)
 
 
 def built_in_record(dataset: Path) -> InputRecord | None:
@@ -82,6 +81,13 @@ def plain_manifest(manifest: TaskManifest, terms: Terms) -> bytes:
         return TaskManifest(recipe=without_record(manifest.recipe)).to_bytes()
     is_needed = any(terms.manifest if terms.plain_manifest is None else terms.plain_manifest)
     return replace(manifest, inputs=None).to_bytes() if is_needed else b""
+
+
+def missing_record_notes(manifest: TaskManifest, rules: Rules) -> Iterator[str]:
+    """For a task's plan: that the transform of a recipe's `load_data` could have been recorded."""
+    module = manifest.module or manifest.loop
+    if rules.has_input_records and module is not None and module.loads_data and manifest.inputs is None:
+        yield _NOT_RECORDED
 
 
 def record_notes(manifest: TaskManifest, terms: Terms | None) -> Iterator[str]:

@@ -167,8 +167,7 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
                 spec, learner = named, recipe_learner(installation, named)
             declaration = declare(installation, config, data)
             untried = _try_training(settings, learner, tensors, replace(site, data=data))
-            spec, unrecorded = _recorded(settings, spec, installation, data)
-            untried += unrecorded
+            spec = _recorded(settings, spec, installation, data)
             declaration = replace(declaration, notes=logged_warnings(installation))
     if spec.module is not None:
         _check_metric(settings.select, defined_names(code), has_classes=bool(spec.module.classes or spec.module.scores))
@@ -236,17 +235,15 @@ def _try_described(
         return spec, ()
     with recipe_errors(), _installed(code, site, spec.settings) as installation:
         untried = _try_training(settings, recipe_learner(installation, spec), parse(weights, spec.table), site)
-        spec, unrecorded = _recorded(settings, spec, installation, site.data)
-        return spec, (*(f"Warning: {text}." for text in logged_alerts(Path(installation.log))), *untried, *unrecorded)
+        spec = _recorded(settings, spec, installation, site.data)
+        return spec, (*(f"Warning: {text}." for text in logged_alerts(Path(installation.log))), *untried)
 
 
-def _recorded(
-    settings: TaskSettings, spec: RecipeSpec, installation: Installation, data: Path | None
-) -> tuple[RecipeSpec, tuple[str, ...]]:
+def _recorded(settings: TaskSettings, spec: RecipeSpec, installation: Installation, data: Path | None) -> RecipeSpec:
     if data is None:
-        return spec, ()
+        return spec
     config = RecipeConfig(**settings.training.model_dump(), rounds=settings.rounds, seed=settings.seed)
-    return with_found_inputs(spec, recipe_learner(installation, spec), data, config)
+    return with_found_inputs(recipe_learner(installation, spec), data, config)
 
 
 def takes_imported_data(code: Path) -> bool:

@@ -22,6 +22,8 @@ from bflnode.consensus.lightclient import verifier as light
 from bflnode.consensus.store import archive, membership, snapshot, state_proof, tables
 from bflnode.consensus.store import task_tables as economy_tables
 from bflnode.consensus.store.tree import Cell, Table
+from bflnode.fl.data._input_record import ImageTransform, InputRecord
+from bflnode.fl.data.manifest import TaskManifest
 from bflnode.node.p2p import messages
 from bflnode.node.p2p.notices import NOTICE
 from bflnode.node.p2p.transport import streams
@@ -250,6 +252,16 @@ def test_the_example_of_the_encoding_is_right() -> None:
     value = (1, -1, 128, 300, -200, True, b"\x00\xff", "id", (), (b"",))
     [shown] = re.findall(r"^= ([0-9a-f ]+)$", PAGE, flags=re.MULTILINE)
     assert encode(value).hex() == shown.replace(" ", "")
+
+
+def test_the_manifest_with_an_input_record_is_right() -> None:
+    steps = ImageTransform(resize=(8,), mean=(0.25,), std=(0.5,))
+    record = InputRecord(kind="transform", dtype="float32", shape=(3, 8, 8), transform=steps)
+    section = PAGE.split("#### Input records")[1].split("\n### ")[0]
+    [shown] = re.findall(r"^\{.*\}$", section, flags=re.MULTILINE)
+    assert TaskManifest.from_bytes(shown.encode()) == TaskManifest(class_names=("a", "b"), inputs=record)
+    assert f"`{manifest_of([shown.encode()]).id.hex()}`" in section
+    assert [one.name for one in (*fields(record), *fields(steps)) if f"`{one.name}`" not in section] == []
 
 
 def test_the_examples_are_right() -> None:

@@ -72,7 +72,8 @@ def main(idle_s: float) -> None:
             return
         faulthandler.register(signal.SIGUSR1, chain=True)  # the supervisor's signal: show where the recipe hangs
         try:
-            response = _answer(request, tensors, channel.send_steps if request.get("reports_steps") else None)
+            answer = _answer_or_nothing if request["action"] == "record_inputs" else _answer
+            response = answer(request, tensors, channel.send_steps if request.get("reports_steps") else None)
         except Failure as failure:
             print(failure, file=sys.stderr)
             response = {"fault": failure.fault.name}, {}
@@ -115,6 +116,17 @@ def _answer(
     if request.get("function"):
         raise Failure(Fault.INTERFACE, _NEEDS_MODULE)
     return _adapter_answer(adapter, request, tensors)
+
+
+def _answer_or_nothing(
+    request: dict[str, Any], tensors: OwnedArrays, on_steps: OnSteps | None
+) -> tuple[dict[str, Any], Arrays]:
+    """A fault would end this process, and with it any state that the recipe keeps in memory between rounds."""
+    try:
+        return _answer(request, tensors, on_steps)
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - the recipe may raise anything
+        print(f"The inputs are not recorded: {error!r}", file=sys.stderr)
+        return {}, {}
 
 
 def _native_answer(

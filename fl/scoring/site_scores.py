@@ -28,6 +28,7 @@ class Assessment:
         log_losses: a classifier's, one per sample.
         hits: whether a classifier predicted each sample correctly.
         binary_labels: each sample's label, if the model has two classes.
+        class_counts: for each label of a classifier, its test samples and the correct predictions among them.
     """
 
     metrics: Metrics
@@ -39,6 +40,7 @@ class Assessment:
     log_losses: NDArray[np.float64] | None = None
     hits: NDArray[np.bool_] | None = None
     binary_labels: Labels | None = None
+    class_counts: tuple[tuple[int, int], ...] = ()
 
     @property
     def measured(self) -> Measured:
@@ -66,7 +68,9 @@ class Assessment:
         tested = frozenset(np.unique(labels).tolist())
         losses, hits = log_losses(logits, labels), logits.argmax(axis=1) == labels
         binary = labels if logits.shape[1] == 2 else None
-        return cls(metrics, len(labels), Errors.of(logits, labels), units, is_useless, tested, losses, hits, binary)
+        samples, correct = (np.bincount(own, minlength=logits.shape[1]).tolist() for own in (labels, labels[hits]))
+        errors, counts = Errors.of(logits, labels), tuple(zip(samples, correct, strict=True))
+        return cls(metrics, len(labels), errors, units, is_useless, tested, losses, hits, binary, counts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +83,8 @@ class ModelMetrics:
     class_rates: str | None
     metrics: tuple[tuple[str, float], ...]
     samples: int
+    class_counts: tuple[tuple[int, int], ...] = ()
+    """As in `Assessment`; empty in the scores of releases before 0.10."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +106,8 @@ class SiteScores:
     """None without a local-only model, and in the scores of releases before 0.8."""
     is_boosted: bool = False
     """The local-only model is gradient boosting."""
+    global_verdict: Verdict | None = None
+    """The same test of the global model, if `verdict` is about another one. None in releases before 0.10."""
 
 
 def absent_labels(counts: Sequence[int]) -> tuple[int, ...]:

@@ -45,10 +45,16 @@ def absence_groups(attendance: Attendance | None) -> dict[str, list[str]]:
     return {phrase: accounts for phrase, accounts in groups.items() if accounts}
 
 
-def start_text(expected: int, fewest: int, members: int, registration_ms: int) -> str:
-    """A sentence on the number of members that a task waits for; `members` is 0 if it is unknown."""
+def start_text(expected: int, fewest: int, members: int, registration_ms: int, registered: int = 0) -> str:
+    """A sentence on the number of sites that a task still waits for; `members` is 0 if it is unknown."""
+    if registered >= expected > 0:
+        return "Enough sites have registered."
     network = f"{members} member{'s' * (members != 1)}"
     awaited = f"{expected} of {network}" if expected <= members else f"{expected} sites"
+    if registered:
+        missing = expected - registered
+        awaited = f"{missing} more site{'s' * (missing > 1)}: {registered} of {expected} "
+        awaited += f"{'have' if registered > 1 else 'has'} registered"
     if 0 < members < expected:
         awaited += f" (the network has {network})"
     later = f"; after {duration(registration_ms)} it starts with {fewest}" if fewest < expected else ""

@@ -6,6 +6,7 @@ from typing import Literal
 
 from bflnode.node.formatting import percent
 
+from ._verdict_headline import round_text, verdict_headline
 from .learning_types import BestAlone, Comparison, JournalEntry, Score
 from .named_metrics import format_metric, has_custom_metrics, metric_names, stage_metrics, stage_values
 from .site_model_types import Verdict
@@ -120,16 +121,11 @@ def is_withheld(found: Verdict | None) -> bool:
     return found is not None and found["obstacle"] == "repeated rows"
 
 
-def verdict_text(found: Verdict, site: str = "This site") -> str:
-    """A verdict with its evidence. One that is not final names its round."""
-    headline = {
-        "better": "Federated learning is better",
-        "worse": f"{site} does better alone",
-        "cannot tell": "Cannot tell which is better" if found["obstacle"] else "No clear difference",
-    }[found["outcome"]]
-    headline = "No verdict" if is_withheld(found) else headline
+def verdict_text(found: Verdict, site: str = "This site", *, has_headline: bool = True) -> str:
+    """A verdict with its evidence, or only the evidence. One that is not final names its round."""
     federated, alone = _values(found)
-    text = f"{headline}{_when(found)}: the {found['model']} model has {federated}, the local-only model {alone}"
+    start = f"{verdict_headline(found, site)}: the" if has_headline else "The"
+    text = f"{start} {found['model']} model has {federated}, the local-only model {alone}"
     if samples := found["samples"]:
         text += f", on {samples} {'rows with cross-validation' if found['is_cross_validated'] else 'test samples'}"
     if (margin := found["margin"]) is None or found["obstacle"]:
@@ -159,19 +155,21 @@ def brief_verdict(found: Verdict) -> str:
 
 def verdict_label(found: Verdict) -> str:
     """Such as `better`, or `cannot tell after round 3`."""
-    return "no verdict (repeated rows)" if is_withheld(found) else f"{found['outcome']}{_when(found)}"
+    return "no verdict (repeated rows)" if is_withheld(found) else f"{found['outcome']}{round_text(found)}"
 
 
-def lead_text(found: Verdict) -> str:
-    """The federated model's lead with its interval, such as `+13.8 ± 7.0 points` or `-0.021 ± 0.013 in loss`."""
+def lead_text(found: Verdict, *, as_change: bool = False) -> str:
+    """The federated model's lead with its interval, such as `+13.8 ± 7.0 points` or `-0.021 ± 0.013 in loss`.
+
+    With `as_change`, the latter is `0.021 ± 0.013 higher loss`, which needs no explanation of the sign.
+    """
     interval = "" if found["margin"] is None or found["obstacle"] else f" ± {_amount(found, found['margin'])}"
+    if as_change and found["metric"] != "accuracy":
+        direction = "higher" if found["difference"] < 0 else "lower"
+        return f"{_amount(found, abs(found['difference']))}{interval} {direction} {found['metric']}"
     return (
         f"{'-' if found['difference'] < 0 else '+'}{_amount(found, abs(found['difference']))}{interval}{_unit(found)}"
     )
-
-
-def _when(found: Verdict) -> str:
-    return "" if found.get("is_final") or found["round"] is None else f" after round {found['round']}"
 
 
 def _values(found: Verdict) -> tuple[str, str]:

@@ -662,6 +662,8 @@ class Reward(TypedDict):
     explanation: list[str]
     contribution_summary: NotRequired[str | None]
     """The sentence of `explanation` that summarises `worth`; None if the task does not pay by contribution."""
+    derivation: NotRequired[list[str]]
+    """The same payout in the symbols of the BFLN paper; empty unless its formula has paid the client."""
     gross: NotRequired[int]
     fee: NotRequired[int]
     aggregator_income: NotRequired[int]

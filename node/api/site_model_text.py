@@ -155,13 +155,13 @@ def baseline_text(site: SiteModels) -> str:
     return f"The local-only baseline has {left} round{'s' * (left > 1)} left to train, while the node runs."
 
 
-def against_alone_text(site: SiteModels) -> str:
+def against_alone_text(site: SiteModels, *, has_headline: bool = True) -> str:
     """The site's verdict with the limits of its baseline, or the reason why it has no baseline."""
     if reason := site.get("no_baseline_reason"):
         return f"No comparison with training alone: {reason}."
     if not (result := site.get("verdict")):
         return ""
-    text = verdict_text(result)
+    text = verdict_text(result, has_headline=has_headline)
     rounds = {one["kind"]: one.get("round") for one in site["scores"]}
     reached, last = rounds.get(LOCAL_ONLY), rounds.get(result["model"])
     if reached and last and reached < last:

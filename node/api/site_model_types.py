@@ -44,6 +44,10 @@ class ModelScore(AppliedModel):
     """0 if a recipe does not tell."""
     command: str
     """The command that gives exactly this model."""
+    class_samples: NotRequired[dict[str, int]]
+    """A classifier's test samples by class name, without the classes that have none."""
+    class_correct: NotRequired[dict[str, int]]
+    """With `class_samples`: the correct predictions among them. The quotient is a class's recall."""
 
 
 class Verdict(TypedDict):
@@ -129,6 +133,8 @@ class SiteModels(TypedDict):
     """Sentences about the scores; with `is_uninformative`, the first says so."""
     label_warning: NotRequired[str]
     """The one of `warnings` that has the label check's finding. It concerns all of the site's models."""
+    image_advice: NotRequired[str]
+    """With `label_warning`, for a dataset of images: the cause to look for if the labels are right, as a clause."""
     dataset: NotRequired[str]
     """The name of the task's dataset; empty if there is none, or if this home does not know it."""
     dataset_choice: NotRequired[ChoiceFacts]
@@ -155,6 +161,8 @@ class SiteModels(TypedDict):
     """With the status `scored`: why the task has no local-only model, as a clause with any remedy."""
     verdict: NotRequired[Verdict | None]
     """None without a baseline, a metric whose direction is known, or a trustworthy test split."""
+    global_verdict: NotRequired[Verdict]
+    """With a final `verdict` that is not withheld: the same test of the global model, which decides nothing."""
     against_alone: NotRequired[AgainstAlone | None]
     """With the status `scored`; None without a `verdict`."""
     next_step: NotRequired[NextStep | None]

@@ -9,10 +9,19 @@ from typing import Any
 from markupsafe import Markup, escape
 
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.node.api.comparison_text import is_withheld, lead_text, score_and_baseline, verdict_label
+from bflnode.node.api.comparison_text import (
+    METRICS,
+    baseline,
+    is_withheld,
+    lead_text,
+    main_metrics,
+    score_and_baseline,
+    verdict_label,
+)
 from bflnode.node.api.comparison_text import score as score
 from bflnode.node.api.comparison_text import worth as worth
 from bflnode.node.api.learning_types import OPEN, Clusters, JournalEntry, TaskLine
+from bflnode.node.api.named_metrics import metric_names, stage_metrics
 from bflnode.node.api.site_model_types import Verdict
 from bflnode.node.formatting import duration, percent, plain_tokens, short
 from bflnode.node.privacy.disclosure.on_chain import items_text
@@ -67,16 +76,36 @@ class Gain:
 
 
 def gain(journal: Sequence[JournalEntry], found: Verdict | None = None) -> Gain:
-    """The verdict's lead over the local-only baseline; without a verdict, the journal's last figures."""
+    """The verdict's lead over the local-only baseline; without a verdict, the lead in the last measured round."""
     value, alone = score_and_baseline(journal, found)
     if found is not None:
         tone = {"better": "good", "worse": "warn", "cannot tell": ""}[found["outcome"]]
-        return Gain(
-            "-" if is_withheld(found) else lead_text(found), f"{verdict_label(found)}: {value}, alone {alone}", tone
-        )
+        figure = "-" if is_withheld(found) else lead_text(found, as_change=True)
+        return Gain(figure, f"{verdict_label(found)}: {value}, alone {alone}", tone)
     if not value:
         return Gain("-", "no metrics to show")
-    return Gain(value, f"alone {alone}" if alone else "no local-only baseline")
+    if not alone:
+        return Gain("-", f"no local-only baseline to compare with: {value}")
+    return Gain(_untested_lead(journal), f"no significance test: {value}, alone {alone}")
+
+
+def _untested_lead(journal: Sequence[JournalEntry]) -> str:
+    """The difference of the figures that `score_and_baseline` gives; `-` for a metric whose direction is unknown."""
+    comparison = next(filter(None, (entry.get("comparison") for entry in reversed(journal))), None)
+    name: str
+    if comparison and (best := baseline(comparison)):
+        name = metric = main_metrics(comparison)[0]
+        own, alone = (comparison["fine_tuned"] or comparison["global_model"])[metric], best["score"][metric]
+    else:
+        entries = [entry for entry in journal if stage_metrics(entry, "control")]
+        name = next(iter(metric_names(entries)), "")
+        last = next((entry for entry in reversed(entries) if name in stage_metrics(entry, "post")), {})
+        own, alone = (stage_metrics(last, stage).get(name) for stage in ("post", "control"))
+    if own is None or alone is None or name not in ("accuracy", *METRICS):
+        return "-"
+    if name == "accuracy":
+        return f"{100 * (own - alone):+.1f} points"
+    return f"{abs(own - alone):#.2g} {'higher' if own > alone else 'lower'} {METRICS[name]}"
 
 
 def progress(task: TaskLine) -> str:

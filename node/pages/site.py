@@ -23,6 +23,7 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from bflnode.node.api import comparison_text, member_types, site_model_text
+from bflnode.node.api._verdict_headline import verdict_headline
 from bflnode.node.api.chain_types import QUEUE_ROLES
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import OPEN, JournalEntry, Task, TaskLine
@@ -136,7 +137,7 @@ class Pages:
         self._templates.globals.update(
             site_model_text=site_model_text, member_text=member_types, name_of=self._name, wait_texts=wait_texts
         )
-        self._templates.globals.update(download_text=download_text, phase_text=phase_text)
+        self._templates.globals.update(download_text=download_text, phase_text=phase_text, headline=verdict_headline)
         self._templates.globals.update(report_sections=report_sections, table_files=analysis_files.table_files)
         self._templates.globals.update(
             statement_table=statement_table, sorted_sites=sorted_sites, pay_legend=legend_text
@@ -333,6 +334,7 @@ class Pages:
             "charts": [one for one in charts if one is not None],
             "custom_metrics": custom,
             "compared": compared,
+            "verdict": verdict,
             "gain": shown.gain(curve, verdict),
             "worth": shown.worth(curve, verdict),
             "journal": journal[::-1],

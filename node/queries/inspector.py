@@ -65,6 +65,7 @@ from bflnode.node.privacy.outputs.step_counts import with_steps
 from bflnode.node.reports.statement import Statement
 from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
+from bflnode.node.state._newer_task import newer_task_caution
 from bflnode.node.state.journal import Journal, RoundEntry, thinned
 from bflnode.node.state.next_step import finished_task, with_next_step
 from bflnode.node.state.participation import task_notes
@@ -462,6 +463,8 @@ class Inspector:
             answer["cautions"] += split_cautions(self._state, found.task, self._sources.home)
         if number == BEST:
             answer["cautions"] += best_cautions(self._state, found, self.account_id)
+        if not task and (home := self._sources.home) is not None and (newer := self._newer_task(found.task, home)):
+            answer["cautions"].append(newer)
         rounds = found.task.specification.rounds
         return {**answer, "round": found.round, "rounds": rounds, "notes": notes, "groups": groups}
 
@@ -804,7 +807,15 @@ class Inspector:
         answer = self._with_site_models(answer, owner, home)
         if not task and (lost := self._lost_approval(owner)):
             return inspection_models.with_site_caution(answer, f"This is an earlier task's model: {lost}.")
+        if not task and (newer := self._newer_task(owner, home)):
+            return inspection_models.with_site_caution(answer, newer)
         return answer
+
+    def _newer_task(self, served: Task, home: Home) -> str:
+        try:
+            return newer_task_caution(self._store.genesis, self._state, self.account_id, home, served)
+        except HomeError:  # a chosen model stays available with a damaged ledger, which has its own caution
+            return ""
 
     def _with_site_models(self, found: learning_types.Model, task: Task, home: Home) -> learning_types.Model:
         """The shared model stays available if the settings or the privacy ledger are damaged."""

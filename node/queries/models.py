@@ -1,6 +1,6 @@
 """Which models and sample files a task has, which of them are on this disk, and how they score at this site."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from bflnode.consensus.chain.task import Exclusion, LearningRound, SettledRound, Task, TaskStatus
@@ -23,6 +23,7 @@ from bflnode.fl.data.class_rates import SITE
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.fl.train.interpolation import MEMORY
 from bflnode.node.api import _dataset_choice
+from bflnode.node.api.comparison_text import is_withheld
 from bflnode.node.api.learning_types import Memory, Model, ModelLine
 from bflnode.node.api.site_model_text import (
     NEW_SPLIT_WARNING,
@@ -39,6 +40,7 @@ from bflnode.node.api.site_model_types import (
     SHARED,
     ModelScore,
     SiteModels,
+    Verdict,
 )
 from bflnode.node.api.task_kinds import consequences
 from bflnode.node.config.home import Home
@@ -47,6 +49,7 @@ from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import UsedData
 from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
+from bflnode.node.privacy.outputs._image_advice import POLARITY_ADVICE, holds_images
 from bflnode.node.privacy.outputs.final_scores import SiteFiles, SiteTask, load_scores, site_files
 from bflnode.node.privacy.outputs.label_warnings import label_warning
 from bflnode.node.privacy.outputs.lost_records import unscored_reason
@@ -310,7 +313,7 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
     verdict = None if has_new_split else final_verdict(scores, files.default, is_table=is_of_table(task.terms))
     site: SiteModels = {
         "status": "none" if stored is None else stored.outcome,
-        "scores": [_score_json(one, files, can_predict) for one in scores.models],
+        "scores": [_score_json(one, files, can_predict, found["class_names"]) for one in scores.models],
         "result": part.result.hex() if any(part.result) else "",
         "default": files.default,
         "best": best,
@@ -323,6 +326,9 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         "prefers_boosting": scores.prefers_boosting or (scores.is_boosted and best == LOCAL_ONLY),
         "verdict": with_steps(verdict, store.home, task.id),
     }
+    of_global = _global_verdict(scores, verdict, is_table=is_of_table(task.terms))
+    if of_global := with_steps(of_global, store.home, task.id):
+        site["global_verdict"] = of_global
     if task.terms is not None and has_group_models(task.terms) and part.has_trained and any(part.result):
         site["has_group_model"] = part.received != part.result
     if scores.absent_classes:
@@ -348,7 +354,10 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         ways_out = "correct the data, or confirm the labels: `bflnode data labels` explains both"
         is_unpaid = part.last is not None and part.last.exclusion is Exclusion.LABELS
         effect = f", so its update was left out unpaid in round {part.round}" * is_unpaid
-        site["label_warning"] = f"Check the labels: {finding}{effect}. Then {ways_out}."
+        if has_images := holds_images(store, files.dataset):
+            site["image_advice"] = POLARITY_ADVICE
+        subject = "the labels and the images' polarity" if has_images else "the labels"
+        site["label_warning"] = f"Check {subject}: {finding}{effect}. Then {ways_out}."
         if site.get("has_group_model"):
             site["label_warning"] += " This site's group has its own model, so the other groups may just differ."
         site["warnings"].append(site["label_warning"])
@@ -359,6 +368,15 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         if choice["reason"] == _dataset_choice.FIRST_ALLOWED:
             site["warnings"].append(_dataset_choice.choice_text(choice))
     return {**found, "cautions": [*found["cautions"], *site["cautions"]], "site": site}
+
+
+def _global_verdict(scores: SiteScores, verdict: Verdict | None, *, is_table: bool) -> Verdict | None:
+    """Scores without a stored test of the global model get one from their totals."""
+    if verdict is None or is_withheld(verdict):
+        return None
+    if verdict["model"] == GLOBAL:
+        return verdict
+    return final_verdict(replace(scores, best=GLOBAL, verdict=scores.global_verdict), GLOBAL, is_table=is_table)
 
 
 def with_site_caution(found: Model, text: str) -> Model:
@@ -389,8 +407,8 @@ def _can_predict(home: Home, task: Task) -> bool:
     return not module.has_several_inputs and (bool(module.scores) or not has_step)
 
 
-def _score_json(score: ModelMetrics, files: SiteFiles, can_predict: bool) -> ModelScore:
-    return {
+def _score_json(score: ModelMetrics, files: SiteFiles, can_predict: bool, names: Sequence[str] | None) -> ModelScore:
+    found: ModelScore = {
         "kind": score.kind,
         "id": score.id,
         "round": score.round,
@@ -399,6 +417,12 @@ def _score_json(score: ModelMetrics, files: SiteFiles, can_predict: bool) -> Mod
         "samples": score.samples,
         "command": f"bflnode {_command(score, files, can_predict)}",
     }
+    if counts := score.class_counts:
+        tested = [label for label, (samples, _) in enumerate(counts) if samples]
+        named = dict(zip(class_labels(tested, names), tested, strict=True))
+        found["class_samples"] = {name: counts[label][0] for name, label in named.items()}
+        found["class_correct"] = {name: counts[label][1] for name, label in named.items()}
+    return found
 
 
 def _command(score: ModelMetrics, files: SiteFiles, can_predict: bool) -> str:

@@ -222,6 +222,7 @@ def explain(
         "balance_before": client.balance_before,
         "balance_after": client.balance_before + net + income,
         "transactions": _transactions(store, found, client),
+        "derivation": _derivation(found, task, position),
         "explanation": [
             *_client_sentences(store, state, found, task, position),
             *screening_sentences(found, position),
@@ -316,12 +317,10 @@ def _client_sentences(
     own = payout.clients[earning_positions(settled).index(position)]
     sizes = [labels.count(label) for label in sorted(set(labels))]
     unchanged = len(settled.included) - len(labels)
-    rho = task.specification.rho
-    weight = " + ".join(f"{size}^{rho}" for size in sizes)
     place = f"The client was in cluster {own.cluster}, of size {own.cluster_size}."
     clusters = f"in clusters of {listed(sizes)}"
     if not profile_of(task).has_clusters:
-        clusters, place = "in equal shares", "The task has no clusters, so the formula counts all clients as one."
+        clusters, place = "in equal shares", ""
     elif position in lone_positions(settled, task):
         place = lone_cluster_sentence(settled, task, [position], "The client")
     return [
@@ -329,12 +328,33 @@ def _client_sentences(
         f"models matched their commitments, {clusters}."
         + f" Unchanged models, of which there were {unchanged}, do not count."
         * bool(unchanged),
-        f"{place} "
-        f"kappa = R / ({weight}) = {_rounded_tokens(payout.kappa)} tokens (eq. 8 of BFLN), so its cluster earned "
-        f"Gamma({own.cluster_size}) = kappa * {own.cluster_size}^{rho} = {_rounded_tokens(own.gamma)} tokens (eq. 7) "
-        f"and each member Gamma / {own.cluster_size} = {plain_tokens(own.gross)}, rounded down.",
-        f"Each client pays an aggregation fee of kappa / {len(labels)} = {plain_tokens(own.fee)} (eq. 9): "
-        f"the net payout is {plain_tokens(own.net)} tokens.",
+        f"{place} {_share_text(own.gross, sizes, task.specification.rho)}".lstrip(),
+        f"Each client pays the round's aggregator a fee of {plain_tokens(own.fee)} tokens: the net payout is "
+        f"{plain_tokens(own.net)} tokens.",
+    ]
+
+
+def _share_text(gross: int, sizes: list[int], rho: int) -> str:
+    amount = f"{plain_tokens(gross)} tokens"
+    if rho == 1 or len(set(sizes)) == 1:
+        return f"Each client's share is {amount}."
+    return f"A client of a larger cluster gets a larger share: this client's is {amount}."
+
+
+def _derivation(settled: SettledRound, task: Task, position: int) -> list[str]:
+    payout, earning, labels = _payout(settled, task), earning_positions(settled), _earning_labels(settled)
+    if payout is None or position not in earning:
+        return []
+    own, rho = payout.clients[earning.index(position)], task.specification.rho
+    weight = " + ".join(f"{labels.count(label)}^{rho}" for label in sorted(set(labels)))
+    one_cluster = " The task has no clusters, so the formula counts all clients as one."
+    return [
+        f"The round's reward is R = {plain_tokens(payout.reward)} tokens."
+        + one_cluster * (not profile_of(task).has_clusters),
+        f"kappa = R / ({weight}) = {_rounded_tokens(payout.kappa)} tokens (eq. 8 of BFLN), so the client's cluster "
+        f"earned Gamma({own.cluster_size}) = kappa * {own.cluster_size}^{rho} = {_rounded_tokens(own.gamma)} tokens "
+        f"(eq. 7) and each member Gamma / {own.cluster_size} = {plain_tokens(own.gross)}, rounded down.",
+        f"The aggregation fee is kappa / {len(labels)} = {plain_tokens(own.fee)} (eq. 9).",
     ]
 
 

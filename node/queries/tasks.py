@@ -344,7 +344,7 @@ class Roster:
             eligible = (account for account in missing if not registration_refusal(self.state, task, account))
             found["awaited"] = sorted(map(account_text, eligible))
             members, wait_ms = len(self.members()), task.specification.deadlines.registration_ms
-            found["start"] = start_text(task.awaited_clients, task.fewest_clients, members, wait_ms)
+            found["start"] = start_text(task.awaited_clients, task.fewest_clients, members, wait_ms, task.clients)
             if task.fewest_clients > members and governance(self.state).removed:
                 found["start"] += " Unless more sites join, its requester must cancel it and publish it for fewer."
         return found

@@ -103,7 +103,8 @@ def with_next_step(site: SiteModels, finished: FinishedTask) -> SiteModels:
     """A site's final scores with the keys `against_alone` and `next_step`."""
     result, step = site.get("verdict"), None
     if "label_warning" in site:
-        step = NextStep(kind="labels", settings={}, reason="These scores rely on them.", caution="")
+        images = f" If they are right, {site['image_advice']}." if "image_advice" in site else ""
+        step = NextStep(kind="labels", settings={}, reason=f"These scores rely on them.{images}", caution="")
     elif is_withheld(result) or site["cautions"]:  # each names its own remedy
         step = None
     elif result is not None and result["outcome"] != "better":

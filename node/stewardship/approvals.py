@@ -11,6 +11,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.frozen_names import consent_text, declared_names
 from bflnode.fl.recipes.in_process import defined_names
 from bflnode.node.api._dataset_choice import TASK_NAME
+from bflnode.node.api._open_namesake import open_namesake
 from bflnode.node.api.chain_types import PendingTask
 from bflnode.node.api.methods import Questions
 from bflnode.node.config.home import Home
@@ -135,6 +136,8 @@ def load_gate(home: Home, reader: Questions, *, is_writing: bool = True) -> tupl
 
 def open_task(reader: Questions, context: Context, reference: str) -> TaskView:
     """The task to decide on. Another member could reuse a name, so a name must be unique among open tasks."""
+    if shared := open_namesake(reader, reference):
+        reference = shared.selected["id"]
     task = context.task(reader.task(reference=reference)["id"])
     if task is None:
         raise PolicyError("the task has only just been published: try again")

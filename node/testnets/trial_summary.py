@@ -10,10 +10,10 @@ from pathlib import Path
 from bflnode.fl.scoring.intervals import CONFIDENT
 from bflnode.node.api.comparison_text import METRICS, is_withheld
 from bflnode.node.api.named_metrics import format_metric
-from bflnode.node.api.site_model_text import is_result_suitable
-from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, ModelScore
+from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED, Verdict
 from bflnode.node.api.site_scores import mean_metric, scored_metrics
 
+from ._advised_model import advised_model, advised_verdicts, advises_global_model, scores_by_kind
 from .demo_summary import Json, Table
 from .folder import SampleCounts
 
@@ -99,30 +99,32 @@ def main_metric(report: Json) -> str:
 def table_title(report: Json) -> str:
     """The line above `site_table`."""
     metric, model = main_metric(report), report["chain"]["model"].partition("/")[0]
-    judged = next((site["verdict"]["metric"] for site in report["models"].values() if site.get("verdict")), metric)
+    judged = next((found["metric"] for found in advised_verdicts(report).values()), "")
     title = f"Test {METRICS.get(metric, metric)} of each site's models ({model}, {len(report['rounds'])} rounds)"
-    return title + f", and a paired test of {judged}" * (judged != metric) + ":"
+    subject = "the global" if advises_global_model(report) else "its federated"
+    return title + f", and a paired test of {subject} model's {judged} against local-only" * bool(judged) + ":"
 
 
 def site_table(report: Json) -> Table:
-    """Each site's samples, the scores of its models, its verdict on federated learning, and the mean scores."""
-    metric, models = main_metric(report), dict[str, dict[str, ModelScore]]()
-    for name, site in report["models"].items():
-        for score in site["scores"]:  # of the two scores of a global model, the first has the site's class rates
-            models.setdefault(score["kind"], {}).setdefault(name, score)
+    """Each site's samples, the scores of its models, its verdict on the advised model, and the mean scores."""
+    metric, models, verdicts = main_metric(report), scores_by_kind(report), advised_verdicts(report)
     rows: list[Sequence[object]] = []
     for name, site in report["models"].items():
         values = (scores[name]["metrics"].get(metric) if name in scores else None for scores in models.values())
         counts = report["samples"]["sites"].get(name, ("-", "-"))
-        rows.append((name, *counts, *(format_metric(metric, value) for value in values), _outcome(site) or "-"))
+        outcome = _outcome(site, verdicts.get(name))
+        rows.append((name, *counts, *(format_metric(metric, value) for value in values), outcome))
     means = (format_metric(metric, mean_metric(scores.values(), metric)) for scores in models.values())
-    return ("site", "train", "test", *models, "federated is"), [*rows, ("mean", "", "", *means, "")]
+    judged = "global is" if advises_global_model(report) else "federated is"
+    return ("site", "train", "test", *models, judged), [*rows, ("mean", "", "", *means, "")]
 
 
-def _outcome(site: Json) -> str:
+def _outcome(site: Json, verdict: Verdict | None) -> str:
     if is_withheld(site.get("verdict")):
         return "no verdict"
-    return str(site["verdict"]["outcome"]) if site.get("verdict") else ""
+    if verdict is None:
+        return "-"
+    return "not tested" if verdict["obstacle"] == "no losses" else verdict["outcome"]
 
 
 def noise_text(report: Json) -> str:
@@ -136,17 +138,13 @@ def noise_text(report: Json) -> str:
 
 def few_samples_text(report: Json) -> str:
     """The uncertainty of the scores, if the dataset is small."""
-    sites = report["samples"]["sites"].values()
-    train, test = sum(site[0] for site in sites), sum(site[1] for site in sites)
+    test = sum(site[1] for site in report["samples"]["sites"].values())
     if test >= FEW_TESTS:
         return ""
     margin = f" (an accuracy by up to {50 * CONFIDENT / sqrt(max(test, 1)):.0f} points)" * (
         main_metric(report) != "rmse"
     )
-    return (
-        f"Few samples: a site trains on about {train // len(sites)}, and {test} test samples leave "
-        f"the mean uncertain{margin}."
-    )
+    return f"Few samples: {test} test samples leave the mean uncertain{margin}."
 
 
 def local_only_text(report: Json) -> str:
@@ -167,14 +165,10 @@ def export_command(report: Json, folder: Path) -> str:
 
     Where the sites form groups, the global model may suit none of them, so it exports a site's model in service.
     """
-    scored = {name: site for name, site in report["models"].items() if site["scores"]}
-    if not scored:
+    if (advised := advised_model(report)) is None:
         return ""
-    site, which = next(iter(scored)), ["--which", GLOBAL]
-    if not all(map(is_result_suitable, scored.values())):
-        site = min(scored, key=lambda name: scored[name]["served"] == LOCAL_ONLY)
-        which = ["--which", LOCAL_ONLY] * (scored[site]["served"] == LOCAL_ONLY)
+    which = ["--which", advised.kind] * (advised.is_common or advised.kind == LOCAL_ONLY)
     stem = folder.resolve().name.replace("-trial", "").lstrip("-") or "model"
     files = (f"{stem}{f'-{number}' * (number > 1)}.safetensors" for number in itertools.count(1))
-    words = ["--home", str(folder / site), "-o", next(file for file in files if not Path(file).exists())]
+    words = ["--home", str(folder / advised.site), "-o", next(file for file in files if not Path(file).exists())]
     return shlex.join(["bflnode", "model", "export", *words, *which])

@@ -54,16 +54,19 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
             absent = absent_labels(counts)
             untested = tuple(label for label in absent if label not in found.test_classes)
         if metrics := tuple(found.metrics.items()):
-            rows.append(ModelMetrics(one.kind, identifier, one.round, one.class_rates, metrics, found.samples))
+            row = ModelMetrics(one.kind, identifier, one.round, one.class_rates, metrics, found.samples)
+            rows.append(replace(row, class_counts=found.class_counts))
         if one.kind != BEST_ROUND:
             servable.setdefault(one.kind, found)  # of the global model, the form with the site's class rates
     measured = {kind: found.measured for kind, found in servable.items()}
-    best, verdict = job.default, None
+    best, verdict, global_verdict = job.default, None, None
     if best in measured and model.manifest.can_predict:
         if GLOBAL in measured:
             best = choose_between((best, measured[best]), (GLOBAL, measured[GLOBAL]), is_table=job.is_table)
         if LOCAL_ONLY in measured:
             verdict = _verdict(job, model, best, (measured[best], measured[LOCAL_ONLY]))
+            if best != GLOBAL and GLOBAL in measured:
+                global_verdict = _verdict(job, model, GLOBAL, (measured[GLOBAL], measured[LOCAL_ONLY]))
     return SiteScores(
         tuple(rows),
         LOCAL_ONLY if verdict is not None and verdict.favours_local else best,
@@ -73,6 +76,7 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
         label_finding=_label_finding(job, model),
         verdict=verdict,
         is_boosted=LOCAL_ONLY in measured and bool(job.baseline_path) and _fitted_baseline(job).name == "boosting",
+        global_verdict=global_verdict,
     )
 
 

@@ -13,9 +13,13 @@ _ANNOUNCED = "bflnode.announced-tasks"
 _ROUND_COMMANDS = ("reward statement", "round", "rounds", "reward show", "reward explain", "task show")
 """The commands from which a user expects the latest rounds, also those of a cancelled task."""
 
+_DECIDING_COMMANDS = (" task approve", " task reject")
+"""The commands for which a shared name means the open task."""
+
 
 def announce_task(reader: "Reader") -> str:
     """Announce the selection. Returns the advice for the errors of a command that needs a result, if there is any."""
+    from bflnode.node.api._open_namesake import open_namesake
     from bflnode.node.api.task_names import shared_name
 
     context = click.get_current_context(silent=True)
@@ -25,11 +29,14 @@ def announce_task(reader: "Reader") -> str:
     reference = context.params.get(parameter.name or "") if parameter else None
     if not reference and context.command_path.endswith(tuple(f" {name}" for name in _ROUND_COMMANDS)):
         _announce_cancelled_task(reader, "--task " if isinstance(parameter, click.Option) else "")
-    if parameter is None or not isinstance(reference, str) or (shared := shared_name(reader, reference)) is None:
+    if parameter is None or not isinstance(reference, str):
+        return ""
+    only_open = open_namesake(reader, reference) if context.command_path.endswith(_DECIDING_COMMANDS) else None
+    if (shared := only_open or shared_name(reader, reference)) is None:
         return ""
     if reference not in (announced := context.meta.setdefault(_ANNOUNCED, set())):
         announced.add(reference)
-        click.echo(f"? {shared.note()}", err=True)
+        click.echo(f"? {shared.note('the only open one') if only_open else shared.note()}", err=True)
     command = context.command_path.split()[-2:]
     option = parameter.opts[:1] if isinstance(parameter, click.Option) else []
     usage = " ".join([*(option or ["bflnode", *command]), "{}"])

@@ -201,8 +201,9 @@ def _left_out(client: "learning_types.ClientReward") -> str:
 def reward_explain(number: str, client: str, home: "Home", as_json: bool, task: str, is_full: bool = False) -> None:
     """Explain how a client's payout was calculated.
 
-    Shows each step of the formula or the reason for exclusion; --full adds the supporting transactions. For a task that
-    pays by contribution (approximate Shapley value), also lists the client's contribution by round.
+    Shows the client's share and fee, or the reason for exclusion; --full adds the formula and the supporting
+    transactions. For a task that pays by contribution (approximate Shapley value), also lists the client's contribution
+    by round.
     """
     with reading(home) as reader:
         task, title = chosen_task(reader, task)
@@ -244,8 +245,10 @@ def _render_explanation(answer: "learning_types.Reward", label: Labels, task: st
     if places is None:
         return
     if not is_full:
-        click.echo("--full adds the supporting transactions.")
+        click.echo(f"--full adds {'the formula and ' * bool(answer.get('derivation'))}the supporting transactions.")
         return
+    for sentence in answer.get("derivation", ()):
+        paragraph(sentence)
     named = (("commit", places["commit"]), ("reveal", places["reveal"]), ("aggregate", places["aggregate"]))
     rows = [(name, place["height"], short(place["id"])) for name, place in named if place is not None]
     rows += [(f"attest: {vote['verdict']}", vote["height"], short(vote["id"])) for vote in places["attestations"]]

@@ -80,6 +80,7 @@ def _print_trial(report: dict[str, Any]) -> None:
         paid = {report["names"].get(site["account"]): f"{site['total'] / TOKEN:.2f}" for site in statement["sites"]}
         headings, rows = (*headings, "tokens"), [(*row, paid.get(row[0], "")) for row in rows]
     table(headings, rows)
+    _print_advised_model(report)
     absences = trial.absence_lines(report)
     steps = steps_cautions(report["models"])[:1]  # the full report has every site's
     limits = *steps, trial.noise_text(report), trial.few_samples_text(report), trial.local_only_text(report)
@@ -100,6 +101,15 @@ def _has_one_stream() -> bool:
         return os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno())
     except (OSError, ValueError):
         return False
+
+
+def _print_advised_model(report: dict[str, Any]) -> None:
+    from bflnode.node.testnets._advised_model import baseline_size_text, quality_text
+    from bflnode.node.testnets.trial_summary import is_trial, main_metric
+
+    if is_trial(report):
+        for text in filter(None, (quality_text(report, main_metric(report)), baseline_size_text(report))):
+            paragraph(printable(text))
 
 
 def _print_advice(report: dict[str, Any]) -> None:
@@ -196,6 +206,7 @@ def _print_learning(report: dict[str, Any]) -> None:
         has_own_data = report["options"].get("data") or report["options"].get("sites")
         print_final_models(models, report["directory"], with_step=not has_own_data)
         if has_own_data:
+            _print_advised_model(report)
             _print_advice(report)
     if not report.get("comparison") and (gain := _mean_gain_text(report)):
         paragraph(gain)

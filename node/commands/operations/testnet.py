@@ -596,14 +596,16 @@ def _show_run(report: dict[str, Any], keep: Path | None, *, as_json: bool, is_fu
 
 def _show_export(report: dict[str, Any], folder: Path) -> bool:
     """End the report on a user's dataset with the export command; False if it has none."""
+    from bflnode.node.testnets._advised_model import advised_model
     from bflnode.node.testnets._repair import RESULT_CHECK
     from bflnode.node.testnets.trial_summary import export_command
 
     is_lost = any(check["id"] == RESULT_CHECK for check in report["checks"])
     command = export_command(report, folder) if report["options"]["data"] and not is_lost else ""
-    if command:
+    if command and (advised := advised_model(report)):
         details = f"`bflnode testnet report {shlex.quote(str(folder))} --full` shows all details"
-        paragraph(f"{folder} keeps the nodes' homes, with a copy of the data; {details}. Export the model:")
+        export = f"Export the {advised.kind} model:"
+        paragraph(f"{folder} keeps the nodes' homes, with a copy of the data; {details}. {export}")
         click.echo(f"  {printable(command)}")
     return bool(command)
 

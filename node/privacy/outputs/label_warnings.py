@@ -20,6 +20,8 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.held import HeldFiles, ensure_folder
 from bflnode.storage.errors import StorageError, disk_errors
 
+from ._image_advice import POLARITY_ADVICE, holds_images
+
 CLEAN_ROUNDS = 3
 """In edition 7, the clean rounds that end a confirmed episode, so that a borderline site is warned only once."""
 
@@ -30,9 +32,11 @@ LATER_UNPAID_RISK = f", so from round {FIRST_EXCLUSION_ROUND} it can go unpaid, 
 
 def remedy_text(dataset: str, task: Hash, store: DatasetStore | None = None) -> str:
     """Both ways out: correct the data, or confirm the labels. Without `store`, the data counts as imported samples."""
+    images = f"{POLARITY_ADVICE}; otherwise " if holds_images(store, dataset) else ""
     return (
         f"check the folders, names or numbers of the labels; if they are wrong, {_correction(dataset, task, store)}; "
-        f"if they are right, confirm them with `bflnode data labels {dataset} --confirm`, or on the steward's page"
+        f"if they are right, {images}confirm them with `bflnode data labels {dataset} --confirm`, or on the steward's "
+        "page"
     )
 
 

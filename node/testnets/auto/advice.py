@@ -14,6 +14,7 @@ from bflnode.node.formatting import listed
 from bflnode.node.founding.sites import NETWORK_FILE, Wish, stated_settings
 from bflnode.node.state.next_step import has_levelled_off
 from bflnode.node.tasks.task_file import AUTO, flatten, nest
+from bflnode.node.testnets._advised_model import advised_verdicts
 from bflnode.node.testnets.demo_summary import Json
 from bflnode.node.testnets.folder import TestnetOptions
 
@@ -51,14 +52,14 @@ def trial_advice(report: Json) -> Advice:
     if encoder := untried.get("encoder"):
         cause = "The network learnt from scratch, and a pretrained encoder usually does better on photographs."
         return _advice(report, f"{cause} {download_text(encoder)}", untried, as_auto=True)
-    if step is None:
-        return Advice()
-    if step["kind"] == "trees":
+    if step is not None and step["kind"] == "trees":
         cause = f"The kind of model limits this result: {_do_better(names)} with gradient boosting. {TREES_PRICE}"
         depth = {key: value for key, value in step["settings"].items() if key == "depth"}
         return _advice(report, cause, untried or {"architecture": TREES, **depth}, as_auto=bool(untried))
-    if step["kind"] != "none":
+    if step is not None and step["kind"] != "none":
         return _advice(report, _cause(names, step), step["settings"])
+    if options.data:  # the user exports the global model, which can lose where the personalised ones do not
+        names = [name for name, found in advised_verdicts(report).items() if found["outcome"] == "worse"] or names
     losers = [name for name in names if not sites[name].get("prefers_boosting")]
     return _without_noise(report, losers) if losers and report["chain"]["epsilon"] else Advice(common_next_step(sites))
 

@@ -130,6 +130,19 @@ def test_each_score_belongs_to_the_model_that_its_command_gives(home):
         assert (loss.item(), score["id"] in model.origin) == (pytest.approx(score["metrics"]["loss"], abs=1e-5), True)
 
 
+def test_the_global_model_has_its_own_verdict_and_counts_by_class(home):
+    site = read("model", "list", "--scores")
+    truth = load_shard(own_data(home, predict())).test
+    labels = np.array(truth.class_names)[truth.labels]
+    logits = bflnode.load_model(home.root, which="global")(torch.tensor(as_float(truth.inputs)))
+    is_right = logits.argmax(1).numpy() == truth.labels
+
+    score, found = site["scores"][0], site["global_verdict"]
+    assert score["class_samples"] == {name: (labels == name).sum() for name in ("ill", "well")}
+    assert score["class_correct"] == {name: is_right[labels == name].sum() for name in ("ill", "well")}
+    assert (found["model"], found["outcome"], found["obstacle"]) == ("global", "worse", "")
+
+
 def test_the_best_model_is_served_and_named_but_exported_only_by_name(home):
     [local] = stored_models(home, "local-only")
     told = run("model", "predict", "new.csv", "-o", "out.csv").stderr
@@ -208,11 +221,16 @@ def views_of_the_verdict(home):
     commands = (["model"], ["model", "--full"], ["model", "eval"], ["journal"], ["journal", "--full"])
     texts = [run(*words).stdout for words in commands]
     texts.append(" ".join(final_table({"east": site}, {}, {}, "").notes))
-    for text in (" ".join(text.split()) for text in (*texts, pages["/me"], pages["/tasks/0"])):
-        assert sentence in text
+    evidence = verdict_text(found, has_headline=False)
+    assert "<h1>This site does better alone</h1>" in pages["/me"]
+    assert (pages["/me"].count("better alone"), pages["/me"].count(evidence)) == (1, 1)
+    for address in "/me", "/tasks/0":
+        assert ("Final scores on" in pages[address], "Models after round" in pages[address]) == (True, False)
+    for text in (" ".join(text.split()) for text in (*texts, pages["/tasks/0"])):
+        assert text.count(sentence) == 1
         assert not re.search("No clear difference|Cannot tell|is better:|better alone", text.replace(sentence, ""))
     assert "worse: {}, alone {}".format(*figures) in " ".join(run("status").stdout.split())
-    assert f"<b>{lead_text(found)}</b>" in pages["/"]
+    assert f"<b>{lead_text(found, as_change=True)}</b>" in pages["/"]
     for section in ("In task", "Model in service, from task", "Results in", "Payout for round"):
         assert re.search(f"{section} <a .*</a> <small>#0</small>", pages["/me"])
     assert "{} (alone {})".format(*figures) in pages["/tasks"]

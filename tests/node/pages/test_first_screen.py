@@ -31,8 +31,18 @@ def test_a_gain_is_coloured_only_outside_the_confidence_interval():
     )
 
 
-def test_without_a_verdict_there_are_only_figures():
-    assert gain([entry(1, 0.8, 0.7, 500)]) == Gain("accuracy 80.0 %", "alone 70.0 %")
+def test_without_a_verdict_the_gain_is_an_untested_difference_and_never_a_plain_score():
+    assert gain([entry(1, 0.8, 0.7, 500)]) == Gain(
+        "+10.0 points", "no significance test: accuracy 80.0 %, alone 70.0 %"
+    )
+    assert gain([entry(1, 0.8, None, 500)]) == Gain("-", "no local-only baseline to compare with: accuracy 80.0 %")
+
+
+def test_a_gain_in_loss_says_whether_the_loss_is_lower():
+    def figure(name):
+        return gain([{"number": 1, "metrics": {"post": {name: 0.25}, "control": {name: 0.5}}}]).figure
+
+    assert (figure("loss"), figure("dice")) == ("0.25 lower log loss", "-")
 
 
 def test_a_page_has_one_baseline(tmp_path):

@@ -71,7 +71,7 @@ def test_a_waiting_task_names_the_awaited_members_and_changes_no_default(tmp_pat
 
     assert Roster(harness.tree, harness.genesis, {}).counts() == {"members": 5, "sites": 5, "active_sites": 5}
     shown = printed("task", "show", "1", "--home", named_home(tmp_path, harness))
-    assert "The task waits for 3 of 5 members" in shown
+    assert "The task waits for 2 more sites: 1 of 3 has registered" in shown
     assert "not registered yet east, site4, south, west" in shown
 
     east, state = harness.account(1), StateView(harness.tree)

@@ -82,15 +82,15 @@ def test_a_waiting_task_starts_when_the_missing_member_is_removed(edition, statu
 def test_a_waiting_task_still_waits_for_the_remaining_members_and_for_an_heir():
     harness = waiting_for_four(registered=(0, 1))
     heir = replace_key(harness, 3)
-    assert start_of(harness).startswith("The task waits for 4 of 4 members")
+    assert start_of(harness).startswith("The task waits for 2 more sites: 2 of 4 have registered")
     harness.block(decision(harness, removal(harness, heir)))
-    assert start_of(harness).startswith("The task waits for 3 of 3 members")
+    assert start_of(harness).startswith("The task waits for 1 more site: 2 of 3 have registered")
 
 
 def test_a_removal_never_lowers_the_minimum_and_the_task_names_the_next_step():
     harness = waiting_for_four(clients_min=4)
     harness.block(decision(harness, removal(harness, 3)))
     assert start_of(harness) == (
-        "The task waits for 4 sites (the network has 3 members). "
+        "The task waits for 1 more site: 3 of 4 have registered (the network has 3 members). "
         "Unless more sites join, its requester must cancel it and publish it for fewer."
     )

@@ -1,5 +1,6 @@
 """Only the owner changes which task's model a node serves."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -78,6 +79,65 @@ def test_a_name_cannot_capture_another_tasks_name_number_or_id() -> None:
         with pytest.raises(InspectionError, match=f"matches 2 tasks.*{own}"):
             find_task(reference, tasks, harness.account(REQUESTER))
     assert find_task(own, tasks, harness.account(2)).number == 1
+
+
+def retrained(actor: int = REQUESTER, name: str = "order") -> Harness:
+    """Tasks 1 and 2 have finished."""
+    harness = ordered(rounds=1)
+    harness.play_round()
+    publish(harness, actor=actor, name=name, rounds=1)
+    accept(harness)
+    harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(3)))
+    harness.play_round()
+    return harness
+
+
+def test_a_site_that_chose_a_task_is_told_of_a_newer_one_until_it_follows_the_advice(tmp_path: Path) -> None:
+    harness = retrained(name="again")
+    home = home_of(tmp_path, harness, REQUESTER)
+    write_choice(home, ids(harness)[1])
+    with open_reader(home) as reader:
+        [caution] = reader.model()["cautions"]
+        assert caution.startswith("This is the model of task 1, and task 2 has a newer one.")
+        assert caution in reader.result()["cautions"]
+        assert reader.model(task="1")["cautions"] == []
+
+    served = read(*re.findall("`bflnode (.*?)`", caution)[0].split(), "--home", home.root)["model"]
+
+    assert (served["task_name"], served["cautions"]) == ("again", [])
+
+
+@pytest.mark.parametrize(("actor", "name", "is_told"), [(REQUESTER, "order", 1), (REQUESTER, "b", 0), (2, "order", 0)])
+def test_an_unapproved_task_is_news_only_as_a_retraining_by_the_same_requester(tmp_path, actor, name, is_told):
+    harness = retrained(actor, name)
+    home = home_of(tmp_path, harness, 1)
+    write_choice(home, ids(harness)[1])
+    with open_reader(home) as reader:
+        assert sum("`bflnode model use 2`" in caution for caution in reader.model()["cautions"]) == is_told
+
+
+@pytest.mark.parametrize("site", [REQUESTER, 1])
+@pytest.mark.parametrize("earlier", ["cancelled", "finished"])
+def test_a_decision_by_name_means_the_requesters_only_open_task_at_every_site(tmp_path, site, earlier):
+    harness = ordered(rounds=1)
+    if earlier == "cancelled":
+        cancel(harness)
+    harness.play_round()
+    publish(harness)
+
+    done = run("task", "reject", "order", "--home", home_of(tmp_path, harness, site).root)
+
+    assert done.exit_code == 0, done.output
+    assert "Using number 2 (proposed), the only open one" in done.stderr
+
+
+def test_a_decision_by_name_never_means_another_members_namesake(tmp_path: Path) -> None:
+    harness = ordered(rounds=1)
+    harness.play_round()
+    publish(harness, actor=2)
+    home = home_of(tmp_path, harness, 1)
+
+    assert "matches 2 tasks" in complaint(run("task", "approve", "order", "--home", home.root), 1)
 
 
 def test_a_running_or_cancelled_task_replaces_no_finished_model(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.outputs.label_warnings import record_check
+from bflnode.node.privacy.outputs.label_warnings import record_check, remedy_text
 from bflnode.node.privacy.owner.enrolment import usable_datasets
 from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.state.actors import system_user
@@ -38,6 +38,14 @@ def follow(home, text, **places):
     """Run the first `data add` command of a text, with values for its placeholders."""
     advice = re.search("`bflnode (data add .*?)`", " ".join(text.split()))[1]
     return read(*(places.get(word, word) for word in shlex.split(advice)), "--home", home.root)
+
+
+def test_only_images_get_the_advice_on_polarity(tmp_path):
+    [home] = founded(tmp_path)
+    read("data", "add", "scans", "digits", "--home", home.root)
+    store = DatasetStore.of(home)
+
+    assert ["reversed polarity" in remedy_text(name, TASK, store) for name in ("scans", "shard")] == [True, False]
 
 
 @pytest.mark.parametrize("kind", ["encoded", "table", "folder"])

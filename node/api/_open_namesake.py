@@ -1,0 +1,21 @@
+"""Resolves a shared task name for `task approve` and `task reject`, which can only mean an open task."""
+
+from .learning_types import OPEN
+from .methods import Questions
+from .task_names import SharedName
+
+
+def open_namesake(reader: Questions, reference: str) -> SharedName | None:
+    """The only open task among several with this name; None if there is none, or if the name stays ambiguous.
+
+    Any member can reuse a name, so one requester must have published all of these tasks. A name that is also a task's
+    number or the start of its id selects nothing here.
+    """
+    tasks = reader.tasks()
+    named = [task for task in tasks if task["name"] == reference]
+    candidates = [task for task in named if task["status"] in OPEN and not task.get("is_cancelled")]
+    if len(named) < 2 or len(candidates) != 1 or len({task["requester"] for task in named}) > 1:
+        return None
+    if any(reference == str(task["number"]) or task["id"].startswith(reference.lower()) for task in tasks):
+        return None
+    return SharedName(candidates[0], tuple(task for task in named if task is not candidates[0]))

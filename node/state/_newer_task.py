@@ -1,0 +1,43 @@
+"""Tells a site that its served task has a successor, as after retraining."""
+
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.task import Task
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.membership import lineage
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.store.tree import StateReader
+from bflnode.node.config.home import Home
+from bflnode.node.task_profile import profile_of
+
+from .served_task import has_stopped_training, last_successful_round, read_choice, trusted_tasks, was_cancelled
+
+
+def newer_task_caution(genesis: Genesis, state: StateReader, account: AccountId, home: Home, served: Task) -> str:
+    """A sentence that names the newest finished task after `served`; empty if there is none.
+
+    Any member can publish a task, so only the owner's trusted tasks count, and those that the served task's requester
+    has published under the same name.
+
+    Raises:
+        HomeError: the choice or the approvals cannot be read.
+    """
+    later = [task for task in all_tasks(state) if task.number > served.number and _has_final_model(state, task)]
+    if not later:
+        return ""
+    trusted = {task.id for key in lineage(state, account) for task in trusted_tasks(genesis, later, key, home)}
+    is_chosen, series = bool(read_choice(home)), (served.requester, served.specification.name)
+    for task in reversed(later):
+        news = f"This is the model of task {served.number}, and task {task.number} has a newer one"
+        if task.id in trusted and is_chosen:
+            return f"{news}. `model use` has chosen the older task: `bflnode model use --clear` switches."
+        if task.id not in trusted and (task.requester, task.specification.name) == series:
+            return (
+                f"{news}. This site has not approved that task: to switch, run `bflnode task result {task.number}`, "
+                f"then `bflnode model use {task.number}`."
+            )
+    return ""
+
+
+def _has_final_model(state: StateReader, task: Task) -> bool:
+    is_finished = profile_of(task).has_model and has_stopped_training(task) and not was_cancelled(task)
+    return is_finished and last_successful_round(state, task) > 0

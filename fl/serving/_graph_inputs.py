@@ -40,7 +40,7 @@ class FromRawImages(nn.Module):
         if self.takes_any_size:
             sides = [torch.ones(images.shape[axis]).sum().double() for axis in (2, 3)]  # stay variable in the graph
             resized = self._resized(sides)
-            for axis in (1, 0):  # Pillow's order
+            for axis in (1, 0):  # Pillow's usual order; since version 13 it shrinks a tall image's height first
                 pixels = self._resampled(pixels, sides[axis], resized[axis], self.size[axis]).transpose(2, 3)
         if self.transform.repeats_grey:
             pixels = pixels.expand(-1, 3, -1, -1)
@@ -100,7 +100,7 @@ def raw_image_file(module: FromRawImages, output: str, form: str, about: dict[st
     if module.is_stretched:
         text += f". Give it images in the proportions of {height}x{width}, since it stretches others"
     if transform.resize:
-        text += ". Its resizing can differ from torchvision's by a grey level, which can change a borderline prediction"
+        text += ". Its resizing can differ by a grey level, or a few at sharp edges, and so change a borderline label"
     size = (height + 5, width + 7) if module.takes_any_size else (height, width)
     example = torch.zeros((EXAMPLES, channels, *size), dtype=torch.uint8)
     axes = {0: free, 2: free, 3: free} if module.takes_any_size else {0: free}

@@ -36,7 +36,7 @@ BICUBIC = v1.InterpolationMode.BICUBIC
 TRANSFORMS = {
     "crop": ([v1.Resize(10), v1.CenterCrop((8, 7)), *END], {"resize": (10,), "crop": (8, 7)}),
     "padding": ([v1.CenterCrop(33), *END], {"crop": (33, 33)}),
-    "bicubic": ([v1.Resize((9, 30), BICUBIC), *END], {"resize": (9, 30), "filter": "bicubic"}),
+    "bicubic": ([v1.Resize((30, 11), BICUBIC), *END], {"resize": (30, 11), "filter": "bicubic"}),
     "three greys": ([v1.Grayscale(3), v1.CenterCrop(9), *END], {"mode": "L", "repeats_grey": True, "crop": (9, 9)}),
     "floats": ([END[0], v1.Resize((8, 8)), END[1]], {"resize": (8, 8), "resizes": "float"}),
     "aliased": (
@@ -208,11 +208,12 @@ def test_an_own_loop_of_imported_images_takes_them_raw(files, tmp_path):
 
 
 def test_images_take_the_channel_order_of_the_training_arrays():
-    model = bflnode.load_model(model_file(None, "linear/21x16x3/2"))
-    model._input_record = InputRecord(kind="arrays", dtype="uint8", shape=(21, 16, 3), is_scaled=True)
+    model = bflnode.load_model(model_file(None, "linear/8x7x3/2"))
+    model._input_record = InputRecord(kind="arrays", dtype="uint8", shape=(8, 7, 3), is_scaled=True)
+    last = SMALL.transpose(0, 2, 3, 1).copy()
 
-    for given in PIXELS.transpose(0, 3, 1, 2), list(map(Image.fromarray, PIXELS)):
-        assert np.array_equal(model.predict_proba(given), model.predict_proba(PIXELS))
+    for given in SMALL, torch.tensor(SMALL), list(last), list(map(Image.fromarray, last)):
+        assert model.predict_proba(given) == pytest.approx(model.predict_proba(last))
 
 
 def test_a_file_of_a_programs_floats_keeps_its_scale(tmp_path):
@@ -245,7 +246,7 @@ def test_the_command_applies_a_files_transform(files, tmp_path):
     assert done.exit_code == 0, done.output
     rows = list(csv.DictReader((tmp_path / "out.csv").read_text("utf-8-sig").splitlines()))
     assert [row["image"] for row in rows] == ["cat/0.jpg", "cat/1.png", "dog/2.png", "dog/3.png"]
-    assert [float(row["probability"]) for row in rows] == pytest.approx(expected.max(axis=1), abs=1e-3)
+    assert [float(row["probability of dog"]) for row in rows] == pytest.approx(expected[:, 1], abs=1e-3)
 
 
 def applied(content, form, inputs):

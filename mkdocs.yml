@@ -95,6 +95,7 @@ nav:
       - reference/table-formats.md
       - reference/image-formats.md
       - reference/labels.md
+      - reference/model-files.md
       - reference/configuration.md
       - reference/python-api.md
       - reference/json-rpc.md

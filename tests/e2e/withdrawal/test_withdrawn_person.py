@@ -11,6 +11,8 @@ import pytest
 from bflnode import studies
 from bflnode.fl.data.samples import as_float, load_shard
 from bflnode.fl.dp.row_matching import identifier_hashes
+from bflnode.fl.models.model_file import read_model
+from bflnode.fl.recipes._carried_code import carried_files
 from bflnode.fl.tensors.weights import SIZE_PREFIX
 from bflnode.node.api.site_scores import is_scoring
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -127,7 +129,21 @@ def exports(name):
     do(SITE, f"data report -o {name}/audit.json")
     reports = [ask(SITE, f"task result table -o {name}/result"), ask(SITE, "task result analysis")]
     (folder / "results.json").write_text(json.dumps(reports))
-    studies.connect(SITE, report=lambda _: None).training("table").wait().save(folder / "saved")
+    results = studies.connect(SITE, report=lambda _: None).training("table").wait()
+    results.save(folder / "saved")
+    results.save(folder / "saved-local-only", which="local-only")
+    do(SITE, f"model export --task recipe --which global -o {name}/recipe-global")
+    do(SITE, f"model export --task images --which global -o {name}/images-global")
+    do(SITE, f"task result recipe --described -o {name}/recipe-result")
+    for file in filter(lambda path: path.suffix == "", list(folder.iterdir())):
+        if found := read_model(file.read_bytes())[1]:  # metadata is escaped or encoded, which would hide a mark
+            code = carried_files(found.code, found._manifest.recipe.digest) if found.code else {}
+            assert bool(code) == file.name.startswith("recipe")
+            own = [found.site_schema.encode(), found.site_mapping.encode(), found.local_tensors]
+            assert file.name.endswith("local-only") or not (
+                any(own) or (found.input_record and found.input_record.transform)
+            )
+            file.write_bytes(b"".join([file.read_bytes(), *own, *code.values()]))
     return folder
 
 
@@ -157,7 +173,7 @@ def test_a_withdrawn_person_and_the_deleted_models_stay_only_in_the_listed_place
     shutil.copy(f"{SITE}.csv", "sources")
     as_text = {"identifier", "age as text", "pulse as text", "mapped cell"}
     assert {name for name, _ in search(Path("sources"), marks)} == as_text
-    assert search(exports("before"), marks) == {("mapped cell", "table-local-only")}
+    assert search(exports("before"), marks) == {("mapped cell", f"{way}-local-only") for way in ("table", "saved")}
     assert b"unwell" in Path("before/table-global").read_bytes(), "a code that many have stays"
 
     network.start(SITE)

@@ -46,7 +46,7 @@ def image_program(
     It takes uint8 images if they were imported, given as uint8, or transformed by steps that a graph can repeat.
     Otherwise it takes the floats of training.
     """
-    has_floats = record is not None and record.kind != IMPORTED and record.dtype != "uint8"
+    has_floats = record is not None and record.kind != IMPORTED and (bool(record.transform) or record.dtype != "uint8")
     about = about | ({} if record is None else {RECORD_KEY: record.to_json()})
     if record is not None and has_floats and preprocessing.intensity is None:
         fits = bool(record.shape) and (len(record.shape) == 3 if encoder else prod(record.shape) == prod(input_shape))

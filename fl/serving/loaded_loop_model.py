@@ -40,6 +40,8 @@ class LoadedLoopModel(LoadedModel):
         may_have_local_tensors: whether the recipe exchanges only some tensors.
     """
 
+    _has_probabilities = False
+
     def __init__(
         self,
         folder: Path,
@@ -68,6 +70,7 @@ class LoadedLoopModel(LoadedModel):
         self.input_shape, self.class_names = cast(Any, spec.loop.input_shape), spec.loop.predicted_classes
         self.id, self.schema, self.preprocessing = identifier, None, NO_PREPROCESSING
         self._encoder = self._trees = None
+        self._has_probabilities = spec.loop.has_probabilities
         self.eval()
 
     def restore_local_tensors(self, state: Path) -> None:
@@ -141,6 +144,8 @@ class LoadedLoopModel(LoadedModel):
             scores = scores_in(self._output(inputs))
         if scores is None or max(2, scores[0].numel()) != len(self.class_names):
             raise ValueError("the model's forward does not return a score for each class: call the model yourself")
+        if self._has_probabilities:
+            return as_logits(scores, are_probabilities=True)
         if scores.grad_fn is None and ((scores >= 0) & (scores <= 1)).all():
             self._warn_once(
                 "the model's scores have no autograd graph, so they count as logits although they lie between 0 and 1: "

@@ -43,7 +43,9 @@ class _OneOutput(nn.Module):
         return found
 
 
-def predict(site: LoopSite, tensors: Tensors, *, as_classes: bool, has_bytes: bool) -> Response:
+def predict(
+    site: LoopSite, tensors: Tensors, *, as_classes: bool, has_bytes: bool, has_probabilities: bool = False
+) -> Response:
     """The outputs of the bundled `model` for the bundled `samples`, which were uint8 if `has_bytes`."""
     parts = unbundled(tensors)
     module = _OneOutput(site.model(parts["model"]), has_classes=as_classes)
@@ -54,7 +56,7 @@ def predict(site: LoopSite, tensors: Tensors, *, as_classes: bool, has_bytes: bo
         outputs = torch.cat([module(batch.to(site.config.device)).cpu() for batch in batches])
     if as_classes:
         with torch.enable_grad():
-            are_probabilities = ends_in_probabilities(module(inputs[:2].to(site.config.device)))
+            are_probabilities = has_probabilities or ends_in_probabilities(module(inputs[:2].to(site.config.device)))
         outputs = as_logits(outputs, are_probabilities=are_probabilities)
     return {}, {"outputs": outputs.float().numpy() if outputs.is_floating_point() else outputs.numpy()}
 

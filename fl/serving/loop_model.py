@@ -63,6 +63,7 @@ class LoopModel(OwnModel):
         installation, config = run.learner.installation, run.config
         if name == "predict":
             arguments.setdefault("has_bytes", False)
+            arguments["has_probabilities"] = self._spec.has_probabilities
         else:
             config = replace(config, device="cpu")
             if not self.is_personal:

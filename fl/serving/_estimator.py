@@ -28,18 +28,19 @@ class SklearnEstimator(BaseEstimator):  # type: ignore[misc]  # scikit-learn has
 
     Args:
         model: the result of `bflnode.load_model`, or of `TrainingResults.model`.
+        prepared: as in the model's `predict`.
 
     Raises:
         TypeError: `model` is not a loaded model.
         ValueError: the model has neither classes nor a table's numeric target.
     """
 
-    def __init__(self, model: LoadedModel) -> None:
+    def __init__(self, model: LoadedModel, prepared: bool = False) -> None:
         if not isinstance(model, LoadedModel):
             raise TypeError(f"this needs a loaded model, not a {type(model).__name__}: give bflnode.load_model(FILE)")
         if not model.class_names:
             raise ValueError("this model has no classes: pass the outputs of its `predict` to a metric yourself")
-        self.model = model
+        self.model, self.prepared = model, prepared
 
     @property
     def classes_(self) -> NDArray[Any]:
@@ -56,12 +57,14 @@ class SklearnEstimator(BaseEstimator):  # type: ignore[misc]  # scikit-learn has
     def predict(self, X: Any) -> NDArray[Any]:  # noqa: N803 - scikit-learn's name
         """Each sample's label from `classes_`, or its value of a numeric target: (samples,)."""
         inputs = self._inputs(X)
-        return self.model.predict_labels(inputs) if _is_classifier(self) else self.model.outputs(inputs)[:, 0]
+        if _is_classifier(self):
+            return self.model.predict_labels(inputs, prepared=self.prepared)
+        return self.model.outputs(inputs, prepared=self.prepared)[:, 0]
 
     @available_if(_is_classifier)  # type: ignore[untyped-decorator]  # scikit-learn has no type annotations
     def predict_proba(self, X: Any) -> NDArray[np.float64]:  # noqa: N803 - scikit-learn's name
         """The probabilities (samples, classes) in the order of `classes_`."""
-        logits = self.model.outputs(self._inputs(X))
+        logits = self.model.outputs(self._inputs(X), prepared=self.prepared)
         return np.exp(log_probabilities(logits))[:, np.argsort(self.model.classes_)]
 
     def score(self, X: Any, y: Any, sample_weight: Any = None) -> float:  # noqa: N803 - scikit-learn's name

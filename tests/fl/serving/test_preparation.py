@@ -25,6 +25,7 @@ from bflnode.fl.serving._export_about import input_statement
 from bflnode.fl.serving._export_images import image_program
 from bflnode.fl.serving._export_own import own_file
 from bflnode.fl.serving._graph_inputs import FromRawImages
+from bflnode.models import SklearnEstimator
 from tests.fl.serving.test_loaded_model import model_file
 from tests.fl.serving.test_torch_modes import loop_model
 from tests.fl.train.test_own_contract import Task, _restored_determinism  # noqa: F401 - a fixture
@@ -185,6 +186,7 @@ def test_prepared_silences_the_warning_about_a_step_and_takes_no_raw_images(load
     model = load(replace(RECORD, changed_before_forward=True, refuses_raw=True))
     expected = model.predict_proba(FLOATS, prepared=True)
     model.predict(FLOATS, prepared=True), model.predict_labels(FLOATS, prepared=True), model(FLOATS)
+    SklearnEstimator(model, prepared=True).predict_proba(FLOATS.numpy())
     assert not caplog.text
 
     assert np.array_equal(model.predict_proba(FLOATS), expected)

@@ -156,7 +156,7 @@ CPU_BUILD_ADVICE = bflnode: no Nvidia driver found, but the default build of tor
   For less, use TORCH_INDEX=URL or make install-small (docs/how-to/installation.md).
 define install
 	@$(if $(HAS_NVIDIA_DRIVER)$(HAS_TORCH)$(TORCH_INDEX),:,echo '$(CPU_BUILD_ADVICE)')
-	$(BIN)/python -m pip install --quiet --no-compile -c constraints.txt -e '$(1)' $(2)
+	$(BIN)/python -m pip install --quiet --no-compile -c constraints.txt -e '$(1)'
 	@$(COMPILE)
 endef
 
@@ -185,9 +185,9 @@ $(VENV)/.installed-small: $(VENV)/.installed-validator
 	$(BIN)/python -m pip install --quiet --no-compile --no-warn-conflicts -c constraints.txt scikit-learn
 	@touch $@
 
-$(VENV)/.installed-quick: pyproject.toml constraints.txt $(CHOSEN_TORCH) | $(VENV)/.has-pip
-	$(call install,.,hypothesis pytest pytest-trio pytest-xdist)
-	@touch $(VENV)/.installed $@
+$(VENV)/.installed-quick: $(VENV)/.installed
+	$(BIN)/python -m pip install --quiet --no-compile -c constraints.txt hypothesis pytest pytest-trio pytest-xdist
+	@touch $@
 
 $(VENV)/.installed-dev: pyproject.toml constraints.txt $(CHOSEN_TORCH) | $(VENV)/.has-pip
 	$(call install,.[dev])

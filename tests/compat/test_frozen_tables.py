@@ -75,22 +75,33 @@ def test_a_private_task_in_progress_finishes_at_the_agreed_epsilon(tabular: Path
     assert [task["reexecuted"] for task in verified["reexecution"]] == [2, 1, 4]
 
 
-@pytest.mark.parametrize("archive", [f"{number}/founders" for number in (3, 4, 5, 6, 7, 8, 9)])
-@pytest.mark.slow
-def test_founders_join_a_genesis_of_the_release_and_learn(archive: str, short_path: Path) -> None:
-    folder = unpack(archive, short_path)
+@pytest.fixture(params=[f"{number}/founders" for number in (3, 4, 5, 6, 7, 8, 9)])
+def founders(request, short_path):
+    return unpack(request.param, short_path)
 
+
+def join(folder, site):
+    return read("join", folder / "genesis.json", "--yes", "--home", folder / site)
+
+
+def test_joining_a_genesis_of_the_release_gives_the_released_output(founders):
     for site in SITES:
-        before, now = recorded(folder, site), read("join", folder / "genesis.json", "--yes", "--home", folder / site)
+        before, now = recorded(founders, site), join(founders, site)
 
         assert (now["chain_id"], now["code"]) == (before["chain_id"], before["code"])
         assert answer_changes(describe_outputs({"join": before}), describe_outputs({"join": now})) == {}
 
-    testnets.save_testnet(testnets.Testnet(folder, testnets.TestnetOptions(), SITES))
-    network = without_baselines(awake(folder))
+
+@pytest.mark.slow
+def test_founders_join_a_genesis_of_the_release_and_learn(founders):
+    for site in SITES:
+        join(founders, site)
+
+    testnets.save_testnet(testnets.Testnet(founders, testnets.TestnetOptions(), SITES))
+    network = without_baselines(awake(founders))
     network.up()
     try:
         network.wait_until_done(rounds=2)
     finally:
         network.down()
-    assert [one["included"] for one in read("task", "show", "--home", folder / "north")["participants"]] == [2, 2]
+    assert [one["included"] for one in read("task", "show", "--home", founders / "north")["participants"]] == [2, 2]

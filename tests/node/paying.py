@@ -12,6 +12,7 @@ from bflnode.node.operations import sending
 from bflnode.node.operations.publishing import cancel_task
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks import task_file
+from tests.fork_server import fork_launcher
 from tests.node.command_line import read, run
 from tests.node.nodes import small_network
 
@@ -25,6 +26,7 @@ def paying_home(folder, tokens=0, **options):
     home.configuration_file.write_text(
         tomli_w.dumps(task_file.merge_settings(configuration, {"training": {"enabled": False}}))
     )
+    fork_launcher(testnet.run)
     done = run("testnet", "up", testnet.directory)
     try:
         assert done.exit_code == 0, done.output

@@ -61,15 +61,16 @@ def test_the_caller_learns_where_a_recipe_ran(tmp_path, digits_file, monkeypatch
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("sandbox", [False, pytest.param(True, marks=pytest.mark.release)])
 def test_a_recipe_with_cpu_tensors_frees_the_gpu_and_continues_on_the_cpu_with_loader_workers(
-    tmp_path, digits_file, monkeypatch
+    tmp_path, digits_file, monkeypatch, sandbox
 ):
     monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
     folder = module_recipe(tmp_path / "own", ON_GPU + CPU_ONLY["CPU class weights"])
     shutil.copy(strict_gpu.__file__, folder)
     config = RecipeConfig(loader_workers=2, precision="bfloat16")
     with trial(folder) as plain:
-        installation = replace(plain, sandbox=None if bubblewrap_obstacle() else Sandbox())
+        installation = replace(plain, sandbox=Sandbox() if sandbox and not bubblewrap_obstacle() else None)
         report = check_recipe(installation, digits_file, config, print)
         log = Path(installation.log).read_text()
     assert report.after["loss"] < report.before["loss"]

@@ -168,10 +168,10 @@ def test_exchanged_frozen_parameters_are_reported_with_code_that_omits_only_them
 def test_a_model_over_the_size_limit_is_refused_with_code_that_omits_its_frozen_base():
     def build_model():
         model = nn.Linear(2, 1)
-        model.base = nn.Parameter(torch.zeros(1).expand(2**29), requires_grad=False)
+        model.base = nn.Parameter(torch.zeros(1).expand(1025 * 2**18), requires_grad=False)
         return model
 
-    with pytest.raises(Failure, match="have 2,048 MiB in float32, and the limit is 1,024 MiB") as refused:
+    with pytest.raises(Failure, match="have 1,025 MiB in float32, and the limit is 1,024 MiB") as refused:
         recipe_of(build_model=build_model).describe(None, CONFIG)
 
     recipe = recipe_of(build_model=build_model, get_weights=pasted_advice(str(refused.value)))

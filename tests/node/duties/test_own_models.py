@@ -73,10 +73,13 @@ def loss_in_plain_pytorch(folder, model_file, data):
     return torch.nn.functional.cross_entropy(model(inputs) + (counts + 0.5).log(), labels).item()
 
 
-async def test_an_own_model_is_personalised_across_a_restart_and_compared_with_its_baseline(tmp_path, monkeypatch):
+@pytest.mark.parametrize("sandbox", [False, pytest.param(True, marks=pytest.mark.release)])
+async def test_an_own_model_is_personalised_across_a_restart_and_compared_with_its_baseline(
+    tmp_path, monkeypatch, sandbox
+):
     homes, folder = small_network(tmp_path, validators=2, alpha=0).homes, write_recipe(tmp_path / "own", SIGNALS)
     for home in homes:
-        RecipeStore(home).add(folder, ["shard"], sandbox=not bubblewrap_obstacle())
+        RecipeStore(home).add(folder, ["shard"], sandbox=sandbox and not bubblewrap_obstacle())
     async with running(homes) as nodes:
         await until_done(nodes)
         with monkeypatch.context() as held:

@@ -13,7 +13,7 @@ from bflnode.studies import StudyError, start_testnet
 from tests.fl.serving.test_export import run_onnx, run_torch
 from tests.node.command_line import complaint, read, run
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_recipes")]
 
 
 def patients(count, rate, seed):

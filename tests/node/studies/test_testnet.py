@@ -18,17 +18,20 @@ from bflnode.studies import StudyError, connect, start_testnet
 from tests.e2e import notebook
 from tests.installation import ROOT
 from tests.node.command_line import read
+from tests.ready_python import RECIPE_IMPORTS, starting_at_once
 
 DIGITS = load_digits()
 PAIR = DIGITS.images[:400, None] / 16, DIGITS.target[:400]
 
 
 def processes_of(directory):
-    """The launcher and all its forks have the folder in their command line."""
-    found = []
-    for file in Path("/proc").glob("[0-9]*/cmdline"):
+    """The launcher and its forks. Under the fork server, only their logs show the folder."""
+    found, log_folders = [], {directory / "run", *directory.glob("*/run")}
+    for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
-            found += [file.parent.name] * (bytes(directory) in file.read_bytes())
+            is_named = bytes(directory) in (process / "cmdline").read_bytes()
+            if is_named or (process / "fd/2").readlink().parent in log_folders:
+                found.append(process.name)
     return found
 
 
@@ -40,7 +43,8 @@ def accuracy_at(node, model):
 @pytest.mark.slow
 def test_the_notebook_trains_an_own_model_and_leaves_nothing():
     names = {"__name__": "__main__"}
-    shown = [notebook.run_cell(cell, names) for cell in notebook.cells(ROOT / "examples/own_model.ipynb")]
+    with starting_at_once(*RECIPE_IMPORTS):
+        shown = [notebook.run_cell(cell, names) for cell in notebook.cells(ROOT / "examples/own_model.ipynb")]
     directory, rows = names["net"].directory, names["results"].accuracy().records
 
     assert ["<table" in one for one in shown] == [True, True, True, False, False]

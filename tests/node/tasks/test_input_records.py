@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.genesis import format_genesis
 from bflnode.consensus.chain.terms import NO_BLOB, unsupported_term
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.record_json import record_to_json
@@ -137,12 +138,14 @@ def test_own_loop_for_three_channels_on_grey_images_names_a_remedy_that_works(im
 
 
 def found_home(images, edition=11, count=24):
-    read("found", "--name", "north", "--yes", "--home", "north", "--edition", str(edition))
+    read("found", "--name", "north", "--yes", "--home", "north")
+    home = Home(Path("north").absolute())
+    home.genesis_file.write_text(format_genesis(replace(home.load_genesis(), edition=edition)))
     steps = torchvision.transforms
     transform = steps.Compose([steps.Resize(8), steps.ToTensor(), steps.Normalize([0.25], [0.5])])
     dataset = torchvision.datasets.ImageFolder(images, transform)
     dataset.samples = dataset.samples[:: 24 // count]
-    save_shard((home := Home(Path("north").absolute())).shard, load_memory(dataset))
+    save_shard(home.shard, load_memory(dataset))
     return home
 
 
@@ -154,7 +157,7 @@ def built_in_draft(home):
 def test_built_in_task_gets_a_manifest_that_any_dataset_of_its_shape_fits(images):
     draft = built_in_draft(home := found_home(images))
     assert (draft.model.manifest.inputs, draft.files[-1]) == (RECORD, draft.manifest)
-    assert TaskPublish.from_bytes(draft.body.to_bytes()).terms.plain_manifest == NO_BLOB
+    assert TaskPublish.from_bytes(draft.body.to_bytes(), max_bytes=4096).terms.plain_manifest == NO_BLOB
     assert plain_manifest(draft.model.manifest, draft.body.terms) == b""
     shard = load_shard(home.shard)
     older = replace(shard, train=replace(shard.train, form=replace(shard.train.form, inputs=None)))

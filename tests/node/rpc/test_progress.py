@@ -13,7 +13,6 @@ from bflnode.node.commands.operations.progress import PlainView
 from bflnode.node.commands.training import task_result
 from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, PhaseLines, long_step
 from bflnode.node.rpc.methods import RpcMethods
-from bflnode.node.runtime import health_monitor
 from bflnode.node.studies.delivery import Delivery
 from bflnode.node.studies.training import TrainingTask
 from bflnode.node.workers import trainer
@@ -238,7 +237,5 @@ async def test_a_halted_chain_awaits_no_running_site(tmp_path, monkeypatch):
         async with running(homes[1:]):
             await eventually(lambda: learning_round(here) and not here.watch.halt())
             assert await awaited(RpcMethods(here, "")) == (set(accounts), 2)
-        monkeypatch.setattr(health_monitor, "MIN_PATIENCE_S", 1.0)
-        monkeypatch.setattr(health_monitor, "PATIENCE_ROUNDS", 1)
         await eventually(lambda: here.watch.halt() and accounts[1] not in here.watch.running_accounts())
         assert await awaited(RpcMethods(here, "")) == ({accounts[1]}, 0)

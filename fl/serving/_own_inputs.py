@@ -12,7 +12,7 @@ from bflnode.fl.tables.readers.in_memory import memory_table
 
 from ._preparation import prepare
 from .given_inputs import input_advice, is_path
-from .loaded_model import LoadedModel
+from .loaded_model import LoadedModel, _consumer
 
 NO_SITE_SCHEMA = (
     "each site scales this model's table by its own schema, which the global model's file does not contain: run "
@@ -23,7 +23,7 @@ NO_SITE_SCHEMA = (
 
 def prepare_own(model: LoadedModel, inputs: Any, prepared: bool) -> Any:
     """`prepare`, and for a model of an imported table also the encoding of its rows; raises `ValueError`."""
-    found = prepare(model._input_record, inputs, model._consumer(), prepared=prepared)
+    found = prepare(model._input_record, inputs, _consumer(model), prepared=prepared)
     if model.schema is None and not model._lacks_site_schema:
         return found
     schema = model.schema

@@ -25,7 +25,7 @@ from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.tensors.weights import parse
 
 from ._own_inputs import prepare_own
-from ._preparation import Consumer, takes_arrays
+from ._preparation import takes_arrays
 from ._torch_modes import prediction_mode, recorded_graph, without_inference_tensors
 from .blocks import in_blocks
 from .given_inputs import OWN_MODEL_ADVICE, is_path, shared_tensor
@@ -40,6 +40,7 @@ class LoadedLoopModel(LoadedModel):
         may_have_local_tensors: whether the recipe exchanges only some tensors.
     """
 
+    _is_own = True
     _has_probabilities = False
 
     def __init__(
@@ -96,11 +97,6 @@ class LoadedLoopModel(LoadedModel):
         """Each sample's index into `class_names`. Several inputs are a tuple or a dict."""
         self._require_classes()
         return self._indices(inputs, threshold, positive, prepared)
-
-    def _consumer(self) -> Consumer:
-        return Consumer(
-            warn=self._warn_once, shape=self.input_shape, is_own=True, reads_images=False, scales_bytes=False
-        )
 
     def _prepared(self, inputs: Any, prepared: bool) -> Any:
         """An array becomes a tensor, unless the user's `forward` may itself take arrays."""

@@ -93,7 +93,7 @@ class LoadedModel(nn.Module):
     column_mapping = b""
     class_rates: ClassRates | None = None
     _input_record: InputRecord | None = None
-    _lacks_site_schema = False
+    _is_own = _lacks_site_schema = False
     _logit_offsets: torch.Tensor | None = None
     _warnings_given: frozenset[str] = frozenset()
 
@@ -249,14 +249,21 @@ class LoadedModel(nn.Module):
                 return pixels / 255 if pixels.dtype == torch.uint8 else pixels.float()
             return torch.from_numpy(as_float(self._read(file, text, mapping)))
 
-    def _consumer(self) -> Consumer:
-        return Consumer(warn=self._warn_once, shape=self.input_shape)
+    @property
+    def _takes_images(self) -> bool:
+        """Whether image files are converted to `input_shape`, as imported images are."""
+        return not self._is_own
+
+    @property
+    def _scales_bytes(self) -> bool:
+        """Whether `forward` divides uint8 inputs by 255."""
+        return not self._is_own
 
     def _prepared(self, inputs: Any, prepared: bool) -> Any:
         """The result of `prepare`. A table's schema, a text encoder and an intensity range leave it nothing to do."""
         if self.schema is not None or takes_text(self.preprocessing) or self.preprocessing.intensity is not None:
             return inputs
-        return prepare(self._input_record, inputs, self._consumer(), prepared=prepared)
+        return prepare(self._input_record, inputs, _consumer(self), prepared=prepared)
 
     def _run(self, function: Callable[[Any], torch.Tensor], inputs: Any, prepared: bool) -> torch.Tensor:
         """Prepare a caller's inputs, and apply a function to them, or to each block of transformed images."""
@@ -437,3 +444,13 @@ class LoadedModel(nn.Module):
         for warning in text_warnings(self._encoder.text_flags(texts)):
             _log.warning("%s", warning)
         return torch.from_numpy(self._encoder.encode_texts(texts)).to(self.classifier.decision.weight)
+
+
+def _consumer(model: LoadedModel) -> Consumer:
+    return Consumer(
+        warn=model._warn_once,
+        shape=model.input_shape,
+        is_own=model._is_own,
+        reads_images=model._takes_images,
+        scales_bytes=model._scales_bytes,
+    )

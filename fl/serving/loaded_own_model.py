@@ -24,7 +24,6 @@ from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.tables.readers.formats import is_table
 
 from ._own_inputs import prepare_own
-from ._preparation import Consumer
 from ._torch_modes import prediction_mode, without_inference_tensors
 from .blocks import in_blocks
 from .given_inputs import OWN_MODEL_ADVICE, is_path, shared_tensor
@@ -42,6 +41,8 @@ def imported_network(folder: Path, spec: RecipeSpec) -> OwnNetwork:
 
 class LoadedOwnModel(LoadedModel):
     """`classifier` is an instance of the recipe's class, with all its tensors."""
+
+    _is_own = True
 
     def __init__(self, network: OwnNetwork, spec: ModuleSpec, weights: bytes, identifier: str) -> None:
         require_same_frozen(network.frozen, spec.frozen, len(frozen_tensors(network.template, network.names)))
@@ -104,15 +105,6 @@ class LoadedOwnModel(LoadedModel):
     def _as_read(self, samples: Any) -> torch.Tensor:
         found = shared_tensor(samples) if isinstance(samples, np.ndarray) else samples.cpu()
         return found / 255 if found.dtype == torch.uint8 and self._scales_bytes else found
-
-    def _consumer(self) -> Consumer:
-        return Consumer(
-            warn=self._warn_once,
-            shape=self.input_shape,
-            is_own=True,
-            reads_images=self._takes_images,
-            scales_bytes=self._scales_bytes,
-        )
 
     def _prepared(self, inputs: Any, prepared: bool) -> Any:
         return prepare_own(self, inputs, prepared)

@@ -225,7 +225,8 @@ def model_predict(
     _print_remarks(samples)
     warn_of_absent_classes(predictor)
     announce_model(found, as_json)
-    _report(predictions, {**found, **predictor.to_json(), **announce_rates(found, predictor)}, rule, output, as_json)
+    about = {**found, "class_names": found.get("class_names") or list(names), **predictor.to_json()}
+    _report(predictions, {**about, **announce_rates(found, predictor)}, rule, output, as_json)
 
 
 def _predict_with_export(
@@ -234,6 +235,7 @@ def _predict_with_export(
     """Predict, write any output file, and return the predictions with the model's keys for `--json`."""
     from bflnode.fl.serving._command_inputs import CommandInputs
     from bflnode.fl.serving._own_inputs import NO_SITE_SCHEMA
+    from bflnode.fl.serving.loaded_model import _consumer
     from bflnode.node.data.prediction_file import ExportPredictionFile
 
     _check_output(output, has_classes=True, needs_classes=False)
@@ -242,7 +244,7 @@ def _predict_with_export(
         raise CommandError("this model returns arrays instead of classes: call `bflnode.load_model(FILE).predict`")
     if model._lacks_site_schema and not source.is_prepared:
         raise CommandError(NO_SITE_SCHEMA)
-    consumer = replace(model._consumer(), warn=warn, is_command=True)
+    consumer = replace(_consumer(model), warn=warn, is_command=True)
 
     def checked_outputs(samples: "Inputs") -> "Outputs":
         try:

@@ -51,6 +51,9 @@ _ADDED_KEYS = (*_STATUS, "text_column")
 _COMPLETING_KEYS = ("code", "input_record", "site_schema", "site_mapping", "local_tensors", "scaling")
 """Metadata that files from before version 0.10.0 lack."""
 
+_OMISSION_NOTE = "# Rare cells, if any, are omitted for privacy.\n"
+"""Starts a global model's `column_mapping` from version 0.10.0 on. `fl.tables`, a higher layer, writes it."""
+
 _MAX_HEADER_BYTES = 10**8
 """The limit of the safetensors format."""
 
@@ -197,6 +200,10 @@ def digest_without_status(file: BinaryIO) -> str:
             kept = {key: text for key, text in entries[_METADATA].items() if key not in added}
             if kept.get("inputs", "").startswith(_SAMPLES):
                 kept["inputs"] = IMAGES
+            if mapping := kept.get("column_mapping", "").removeprefix(_OMISSION_NOTE):
+                kept["column_mapping"] = mapping
+            else:
+                kept.pop("column_mapping", None)
             if kept != entries[_METADATA]:
                 start = _header(entries | {_METADATA: kept})
     digest = hashlib.sha256(start)

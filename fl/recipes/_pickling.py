@@ -63,15 +63,18 @@ class _Named:
     def __reduce__(self) -> tuple[Any, ...]:
         return _found, (self._source, self.__wrapped__.__module__, self.__wrapped__.__qualname__)
 
+
+class _Attribute(_Named):
+    """Stands for a function in an object's state. A deep copy of that object gets the function itself."""
+
     def __deepcopy__(self, _memo: object) -> Any:
-        """A copy of the recipe's object has the plain function, as its original has."""
         return self.__wrapped__
 
 
-def picklable(value: Value) -> Value:
+def picklable(value: Value, stand_in: type[_Named] = _Named) -> Value:
     """A picklable stand-in for a recipe's top-level function; any other value as it is."""
     source = value.__globals__.get(_SOURCE) if isinstance(value, FunctionType) else None
-    return cast(Value, _Named(source, value)) if source is not None and _is_named(source, value) else value
+    return cast(Value, stand_in(source, value)) if source is not None and _is_named(source, value) else value
 
 
 def _is_named(source: Source, value: Any) -> bool:
@@ -92,7 +95,7 @@ def _reducer(source: Source) -> Callable[[Any, SupportsIndex], Any]:
             return reduced
         _, (_, *arguments), state, *items = reduced
         if isinstance(state, dict):  # such as `self.activation = swish`
-            state = {name: picklable(value) for name, value in state.items()}
+            state = {name: picklable(value, _Attribute) for name, value in state.items()}
         return _new, (source, kind.__module__, kind.__qualname__, *arguments), state, *items
 
     return reduce

@@ -46,7 +46,9 @@ def imported_recipe(folder: Path, digest: str) -> Iterator[ModuleType]:
             with _inside(copy, ()):
                 code = importlib.import_module("recipe")
             yield code
-        Source(imported_recipe, files, digest, modules)
+        # An installed package can have the name of one of the recipe's folders.
+        own = {name: one for name, one in modules.items() if str(getattr(one, "__file__", "")).startswith(str(copy))}
+        Source(imported_recipe, files, digest, own)
 
 
 @contextmanager

@@ -370,14 +370,17 @@ def model_export(
         else:
             found, content = _recipe_file(home, found, which)
         exported = _exported(home, found, content, form, predictor)
-        has_code = form == "safetensors" and _write_described(home, output, exported, includes_code=not no_code)
-        if form != "safetensors":
+        has_code, has_site_mapping = False, False
+        if form == "safetensors":
+            written = _write_described(home, output, exported, includes_code=not no_code)
+            has_code, has_site_mapping = bool(written.code), bool(written.site_mapping)
+        else:
             _write(output, exported)
     except ValueError as error:
         raise model_error(error) from error
     announce_model(found, as_json)
     answer = {**found, **(predictor.to_json() if predictor else {}), **announce_rates(found, predictor)}
-    answer |= {"output": str(output), "has_column_mapping": has_mapping, "has_code": has_code}
+    answer |= {"output": str(output), "has_column_mapping": has_mapping or has_site_mapping, "has_code": has_code}
     answer |= announce_status(found, predictor)
     is_personal = kind == LOCAL_ONLY or (predictor is not None and predictor.is_personal)
     if predictor is not None and found["applied"]["kind"] == GLOBAL and found["applied"]["round"]:
@@ -554,8 +557,8 @@ def export_model(home: "Home", found: "learning_types.Model", output: Path, *, i
     _write_described(home, output, _stored(found, _complete_description(home, found)), includes_code=includes_code)
 
 
-def _write_described(home: "Home", output: Path, content: bytes, *, includes_code: bool) -> bool:
-    """Write a described file, say what it has beside the weights, and return whether that includes code."""
+def _write_described(home: "Home", output: Path, content: bytes, *, includes_code: bool) -> "ModelDescription":
+    """Write a described file, say what it has beside the weights, and return its description."""
     from bflnode.fl.models.model_file import _description_in, _storable
     from bflnode.node.data._site_additions import site_notices
     from bflnode.node.data.model_files import with_description
@@ -567,7 +570,7 @@ def _write_described(home: "Home", output: Path, content: bytes, *, includes_cod
     for notice in site_notices(description):
         warn(notice)
     announce_code(description, output)
-    return bool(description.code)
+    return description
 
 
 def _complete_description(home: "Home", found: "learning_types.Model") -> "ModelDescription":

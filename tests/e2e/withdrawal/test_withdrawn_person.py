@@ -140,9 +140,7 @@ def exports(name):
             code = carried_files(found.code, found._manifest.recipe.digest) if found.code else {}
             assert bool(code) == file.name.startswith("recipe")
             own = [found.site_schema.encode(), found.site_mapping.encode(), found.local_tensors]
-            assert file.name.endswith("local-only") or not (
-                any(own) or (found.input_record and found.input_record.transform)
-            )
+            assert file.name.endswith("local-only") or (any(own), found.input_record) == (False, None)
             file.write_bytes(b"".join([file.read_bytes(), *own, *code.values()]))
     return folder
 

@@ -17,11 +17,13 @@ import torch
 
 import bflnode
 from bflnode.fl.data._input_record import ARRAYS, PREPARED, TRANSFORM, ImageTransform, InputRecord
-from bflnode.fl.data.manifest import ModuleSpec, TaskManifest
+from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.models.model_file import IMAGES, ModelDescription, digest_without_status, read_model
 from bflnode.fl.recipes._carried_code import MAX_CODE_BYTES
-from bflnode.fl.tensors.weights import serialize
+from bflnode.fl.recipes.folder import recipe_digest
+from bflnode.fl.tables.checks._omitted_cells import NOTE
+from bflnode.fl.tensors.weights import DType, TensorSpec, serialize
 from bflnode.node.data._site_additions import file_record, packed_tensors
 from bflnode.node.data._site_inputs import SiteInputs
 from bflnode.node.data.model_files import content_id, with_description
@@ -185,6 +187,36 @@ def test_two_models_work_and_are_pickled_without_any_folder(tmp_path, monkeypatc
     assert type(again[-1].classifier) is type(models[1].classifier)
 
 
+COLLATING = """
+import torch
+
+class Net(torch.nn.Linear):
+    def __init__(self):
+        super().__init__(4, 2)
+
+def collate(samples):
+    return torch.utils.data.default_collate(samples)
+
+build_model, load_data, HOOKS = Net, print, ["collate"]
+"""
+
+
+def test_a_model_that_bflnode_trains_is_pickled_with_its_collate_function():
+    (folder := Path("mine")).mkdir()
+    (folder / "recipe.py").write_text(COLLATING)
+    module = ModuleSpec(head=("weight", "bias"), classes=2, loads_data=True, hooks=("collate",))
+    tensors = TensorSpec("weight", DType.F32, (2, 4)), TensorSpec("bias", DType.F32, (2,))
+    spec = RecipeSpec(name="mine", digest=recipe_digest(folder), tensors=tensors, module=module)
+    weights = serialize({"weight": np.ones((2, 4), "f"), "bias": np.float32([0, 1])})
+    manifest = TaskManifest(recipe=spec).to_bytes().decode()
+    file = with_description(weights, ModelDescription(content_id(weights), spec.architecture_id, (), manifest=manifest))
+    model = bflnode.load_model(file, recipe=folder)
+    shutil.rmtree(folder)
+
+    for one in pickle.loads(pickle.dumps(model)), pickle.loads(pickle.dumps(copy.deepcopy(model))):
+        assert one(ROWS).tolist() == [[4, 5]]
+
+
 def test_an_export_announces_its_code_or_names_the_folder_to_keep():
     home, digest = approving_home()
     said = run("model", "export", "--home", home.root).stderr
@@ -198,6 +230,7 @@ def test_an_export_announces_its_code_or_names_the_folder_to_keep():
     assert bflnode.load_model("big", recipe=folder)(ROWS).item() == 9
 
 
+@pytest.mark.slow
 async def test_the_served_file_has_no_code_and_nothing_of_the_site():
     home, _ = approving_home()
     async with opened([home]) as [node]:
@@ -232,8 +265,9 @@ def test_a_global_file_never_has_the_sites_record():
 
 def test_a_file_keeps_the_digest_that_version_0_9_gave_it():
     """A repeated request with this file as `initial` is then not paid again."""
-    plain = ModelDescription(content_id(WEIGHTS), "linear/1x1x4/2", ("no", "yes"))
+    plain = ModelDescription(content_id(WEIGHTS), "linear/1x1x4/2", ("no", "yes"), column_mapping="a")
     complete = replace(plain, code="{}", input_record=InputRecord(kind=ARRAYS), local_tensors=b"1", site_mapping="a")
+    complete = replace(complete, column_mapping=f"{NOTE}a")
     content = with_description(WEIGHTS, plain)
     size = 8 + int.from_bytes(content[:8], "little")
     header = json.loads(content[8:size])

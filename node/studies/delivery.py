@@ -139,6 +139,8 @@ class Delivery:
             weights, description = _read_written(content)
             return load_model(weights, "", code, self._sites.home, description=description)
         found = self._result(home, best, cluster)
+        for note in self._local_tensor_notes():
+            self._warn(note)
         description = _description(home, found)
         is_site_view = site is not None or which not in ("", GLOBAL)
         if rates is not None:
@@ -197,6 +199,8 @@ class Delivery:
             exported_kind(self._received(home), which)
             return self._site_program(home, which, form) if form else self._site_file(home, which)
         found = self._result(home, best, cluster)
+        for note in self._local_tensor_notes():
+            self._warn(note)
         if form:
             return self._global_program(
                 home, found, None if rates is None else self._given_rates(found, site, rates), form
@@ -257,7 +261,7 @@ class Delivery:
         return program
 
     def _local_tensor_notes(self) -> list[str]:
-        """The note on final scores if an own loop keeps tensors at its sites, which the global model's file lacks."""
+        """A note if an own loop keeps tensors at its sites, which the global model's file lacks."""
         architecture, task = self._task["architecture"], self._task["id"]
         if not self._task["needs_code_approval"]:
             return []

@@ -295,6 +295,8 @@ def model_get(
         answer["path"] = str(output)  # the decoded file is temporary
     answer |= announce_status(found, predictor) if is_described else {}
     emit(answer, as_json, lambda _: _print_written(output, found, predictor, is_personal=bool(prior or which)))
+    if not (prior or which or url):
+        _warn_of_local_tensors(home, found)
     if not (is_described or compressed or url or as_json):
         mention_export(found)
 
@@ -390,7 +392,7 @@ def model_export(
         paragraph(f"Differential privacy: {answer['differential_privacy']}.")
     if answer["unfinished"] and home.is_in_testnet():
         warn(f"`bflnode testnet resume {shlex.quote(str(home.root.parent))}` finishes an interrupted trial.")
-    if not (is_personal or found["defines_inputs"]):
+    if not is_personal:
         _warn_of_local_tensors(home, found)
     if has_mapping:
         warn("The file contains this site's column mapping, and reads tables with this site's names, units and codes.")
@@ -404,12 +406,13 @@ def model_export(
 
 def _warn_of_local_tensors(home: "Home", found: "learning_types.Model") -> None:
     from bflnode.node.data._site_additions import has_local_tensors
-    from bflnode.node.data.model_files import own_module
+    from bflnode.node.task_profile import Personalisation
 
-    if own_module(found) is not None and has_local_tensors(home, found["architecture"], found["task"]):
+    is_loop = found.get("personalisation") == Personalisation.LAST_MODEL
+    if is_loop and has_local_tensors(home, found["architecture"], found["task"]):
         warn(
-            "This site scores and predicts with its own personal layers or BatchNorm statistics. The global model's "
-            "file lacks them, and gives other results: --which personalised writes a file that has them."
+            "This site scores and predicts with its own personal layers or BatchNorm statistics. A shared model's "
+            "file lacks them, and gives other results: `bflnode model export --which personalised` includes them."
         )
 
 

@@ -13,6 +13,7 @@ from torch import nn
 import bflnode
 from bflnode.datasets import load_shard
 from bflnode.fl.models.model_file import read_model
+from bflnode.node.data.recipes import RecipeStore
 from bflnode.studies import connect
 from tests.node.command_line import read, run
 
@@ -55,7 +56,9 @@ def trained(tmp_path_factory):
     try:
         assert run("testnet", "up", folder / "net").exit_code == 0
         node = connect(folder / "net" / "node0", report=said.append)
-        results = node.train(build_model, data="shard", rounds=1, name="loop", **loop).wait(600)
+        task = node.train(build_model, data="shard", rounds=1, name="loop", **loop)
+        RecipeStore(node.home).add(task.code, ["shard"])
+        results = task.wait(600)
     finally:
         run("testnet", "down", folder / "net")
     return node.home, results, said
@@ -98,6 +101,7 @@ def test_the_global_file_has_nothing_of_the_site_and_says_so(trained):
     read("task", "result", "loop", "--described", "-o", "result", "--home", home.root)
 
     assert "personal layers or BatchNorm statistics" in warnings
+    assert any(line.startswith("Warning: The global model was scored with the personal layers") for line in said)
     assert any("personal layers or BatchNorm statistics" in note for note in results.accuracy().notes)
     for file in "saved", "exported", "result":
         found = read_model(Path(file).read_bytes())[1]

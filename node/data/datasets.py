@@ -42,6 +42,7 @@ from bflnode.fl.tables.readers.formats import is_table
 from bflnode.node.config.home import expanded
 from bflnode.node.task_profile import task_profile
 
+from ._class_order import is_reordered
 from ._examples import EXAMPLES, PREFIX, explicit_source
 from ._plain_manifest import plain_manifest_id
 
@@ -175,7 +176,7 @@ class Summary:
             specification: the task's model.
             terms: the task's class names, schema and manifest.
             is_named: the owner chose this dataset, and answers for its class names and schema. The shape, the
-                manifest and the input version must still fit.
+                manifest, the input version and the order of equal class names must still fit.
 
         Raises:
             UnknownArchitecture: this version doesn't know the task's model.
@@ -187,6 +188,11 @@ class Summary:
         model, classes = architecture(specification.architecture), len(self.class_names)
         misfit = self.manifest_misfit(plain_manifest_id(terms)) or self.shape_misfit(model)
         misfit = misfit or self.version_misfit(input_version(terms))
+        if is_named and not misfit and terms is not None and is_reordered(self.class_names, terms.class_names):
+            return (
+                f"has the classes {shown(self.class_names)}, but the task has {shown(terms.class_names)}: add the data "
+                "in that order with `bflnode data add NAME SOURCE --task TASK`"
+            )
         if misfit or ((terms is None or is_named) and classes <= specification.classes):
             return misfit
         if terms is None or classes != specification.classes:

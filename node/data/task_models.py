@@ -5,7 +5,10 @@ from collections.abc import Callable
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id
 from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.models.task_model import TaskModel, task_model
+
+from ._plain_manifest import stated_plain_manifest
 
 
 def model_of(specification: TaskSpecification, terms: Terms | None, read: Callable[[BlobId], bytes]) -> TaskModel:
@@ -15,4 +18,7 @@ def model_of(specification: TaskSpecification, terms: Terms | None, read: Callab
         UnknownArchitecture: this version does not know the model, or the manifest is invalid.
     """
     blob = manifest_id(terms)
-    return task_model(specification.architecture, b"" if blob == NO_BLOB else read(blob))
+    model = task_model(specification.architecture, b"" if blob == NO_BLOB else read(blob))
+    if terms is not None and terms.plain_manifest not in (None, stated_plain_manifest(model.manifest, terms)):
+        raise UnknownArchitecture("its term plain_manifest does not follow from its manifest")
+    return model

@@ -39,9 +39,9 @@ from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.config.account_names import name_fault, namesakes
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes, shown
+from bflnode.node.data._plain_manifest import without_record
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.privacy.outputs.supplied_files import SuppliedFiles
-from bflnode.node.tasks._input_records import without_record
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import RECIPE_PHASE_MS, OrderError, fit_on_chain
 from bflnode.node.tasks.conditions import violations

@@ -11,6 +11,7 @@ from bflnode.fl.data.samples import DatasetError, numbered_classes
 from bflnode.fl.models.model_file import read_model
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE
 from bflnode.node.config.home import Home
+from bflnode.node.data._plain_manifest import stated_plain_manifest
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import PolicyError
@@ -36,8 +37,9 @@ def with_input_record(home: Home, draft: Draft, dataset: str) -> Draft:
         record = _initial_record(Path(settings.initial)) if settings.initial else None
     if record is None:
         return draft
-    content = TaskManifest(class_names=names, inputs=record).to_bytes()
-    terms = replace(terms, manifest=manifest_of([content]).id, plain_manifest=terms.manifest)
+    manifest = TaskManifest(class_names=names, inputs=record)
+    content = manifest.to_bytes()
+    terms = replace(terms, manifest=manifest_of([content]).id, plain_manifest=stated_plain_manifest(manifest, terms))
     files = (*(draft.files[:-1] if draft.manifest else draft.files), content)
     return replace(draft, body=replace(draft.body, terms=terms), files=files, manifest=content)
 

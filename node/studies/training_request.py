@@ -17,13 +17,14 @@ from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.api.learning_types import Task
 from bflnode.node.config.home import Home, expanded
-from bflnode.node.data.datasets import NEEDS_OWN_MODEL, summary
+from bflnode.node.data._class_order import is_reordered
+from bflnode.node.data._plain_manifest import plain_manifest
+from bflnode.node.data.datasets import NEEDS_OWN_MODEL, shown, summary
 from bflnode.node.founding.network_file import fitting_model
 from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary
 from bflnode.node.operations.waiting import ignore
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import Reader, open_reader
-from bflnode.node.tasks._input_records import plain_manifest
 from bflnode.node.tasks.initial_model import default_model, initial_network
 from bflnode.node.tasks.publish import Draft, complete_architecture
 from bflnode.node.tasks.recipe_task import NEEDS_EIGHTH_EDITION, RecipeSite
@@ -216,6 +217,11 @@ def _with_inputs(home: Home, table: dict[str, Any], dataset: Path | None) -> dic
     if any(known.schema):
         raise SettingsError('the dataset is a table: give outcome="COLUMN", or its schema="FILE.toml"')
     classes = table.get("classes", known.class_names)
+    if is_reordered(known.class_names, tuple(classes)):
+        raise SettingsError(
+            f"the dataset numbers its classes in the order {shown(known.class_names)}: give `classes` in that order, "
+            "or leave it out"
+        )
     network = fitting_model([load_shard(dataset, exact=False)])[0].rpartition("/")[0]
     name, fitting = table.get("architecture", ""), f"{network}/{len(classes)}"
     architecture = complete_architecture(name, fitting) if name else _default_model(home, table, fitting)

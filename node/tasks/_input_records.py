@@ -70,19 +70,6 @@ def _without_mean(record: InputRecord) -> InputRecord:
     return record if record.transform is None else without_statistics(record)
 
 
-def without_record(spec: RecipeSpec) -> RecipeSpec:
-    """A description as edition 10 has it."""
-    return replace(spec, inputs=None, loop=spec.loop and replace(spec.loop, has_probabilities=False))
-
-
-def plain_manifest(manifest: TaskManifest, terms: Terms) -> bytes:
-    """The content of the manifest that a task would have without its input record; empty if it would have none."""
-    if manifest.recipe is not None:
-        return TaskManifest(recipe=without_record(manifest.recipe)).to_bytes()
-    is_needed = any(terms.manifest if terms.plain_manifest is None else terms.plain_manifest)
-    return replace(manifest, inputs=None).to_bytes() if is_needed else b""
-
-
 def missing_record_notes(manifest: TaskManifest, rules: Rules) -> Iterator[str]:
     """For a task's plan: that the transform of a recipe's `load_data` could have been recorded."""
     module = manifest.module or manifest.loop

@@ -16,9 +16,9 @@ from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
+from bflnode.node.data._plain_manifest import without_record
 from bflnode.node.task_profile import has_loop_module, recipe_training
 
-from ._input_records import without_record
 from .builder import (
     OrderError,
     Spelling,

@@ -32,10 +32,11 @@ from bflnode.fl.recipes.trial_steps import trial_device, try_steps
 from bflnode.fl.recipes.validation import pack_validation, unpack_validation
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, Tensors, parse, serialize
 from bflnode.node.config.home import Home, expanded
+from bflnode.node.data._plain_manifest import without_record
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, read_data
 from bflnode.node.data.recipes import RecipeStore
 
-from ._input_records import with_found_inputs, without_record
+from ._input_records import with_found_inputs
 from .builder import OrderError
 from .declared import AGGREGATION_KEYS
 from .selection_settings import CLASS_METRICS

@@ -12,14 +12,20 @@ from bflnode.consensus.chain.terms import NO_BLOB, unsupported_term
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.fl.data._input_record import ImageTransform, InputRecord
+from bflnode.fl.data.manifest import Preprocessing
 from bflnode.fl.data.samples import load_shard, save_shard
 from bflnode.fl.loaders.memory import load_memory
+from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.config.home import Home
+from bflnode.node.data._plain_manifest import plain_manifest
 from bflnode.node.data._site_inputs import SiteInputs, keep_record, site_inputs, site_warning
 from bflnode.node.data.datasets import summary, summary_of
+from bflnode.node.data.task_models import model_of
 from bflnode.node.operations.drafting import draft_task
 from bflnode.node.operations.review import has_settings_of
-from bflnode.node.tasks._input_records import plain_manifest, record_notes
+from bflnode.node.studies.errors import SettingsError
+from bflnode.node.studies.training_request import training_settings
+from bflnode.node.tasks._input_records import record_notes
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.recipe_task import RecipeSite, described_model, start_recipe
@@ -107,7 +113,7 @@ def recipe_draft(order, images, edition=11):
 )
 def test_recipe_publishes_its_test_transform_and_any_later_change(images, code, is_changed, refuses_raw):
     draft = recipe_draft(recipe_order(MODEL + code), images)
-    manifest = draft.model.manifest
+    manifest = model_of(draft.body.specification, draft.body.terms, lambda _: draft.manifest).manifest
     assert manifest.inputs == replace(RECORD, changed_before_forward=is_changed, refuses_raw=refuses_raw)
     assert manifest.loop is None or manifest.loop.has_probabilities
     notes = list(record_notes(manifest, draft.body.terms))
@@ -163,6 +169,25 @@ def test_built_in_task_gets_a_manifest_that_any_dataset_of_its_shape_fits(images
     older = replace(shard, train=replace(shard.train, form=replace(shard.train.form, inputs=None)))
     for known in (summary(home.shard), summary_of(older)):
         assert known.misfit(draft.body.specification, draft.body.terms) == ""
+
+
+def test_task_whose_plain_manifest_hides_a_demand_is_invalid(images):
+    draft = built_in_draft(found_home(images))
+    specification, terms, manifest = draft.body.specification, draft.body.terms, draft.model.manifest
+    assert model_of(specification, terms, lambda _: draft.manifest) == draft.model
+    for hidden in ({"preprocessing": Preprocessing(intensity=(0, 9))}, {"class_names": ("b", "a")}):
+        with pytest.raises(UnknownArchitecture, match="plain_manifest"):
+            model_of(specification, terms, lambda _: replace(manifest, **hidden).to_bytes())  # noqa: B023
+
+
+def test_named_dataset_does_not_fit_its_own_classes_in_another_order(images):
+    draft = built_in_draft(home := found_home(images))
+    specification, terms, known = draft.body.specification, draft.body.terms, summary(home.shard)
+    assert "has the classes a, b" in known.misfit(specification, replace(terms, class_names=("b", "a")), is_named=True)
+    assert known.misfit(specification, replace(terms, class_names=("x", "y")), is_named=True) == ""
+    with pytest.raises(SettingsError, match="in the order a, b: give `classes` in that order"):
+        training_settings(home, "linear", "", {"classes": ["b", "a"]})
+    assert training_settings(home, "linear", "", {"classes": ["a", "b"]})[0]["classes"] == ["a", "b"]
 
 
 def test_built_in_task_of_an_older_chain_has_no_manifest(images):

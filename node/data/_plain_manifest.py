@@ -1,11 +1,10 @@
 """A task's manifest without its input record, which describes data and demands nothing of it."""
 
-from dataclasses import replace
-
 from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import BlobId
-from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
+from bflnode.fl.data._manifest_inputs import without_inputs
+from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.data.samples import numbered_classes
 
 
@@ -14,20 +13,11 @@ def plain_manifest_id(terms: Terms | None) -> BlobId:
     return manifest_id(terms) if terms is None or terms.plain_manifest is None else terms.plain_manifest
 
 
-def without_record(spec: RecipeSpec) -> RecipeSpec:
-    """A description as edition 10 has it."""
-    return replace(spec, inputs=None, loop=spec.loop and replace(spec.loop, has_probabilities=False))
-
-
 def plain_manifest(manifest: TaskManifest, terms: Terms) -> bytes:
     """The content that a task's manifest would have without its input record; empty if the task would have none."""
-    if manifest == TaskManifest():
-        return b""
-    if manifest.recipe is not None:
-        return TaskManifest(recipe=without_record(manifest.recipe)).to_bytes()
-    names = terms.class_names or numbered_classes(len(manifest.class_names))
-    is_needed = manifest.inputs is None or manifest.preprocessing or manifest.class_names not in ((), names)
-    return replace(manifest, inputs=None).to_bytes() if is_needed else b""
+    plain = without_inputs(manifest)
+    implied = TaskManifest(class_names=terms.class_names or numbered_classes(len(manifest.class_names)))
+    return b"" if plain == (TaskManifest() if manifest.inputs is None else implied) else plain.to_bytes()
 
 
 def stated_plain_manifest(manifest: TaskManifest, terms: Terms) -> BlobId | None:

@@ -8,6 +8,7 @@ from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.data.samples import stored_form
 from bflnode.node.config.home import Home
 from bflnode.node.data._site_inputs import has_record, keep_record, site_warning
+from bflnode.node.task_profile import defines_inputs
 from bflnode.node.tasks._input_records import built_in_record
 from bflnode.node.workers.worker_protocol import TrainJob, TrainResult
 
@@ -19,7 +20,7 @@ def note_inputs(home: Home, task: str, version: str, job: TrainJob, result: Trai
     if has_record(home, task, version):
         return
     manifest = TaskManifest.from_bytes(job.manifest) if job.manifest else TaskManifest()
-    if manifest.recipe is not None:
+    if not defines_inputs(job.architecture_id):
         record = InputRecord.from_text(result.input_record) if result.input_record else None
     elif manifest.preprocessing:
         record = None

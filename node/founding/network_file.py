@@ -25,6 +25,7 @@ from bflnode.consensus.chain.genesis import MAX_MEMBERS
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import MAX_CLIENTS, Hash
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
+from bflnode.fl.data._manifest_inputs import without_record
 from bflnode.fl.data.class_names import in_ascii, unknown
 from bflnode.fl.data.samples import Shard, numbered_classes
 from bflnode.fl.dp.linkage import Tokens
@@ -39,7 +40,6 @@ from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.config.account_names import name_fault, namesakes
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes, shown
-from bflnode.node.data._plain_manifest import without_record
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.privacy.outputs.supplied_files import SuppliedFiles
 from bflnode.node.tasks.assembly import resolve_settings

@@ -28,7 +28,7 @@ def with_input_record(home: Home, draft: Draft, dataset: str) -> Draft:
     """
     settings, manifest, terms = draft.settings, draft.model.manifest, draft.body.terms
     assert settings is not None, "a draft keeps its settings"
-    if manifest.recipe or manifest.preprocessing or draft.schema or not settings.has_model:
+    if not settings.defines_inputs or manifest.preprocessing or draft.schema or not settings.has_model:
         return draft
     names = manifest.class_names or terms.class_names or numbered_classes(draft.model.classes)
     if (path := _fitting_dataset(home, draft, dataset, names)) is not None:

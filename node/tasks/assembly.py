@@ -14,9 +14,8 @@ from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, Terms, update_bytes
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import Hash
-from bflnode.fl.data.manifest import TaskManifest
+from bflnode.fl.data._manifest_inputs import without_inputs
 from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
-from bflnode.node.data._plain_manifest import without_record
 from bflnode.node.task_profile import has_loop_module, recipe_training
 
 from .builder import (
@@ -187,8 +186,7 @@ def task_inputs(
     plan = b"" if (planned := plan_of(settings)) is None else planned.to_bytes()
     contents = tuple(filter(None, (initial, probe, sealed, schema, plan, manifest)))
     ids = {b"": NO_BLOB} | {content: manifest_of([content]).id for content in contents}
-    recipe = model.manifest.recipe
-    plain = TaskManifest(recipe=without_record(recipe)).to_bytes() if recipe and recipe.inputs else b""
+    plain = without_inputs(model.manifest).to_bytes() if model.manifest.inputs else b""
     return TaskInputs(
         model.id,
         model.classes,

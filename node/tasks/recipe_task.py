@@ -16,6 +16,7 @@ from tempfile import TemporaryDirectory
 
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.codec.blob import manifest_of
+from bflnode.fl.data._manifest_inputs import without_record
 from bflnode.fl.data.manifest import ManifestError, ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.data.recipe_settings import Values, setting_values
 from bflnode.fl.data.samples import Shard, numbered_classes, save_shard, stored_form
@@ -32,7 +33,6 @@ from bflnode.fl.recipes.trial_steps import trial_device, try_steps
 from bflnode.fl.recipes.validation import pack_validation, unpack_validation
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, Tensors, parse, serialize
 from bflnode.node.config.home import Home, expanded
-from bflnode.node.data._plain_manifest import without_record
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, read_data
 from bflnode.node.data.recipes import RecipeStore
 

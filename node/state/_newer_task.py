@@ -31,10 +31,7 @@ def newer_task_caution(genesis: Genesis, state: StateReader, account: AccountId,
         if task.id in trusted and is_chosen:
             return f"{news}. `model use` has chosen the older task: `bflnode model use --clear` switches."
         if task.id not in trusted and (task.requester, task.specification.name) == series:
-            return (
-                f"{news}. This site has not approved that task: to switch, run `bflnode task result {task.number}`, "
-                f"then `bflnode model use {task.number}`."
-            )
+            return f"{news}. This site has not approved that task: `bflnode model use {task.number}` switches."
     return ""
 
 

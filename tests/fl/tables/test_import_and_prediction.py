@@ -8,6 +8,7 @@ import pytest
 from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.tables.loading import TableOptions, load_table, read_rows
 from bflnode.fl.tables.readers.in_memory import memory_table
+from bflnode.fl.tables.schemas._stored_mapping import with_lines
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
@@ -66,6 +67,10 @@ def test_prediction_reads_an_imported_table_as_training_did(tmp_path, is_registe
         if is_registered:
             view = view_of(Shard(trained, trained, answers=mapping), derivation(dictionary, schema))
             trained, mapping = view.train, view.answers
+        if is_registered and np.isnan(trained.exact[:, 1]).all():
+            # The task lists none of the site's levels, which prediction cannot tell from another coding.
+            dropped = set(dictionary.columns[1].levels) - set(schema.columns[1].levels)
+            mapping = with_lines(mapping, [f'value.c.{one} = "other"' for one in sorted(dropped)])
         frame = pd.read_csv(copy := path.rename(tmp_path / "new.csv"), dtype=str, keep_default_na=False)
         frame.to_parquet(parquet := tmp_path / "new.parquet")
         for form in copy, parquet, memory_table(frame):

@@ -12,6 +12,7 @@ from bflnode.fl.models.model_file import ModelDescription, ModelFileError
 from bflnode.fl.recipes._carried_code import MAX_CODE_BYTES, CodeError, carried_files, packed_code, temporary_folder
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.node.config.home import Home
+from bflnode.node.task_profile import defines_inputs
 
 from .recipes import Approval, RecipeStore
 
@@ -43,6 +44,14 @@ def review_command(source: str | Path | bytes) -> str:
     is_file = not (isinstance(source, bytes) or "://" in str(source))
     name = str(source) if is_file and str(source).isprintable() else "FILE"
     return shlex.join(["bflnode", "model", "code", f"./{name}" if name.startswith("-") else name])
+
+
+def described_recipe(description: ModelDescription) -> RecipeSpec:
+    """The recipe of a model that is not built in; raises `ModelFileError` or `ManifestError` for a malformed file."""
+    spec = description._manifest.recipe
+    if spec is None:
+        raise ModelFileError("does not describe its recipe: write it again with `bflnode model export`")
+    return spec
 
 
 def code_files(spec: RecipeSpec, carried: str) -> dict[str, bytes]:
@@ -102,8 +111,9 @@ def with_code(description: ModelDescription, home: Home, folder: Path | None = N
 
     The text comes from the home's approved copy, or else from `folder`.
     """
-    if (spec := description._manifest.recipe) is None:
+    if defines_inputs(description.architecture):
         return description, ""
+    spec = described_recipe(description)
     place = RecipeStore(home).place(spec.architecture_id) / "code"
     folder = place if place.is_dir() else folder
     lacks = f"The file does not contain the code of recipe {spec.name} ({spec.digest[:12]})"
@@ -123,8 +133,9 @@ def with_code(description: ModelDescription, home: Home, folder: Path | None = N
 
 def code_notice(description: ModelDescription, file: Path, option: str) -> str:
     """The statement that a written file contains code, with the `option` that leaves it out; otherwise empty."""
-    if not description.code or (spec := description._manifest.recipe) is None:
+    if not description.code:
         return ""
+    spec = described_recipe(description)
     notice = f"The file contains the code of recipe {spec.name}, which {option} omits: see `{review_command(file)}`."
     if spec.module or spec.loop:
         notice += f'\nIn Python: model = bflnode.load_model({str(file)!r}, trust="{spec.digest}")'

@@ -19,6 +19,7 @@ from bflnode.fl.recipes.runner.local_tensors import LOCAL_FILE
 from bflnode.fl.tables.loading import prediction_mapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import Home
+from bflnode.node.task_profile import defines_inputs
 
 from ._site_inputs import SiteInputs
 from .recipes import RecipeStore
@@ -31,7 +32,7 @@ _UNRECORDED = InputRecord(kind=PREPARED, reason="the task does not record how it
 def file_record(manifest: TaskManifest, records: SiteInputs, *, is_personal: bool) -> InputRecord | None:
     """The record that replaces the manifest's in a site's file; None to keep that."""
     record, local = records.local if is_personal else records.shared, records.local
-    if record is None and local is not None and manifest.recipe is None:
+    if record is None and local is not None and not (manifest.module or manifest.loop):
         # Without a record, a built-in model would take image files and bytes.
         return None if local.kind == IMPORTED or (local.kind, local.dtype) == (ARRAYS, "uint8") else _UNRECORDED
     return None if record == manifest.inputs else record
@@ -39,7 +40,7 @@ def file_record(manifest: TaskManifest, records: SiteInputs, *, is_personal: boo
 
 def with_table(description: ModelDescription, table: Shard | None, *, is_personal: bool) -> ModelDescription:
     """The description for a model that this site has trained on `table`; unchanged without one."""
-    is_own = description._manifest.recipe is not None
+    is_own = not defines_inputs(description.architecture)
     if table is None or not (is_own or description.schema):
         return description
     if not is_personal:

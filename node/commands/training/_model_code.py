@@ -52,15 +52,17 @@ def model_code(file: Path, output: Path | None, as_json: bool) -> None:
 def _read(file: Path) -> tuple[str, dict[str, bytes]]:
     from bflnode.fl.data.manifest import ManifestError
     from bflnode.fl.models.model_file import ModelFileError, read_model
-    from bflnode.node.data._model_code import code_files
+    from bflnode.node.data._model_code import code_files, described_recipe
     from bflnode.node.data._model_size import read_model_file
+    from bflnode.node.task_profile import defines_inputs
 
     try:
         description = read_model(read_model_file(file))[1]
         if description is None:
             raise CommandError(f"{file} has only weights, and no code: `bflnode model export` writes a complete file")
-        if (spec := description._manifest.recipe) is None:
+        if defines_inputs(description.architecture):
             raise CommandError(f"{file} is a built-in model, which has no code")
+        spec = described_recipe(description)
         if not description.code:
             raise CommandError(
                 f"{file} does not contain its code: get the folder of recipe {spec.name} ({spec.digest[:12]}) from the "

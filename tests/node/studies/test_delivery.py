@@ -73,9 +73,9 @@ def test_the_module_has_the_pooled_rates_and_its_file_only_on_request(trained, t
 
 def test_a_built_in_model_of_floats_is_not_exported_as_one_of_bytes(trained, tmp_path):
     for site in None, "a":
-        with pytest.raises(ValueError, match=r"trained on floats: save it as a \.safetensors"):
-            trained[1].save(tmp_path / "model.onnx", site)
-    assert not list(tmp_path.iterdir())
+        expected = bflnode.load_model(trained[1].save(tmp_path / f"{site}", site)).predict_proba(NEW)
+        graph = trained[1].save(tmp_path / f"{site}.onnx", site).read_bytes()
+        assert run_onnx(graph, NEW.numpy())[0] == pytest.approx(expected, abs=1e-4)
 
 
 def test_one_site_alone_gets_its_class_rates_only_on_request(trained):

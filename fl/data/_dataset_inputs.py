@@ -6,7 +6,7 @@ of other sizes. No unknown step is ever called here, so reading draws from none 
 
 import copy
 from bisect import bisect_right
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -118,7 +118,7 @@ def _input_array(sample: Any) -> NDArray[Any] | None:
         found = list(sample[:-1] or sample) if isinstance(sample, tuple | list) else [sample]
     if len(found) != 1:
         return None
-    value = found[0].values if isinstance(found[0], Row) else found[0]
+    value: Any = found[0].values if isinstance(found[0], Row) else found[0]
     if is_tensor(value):
         with suppress(TypeError, RuntimeError):  # bfloat16, or not dense
             value = value.numpy(force=True)
@@ -293,7 +293,7 @@ def _preset(step: Any, transform: ImageTransform, form: str) -> _State:
     return _normalise(step, *_to_floats(step, transform, form))
 
 
-_READERS = {
+_READERS: dict[str, Callable[[Any, ImageTransform, str], _State]] = {
     "Resize": _resize,
     "CenterCrop": _crop,
     "Normalize": _normalise,

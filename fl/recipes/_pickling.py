@@ -35,7 +35,7 @@ class Source:
             setattr(module, _SOURCE, self)
             for kind in _classes(module, module.__name__):
                 if kind.__reduce_ex__ is object.__reduce_ex__:
-                    kind.__reduce_ex__ = _reducer(self)  # type: ignore[method-assign]  # the class is the recipe's
+                    kind.__reduce_ex__ = _reducer(self)
 
     def find(self, module: str, name: str) -> Any:
         """A class or function by its qualified name; None if it has none, as a lambda."""
@@ -81,7 +81,7 @@ def _is_named(source: Source, value: Any) -> bool:
     return source.find(value.__module__, value.__qualname__) is value
 
 
-def _classes(owner: object, module: str, prefix: str = "") -> Iterator[type]:
+def _classes(owner: object, module: str, prefix: str = "") -> Iterator[Any]:
     for name, one in list(vars(owner).items()):
         if isinstance(one, type) and (one.__module__, one.__qualname__) == (module, prefix + name):
             yield one
@@ -90,7 +90,8 @@ def _classes(owner: object, module: str, prefix: str = "") -> Iterator[type]:
 
 def _reducer(source: Source) -> Callable[[Any, SupportsIndex], Any]:
     def reduce(instance: Any, protocol: SupportsIndex) -> Any:
-        reduced, kind = object.__reduce_ex__(instance, max(2, int(protocol))), type(instance)
+        reduced: Any = object.__reduce_ex__(instance, max(2, int(protocol)))
+        kind = type(instance)
         if reduced[0] is not copyreg.__newobj__ or not _is_named(source, kind):  # type: ignore[attr-defined]
             return reduced
         _, (_, *arguments), state, *items = reduced

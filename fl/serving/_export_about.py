@@ -7,6 +7,9 @@ import zipfile
 RECORD_KEY = "input_record"
 """The key of the input record in an export's `about`."""
 
+RAW_IMAGES_KEY = "raw_images"
+"""Asks a recipe's process for a graph that contains the transform. Released programs give own models' graphs floats."""
+
 _MAX_ABOUT_BYTES = 2**24
 """Far above a table's columns and 1,000 class names. A recipe's process writes the file, so its size is not trusted."""
 

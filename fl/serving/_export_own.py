@@ -7,7 +7,7 @@ from torch import nn
 
 from bflnode.fl.data._input_record import InputRecord
 
-from ._export_about import RECORD_KEY
+from ._export_about import RAW_IMAGES_KEY, RECORD_KEY
 from ._graph_inputs import FromRawImages, graph_file, graph_transform, prepared_input, raw_image_file
 from .program import Signature
 
@@ -15,20 +15,23 @@ from .program import Signature
 def own_file(module: nn.Module, example: torch.Tensor, output: str, form: str, about: dict[str, Any]) -> bytes:
     """The file of an own model, whose `example` is zeros as `forward` takes them.
 
-    `about` may have the model's input record, and the `schema` of a table, whose input it then states already.
+    `about` may have the model's input record, `RAW_IMAGES_KEY`, and the `schema` of a table, whose input it then
+    states already.
     """
     shape, axes = tuple(example.shape[1:]), {0: torch.export.Dim.DYNAMIC}
     record = InputRecord.from_json(about[RECORD_KEY]) if RECORD_KEY in about else None
     about = about | {"input_shape": shape}
-    schema = about.pop("schema", "")
+    schema, wants_raw = about.pop("schema", ""), about.pop(RAW_IMAGES_KEY, False)
     if schema and not (record and record.changed_before_forward):
         rows = _FromOwnRows(module, schema, example)
         about["input_shape"] = rows.example.shape[1:]
         return graph_file(rows, Signature({"input": rows.example}, axes, output), form, about)
     about = {key: value for key, value in about.items() if key not in ("columns", "column_names")}
-    if (transform := graph_transform(record)) is not None and example.dtype == torch.float32:
-        return raw_image_file(FromRawImages(module, transform, shape), output, form, about)
     about["input"] = prepared_input(record, str(example.dtype).removeprefix("torch."), shape)
+    if (transform := graph_transform(record)) is not None and example.dtype == torch.float32:
+        if wants_raw:
+            return raw_image_file(FromRawImages(module, transform, shape), output, form, about)
+        about["input"] += ". With `bflnode model export --raw-images`, it contains them and takes uint8 images"
     return graph_file(module, Signature({"input": example}, axes, output), form, about)
 
 

@@ -110,7 +110,7 @@ def _indexed(samples: Any) -> Any:
             samples = samples.dataset
     columns = list(samples.values()) if isinstance(samples, Mapping) else samples
     if isinstance(samples, tuple | Mapping) and columns and all(hasattr(one, "shape") for one in columns):
-        arrays = [np.asarray(one) if hasattr(one, "iloc") else one for one in columns]
+        arrays: list[Any] = [np.asarray(one) if hasattr(one, "iloc") else one for one in columns]
         if len({len(one) for one in arrays}) == 1:
             is_named = isinstance(samples, Mapping)
             return StackDataset(**dict(zip(samples, arrays, strict=True))) if is_named else StackDataset(*arrays)

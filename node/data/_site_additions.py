@@ -3,18 +3,13 @@
 Only a personalised or local-only file gets them. A global model's file learns at most that it lacks them.
 """
 
-import zipfile
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
-
-import numpy as np
-from numpy.typing import NDArray
 
 from bflnode.fl.data._input_record import ARRAYS, IMPORTED, PREPARED, InputRecord
 from bflnode.fl.data.manifest import TaskManifest
-from bflnode.fl.data.samples import DatasetError, Shard
-from bflnode.fl.models.model_file import ModelDescription, ModelFileError, read_tensors
+from bflnode.fl.data.samples import Shard
+from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.recipes.runner.local_tensors import LOCAL_FILE
 from bflnode.fl.tables.loading import prediction_mapping
 from bflnode.fl.tables.schemas.schema import Schema
@@ -74,35 +69,3 @@ def table_about(schema: Schema) -> dict[str, Any]:
 def has_local_tensors(home: Home, architecture_id: str, task: str) -> bool:
     """Whether a recipe's own loop keeps tensors at this site in a task, which is given by its hexadecimal id."""
     return any((RecipeStore(home).place(architecture_id) / "state").glob(f"{task[:32]}-*/{LOCAL_FILE}"))
-
-
-def packed_tensors(state: Path) -> bytes:
-    """An own loop's local tensors in a recipe's state folder, in the safetensors format; empty if it has none.
-
-    Raises:
-        DatasetError: their file is damaged, or is a link, by which a sandboxed recipe could name any file.
-    """
-    from safetensors import SafetensorError
-    from safetensors.numpy import save
-
-    path = state / LOCAL_FILE
-    if not (path.exists() or path.is_symlink()):
-        return b""
-    damaged = f"the site's personal layers are damaged: delete {LOCAL_FILE} in the recipe's state, and train again"
-    if path.is_symlink() or not path.is_file():
-        raise DatasetError(damaged)
-    try:
-        with path.open("rb") as file, np.load(file) as saved:
-            return save({name: np.array(saved[name], order="C") for name in saved})
-    except (ValueError, TypeError, EOFError, zipfile.BadZipFile, SafetensorError) as error:
-        raise DatasetError(damaged) from error
-
-
-def unpacked_tensors(packed: bytes) -> dict[str, NDArray[Any]]:
-    """The inverse of `packed_tensors`; raises `ModelFileError`."""
-    from safetensors import SafetensorError
-
-    try:
-        return read_tensors(packed) if packed else {}
-    except SafetensorError as error:
-        raise ModelFileError(f"has damaged personal layers ({error}): get it again") from error

@@ -25,6 +25,7 @@ from bflnode.fl.models.model_file import (
     read_model,
 )
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes, task_model
+from bflnode.fl.recipes._local_tensor_file import unpacked_tensors
 from bflnode.fl.tables.schemas.columns import SchemaError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import InvalidWeights
@@ -35,7 +36,7 @@ from bflnode.node.task_profile import Personalisation, defines_inputs
 
 from ._model_code import CodeChoice, chosen_code
 from ._model_size import read_model_file
-from ._site_additions import table_about, unpacked_tensors
+from ._site_additions import table_about
 from .datasets import summary
 from .model_status import unfinished_warning, with_status
 

@@ -25,13 +25,14 @@ from bflnode.fl.data.samples import (
 from bflnode.fl.data.stored_samples import read_samples
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.recipes._local_tensor_file import packed_tensors
 from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_processes
 from bflnode.fl.recipes.own_model import Measured, class_counts, evaluate_model
 from bflnode.fl.recipes.state import baseline_state, is_current
 from bflnode.fl.scoring.decision_rule import ModelFunction
 from bflnode.fl.scoring.metrics import Metrics
-from bflnode.fl.serving._export_about import RECORD_KEY
+from bflnode.fl.serving._export_about import RAW_IMAGES_KEY, RECORD_KEY
 from bflnode.fl.serving.loop_model import LoopModel
 from bflnode.fl.serving.own_model import OwnModel, RecipeRun
 from bflnode.fl.tables.loading import TableOptions
@@ -42,7 +43,7 @@ from bflnode.node.api.site_model_types import BEST_MODEL, GLOBAL, LOCAL_ONLY
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.data._site_additions import SITE_SCALING, packed_tensors, table_about
+from bflnode.node.data._site_additions import SITE_SCALING, table_about
 from bflnode.node.data._site_inputs import site_inputs
 from bflnode.node.data.datasets import read_data, recipe_input
 from bflnode.node.data.model_files import (
@@ -135,7 +136,7 @@ class OwnPredictor(Predictor):
         """Canonical weights that include the personalisation."""
         return self.own.personalised_weights()
 
-    def export(self, content: bytes, form: str) -> bytes:
+    def export(self, content: bytes, form: str, *, raw_images: bool = False) -> bytes:
         """The model in a format that needs no bflnode; `content` is the shared model's file."""
         rates = self._assumed_rates(content)
         about = {
@@ -145,7 +146,7 @@ class OwnPredictor(Predictor):
             "input_shape": self.spec.input_shape,
         }
         if (record := self._export_record) is not None:
-            about[RECORD_KEY] = record.to_json()
+            about |= {RECORD_KEY: record.to_json(), RAW_IMAGES_KEY: raw_images}
         if (table := self._table()) is not None and self.is_personal:
             about |= {"schema": table.schema.decode(), **table_about(Schema.from_bytes(table.schema))}
         elif table is not None:

@@ -230,8 +230,11 @@ class Predictor:
         """A described model file with the personalised weights, and their id, in place of its own."""
         return self._described(content, self.personalised_weights())
 
-    def export(self, content: bytes, form: str) -> bytes:
-        """The personalised model in a format that needs no bflnode; `content` is the described model file."""
+    def export(self, content: bytes, form: str, *, raw_images: bool = False) -> bytes:  # noqa: ARG002
+        """The personalised model in a format that needs no bflnode; `content` is the described model file.
+
+        `raw_images` puts an own model's recorded transform into the graph. A built-in model's graph always has it.
+        """
         described = self._described(content, self.weights)
         return export_program(described, form, self.site_model(), prior=self.prior, about=self._about(content))
 

@@ -255,7 +255,7 @@ class Delivery:
         if warning := predictor._scaling_warning(form):
             self._warn(warning)
         self._report("exporting the model")
-        program = predictor.export(content, form)
+        program = predictor.export(content, form, raw_images=True)
         if statement := input_statement(program, form):
             self._report(statement)
         return program

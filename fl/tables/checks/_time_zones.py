@@ -52,7 +52,7 @@ def _offsets(column: Column, rows: int) -> NDArray[np.float64]:
     if not isinstance(column.raw, IndexedCells):
         return np.full(rows, np.nan)
     offsets = [utc_offset_s(plain(cell)) if isinstance(cell, str) else None for cell in column.raw.values]
-    return np.array(offsets, np.float64)[column.raw.codes]
+    return np.asarray(np.array(offsets, np.float64)[column.raw.codes], np.float64)
 
 
 def applied_conventions(table: Table, columns: list[TimeColumn], reading: Reading) -> Iterator[str]:

@@ -317,6 +317,11 @@ def model_get(
     type=click.Choice(list(_FORMAT_SUFFIXES)),
     help=f"{_FORMAT_HELP} Default: torch for a .pt2 file, onnx for an .onnx file, otherwise safetensors.",
 )
+@click.option(
+    "--raw-images",
+    is_flag=True,
+    help="Put an own model's recorded transform into its ONNX or PyTorch export, which then takes uint8 images.",
+)
 @which_option("the model in service; the local-only model is written only if it is named here")
 @no_code_option
 @class_rates_option
@@ -332,6 +337,7 @@ def model_export(
     as_json: bool,
     task: str,
     no_code: bool = False,
+    raw_images: bool = False,
 ) -> None:
     """Write the model in service, with its classes and preprocessing.
 
@@ -347,11 +353,13 @@ def model_export(
         suffix = output.suffix.lower() if output else ""
         form = next((name for name, usual in _FORMAT_SUFFIXES.items() if usual == suffix), "safetensors")
     output = output or Path(f"model{_FORMAT_SUFFIXES[form]}")
+    if raw_images and form not in ("onnx", "torch"):
+        raise click.UsageError("--raw-images is for an .onnx or .pt2 file: name one with -o, or leave it out.")
     which = which_for_rates(class_rates, which, False, {})
     found = find_model(home, identifier="", client="", cluster=None, number="", task=task)
     _check_format(found, form, prior=False)
     options = ["-o", str(output), *["--format", form] * (form != "safetensors"), *["--force"] * force]
-    options += ["--no-code"] * no_code
+    options += ["--no-code"] * no_code + ["--raw-images"] * raw_images
     kind = _kind_to_export(found, which, options)
     require_free(output, force)
     is_adapted = found["has_prior"] or kind == LOCAL_ONLY or bool(class_rates) or form != "safetensors"
@@ -371,7 +379,7 @@ def model_export(
             raise CommandError("this task's model does not assume equal class rates: leave out --class-rates")
         else:
             found, content = _recipe_file(home, found, which)
-        exported = _exported(home, found, content, form, predictor)
+        exported = _exported(home, found, content, form, predictor, raw_images=raw_images)
         has_code, has_site_mapping = False, False
         if form == "safetensors":
             written = _write_described(home, output, exported, includes_code=not no_code)
@@ -466,10 +474,16 @@ def mention_export(found: "learning_types.Model") -> None:
 
 
 def _exported(
-    home: "Home", found: "learning_types.Model", content: bytes, form: str, predictor: "Predictor | None"
+    home: "Home",
+    found: "learning_types.Model",
+    content: bytes,
+    form: str,
+    predictor: "Predictor | None",
+    *,
+    raw_images: bool = False,
 ) -> bytes:
     """The file to write. The home keeps the fingerprint of any weights that are the site's own."""
-    exported = _weights(content, predictor) if form == "safetensors" else _program(content, form, predictor)
+    exported = _weights(content, predictor) if form == "safetensors" else _program(content, form, predictor, raw_images)
     if form == "safetensors" and "applied" in found:
         _record(home, found, exported, content if predictor else b"")
     elif form == "state-dict" and predictor is not None and (predictor.is_personal or predictor.rates):
@@ -622,7 +636,7 @@ def _weights(content: bytes, predictor: "Predictor | None") -> bytes:
     return predictor.personalised_file(content)
 
 
-def _program(content: bytes, form: str, predictor: "Predictor | None") -> bytes:
+def _program(content: bytes, form: str, predictor: "Predictor | None", raw_images: bool) -> bytes:
     """The file of a program, made of a model's described file."""
     from bflnode.fl.serving._export_about import input_statement
     from bflnode.node.data.model_files import export_program
@@ -635,7 +649,7 @@ def _program(content: bytes, form: str, predictor: "Predictor | None") -> bytes:
         warn_of_absent_classes(predictor, _SHARED_EXPORT)
         if warning := predictor._scaling_warning(form):
             warn(warning)
-        program = predictor.export(content, form)
+        program = predictor.export(content, form, raw_images=raw_images)
     if statement := input_statement(program, form):
         click.echo(statement, err=True)
     return program

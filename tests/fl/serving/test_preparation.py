@@ -277,3 +277,12 @@ def test_an_own_export_omits_the_transform_if_a_step_follows_it():
 
     assert applied(content, "torch", FLOATS.numpy()) == pytest.approx(module(FLOATS).detach().numpy())
     assert "float32 (samples, 3, 8, 7), as `forward` got it" in input_statement(content, "torch")
+
+
+@pytest.mark.slow
+def test_an_own_export_takes_floats_as_released_unless_raw_images_are_asked_for():
+    about, module = {"input_record": RECORD.to_json()}, network()
+    content = own_file(module, torch.zeros(2, 3, 8, 7), "outputs", "torch", about)
+
+    assert applied(content, "torch", FLOATS.numpy()) == pytest.approx(module(FLOATS).detach().numpy())
+    assert "--raw-images" in input_statement(content, "torch")

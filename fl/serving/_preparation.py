@@ -47,7 +47,7 @@ class Consumer:
         progress: of the reading of a folder.
     """
 
-    warn: Callable[[str], None]
+    warn: Callable[[str], object]
     shape: tuple[int, ...] = ()
     is_own: bool = False
     reads_images: bool = True

@@ -44,7 +44,7 @@ class TransformedImages:
         transform: ImageTransform,
         sources: Sequence[Any],
         shape: tuple[int, ...],
-        warn: Callable[[str], None],
+        warn: Callable[[str], object],
         progress: Progress = silent,
     ) -> None:
         """Read nothing yet.
@@ -166,7 +166,7 @@ class TransformedImages:
         transform, shape = self._transform, self._shape
         sample = replay(transform, image)
         if not shape or transform.size:
-            return with_added_axes(sample[None], shape)[0]
+            return np.asarray(with_added_axes(sample[None], shape)[0])
         if transform.is_flattened and sample.size != shape[-1]:
             raise UnreadableImage(f"gives {sample.size} values, but the model takes {shape[-1]}: resize it")
         if not transform.is_flattened and len(shape) == 3 and sample.shape[1:] != shape[1:]:
@@ -175,7 +175,7 @@ class TransformedImages:
                 "are resized to it: crop or resize them first, or apply the transform yourself and give the floats"
             )
             sample = replay(replace(transform, resize=shape[1:]), image)
-        return with_added_axes(sample[None], shape)[0]
+        return np.asarray(with_added_axes(sample[None], shape)[0])
 
 
 def open_image(source: Path | bytes) -> "Image":

@@ -109,7 +109,8 @@ class Predictor:
 
     @property
     def _file_record(self) -> InputRecord | None:
-        return self.records and file_record(self.model.manifest, self.records, is_personal=self.is_personal)
+        records = self.records
+        return None if records is None else file_record(self.model.manifest, records, is_personal=self.is_personal)
 
     def _local_tensors(self) -> bytes:
         """The packed tensors of a personal model that its task does not exchange."""

@@ -99,7 +99,7 @@ def _untested_lead(journal: Sequence[JournalEntry]) -> str:
     else:
         entries = [entry for entry in journal if stage_metrics(entry, "control")]
         name = next(iter(metric_names(entries)), "")
-        last = next((entry for entry in reversed(entries) if name in stage_metrics(entry, "post")), {})
+        last: Any = next((entry for entry in reversed(entries) if name in stage_metrics(entry, "post")), {})
         own, alone = (stage_metrics(last, stage).get(name) for stage in ("post", "control"))
     if own is None or alone is None or name not in ("accuracy", *METRICS):
         return "-"

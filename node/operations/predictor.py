@@ -113,7 +113,7 @@ class Predictor:
         return None if records is None else file_record(self.model.manifest, records, is_personal=self.is_personal)
 
     def _local_tensors(self) -> bytes:
-        """The packed tensors of a personal model that its task does not exchange."""
+        """The packed tensors of a site's own model that its task does not exchange."""
         return b""
 
     @property

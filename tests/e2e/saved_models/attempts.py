@@ -19,10 +19,10 @@ from tests.e2e.saved_models import samples
 from tests.e2e.saved_models.samples import NEW_ARRAY, NEW_IMAGES, NEW_TABLE, new_image_paths, new_images, read_table
 from tests.node.command_line import run
 
-UNRELATED = re.compile("equally frequent|is not sorted|training data lacks class|inputs are prepared differently")
+UNRELATED = re.compile("equally frequent|not sorted|lacks class|prepared differently|not exchanged|renumbers its")
 """Warnings that do not ask for another input."""
 
-PREPARE = re.compile(r"prepare the inputs|prepared")
+PREPARE = re.compile("prepare the inputs|prepared|as `forward` got it|model takes it|divide uint8 values")
 """A message that tells the user to apply the preprocessing."""
 
 
@@ -121,6 +121,8 @@ def command_cell(line, raw, ready):
     cell = [command(line.format(raw))]
     if "--text" in (message := cell[0]["message"]):
         cell.append(command(f"{line.format(raw)} --text message"))
+    elif "leave out --on and --data" in message:
+        cell.append(command(line.replace("--data {}", "")))
     elif PREPARE.search(message):
         cell.append(command(line.format(ready) + " --prepared" * ("--prepared" in message)))
     return cell

@@ -65,7 +65,7 @@ def graph_cells(kind, file):
     else:
         inputs = [given["chw"] if "chw" in given else given["array"]]
     outputs = apply(*inputs)
-    if "probabilit" not in about.get("output", "probabilities"):
+    if kind.has_code and not np.allclose(outputs.sum(1), 1):  # an own loop's graph gives its raw outputs
         outputs = torch.tensor(outputs).softmax(1).numpy()
     labels = [about["classes"][one] for one in outputs.argmax(1)]
     attempt = {"complaint": "", "message": "", "labels": labels, "probabilities": outputs.tolist()}
@@ -78,7 +78,8 @@ def main(name):
     for file in sorted(Path("files").iterdir()):
         if file.suffix != ".proof":
             found = graph_cells(kind, file) if file.suffix in (".onnx", ".pt2") else saved_cells(kind, file)
-            cells |= {f"{file.name.replace('.', ' ')} {form}": cell for form, cell in found.items()}
+            which, way, *_ = file.name.split(".")
+            cells |= {f"{which} {way} {form}": cell for form, cell in found.items()}
     Path("later.json").write_text(json.dumps(cells))
 
 

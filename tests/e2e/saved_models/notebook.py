@@ -126,6 +126,8 @@ def take(kind, results, way, file, choice):
             results.save(file, **choice.arguments)
         case "export":
             write(f"model export -o {file} {choice.flags}")
+        case "export-graph" | "raw-images":
+            write(f"model export -o {file}.pt2 {choice.flags}" + " --raw-images" * (way == "raw-images"))
         case "result":
             write(f"task result 0 --described -o {file} --home {HOME}")
     return {}

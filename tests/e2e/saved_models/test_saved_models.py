@@ -21,20 +21,20 @@ pytestmark = pytest.mark.slow
 TABLE = """
 kind                    raw      array    tensor   predict  --model  eval     graph   in CI
 folder-built-in         right    -        right    right    right    right    right   save predict eval export
-folder-encoder          right    -        -        right    right    right    right   save
-folder-classifier       right    -        right    right    right    right    right
-folder-own-loss         right    -        right    right    right    right    right   save predict
-folder-own-loop         right    -        right    right    right    right    right   save
+folder-encoder          right    -        -        right    right    right    right
+folder-classifier       right    -        right    right    right    right    states
+folder-own-loss         right    -        right    right    right    right    states  save predict
+folder-own-loop         right    -        right    right    right    refuses  states  save
 table-linear            right    refuses  right    right    right    right    right   save predict eval result
-table-trees             right    refuses  right    right    right    right    right   save export
+table-trees             right    refuses  right    right    right    right    right
 table-classifier        right    refuses  right    right    right    right    right   save predict
 text-encoder            right    -        -        right    right    right    right   save predict result
 floats-built-in         right    right    refuses  right    right    right    states  save eval pt2
 floats-collate          warns    warns    warns    warns    warns    warns    states  save predict
 timm-built-in           right    -        right    right    right    right    right   save predict eval result onnx
-transform-classifier    right    -        right    right    right    right    right   save eval
+transform-classifier    right    -        right    right    right    right    right   save eval raw-images
 transform-own-loss      right    -        right    right    right    right    right
-transform-own-loop      right    -        right    right    right    right    right
+transform-own-loop      right    -        right    right    right    refuses  right
 site-differs            right    -        right    right    right    right    right   save predict export
 lambda-built-in         refuses  -        right    refuses  refuses  refuses  states  save predict eval
 lambda-classifier       refuses  -        right    refuses  refuses  refuses  states
@@ -43,8 +43,8 @@ own-dataset-classifier  warns    -        right    warns    warns    warns    st
 hugging-face            refuses  -        right    refuses  refuses  refuses  states  save
 step                    refuses  -        warns    refuses  refuses  refuses  states  save
 load-data               right    -        right    right    right    right    right   save result
-load-data-own-loop      right    -        right    right    right    right    right
-personal-layers         right    -        right    right    right    right    right   save result
+load-data-own-loop      right    -        right    right    right    refuses  right
+personal-layers         right    -        right    right    right    refuses  right   save result
 """
 """The outcome of each cell, and the ways that CI takes besides `model`. The release tests take all ways of all rows.
 
@@ -67,6 +67,9 @@ SITE_MODEL = re.compile("a site's own model|personal layers")
 
 WAYS = ("model", "save", "export", "result", "predict", "eval", "onnx", "pt2")
 """See `take` in notebook.py. `task result` has only the global model."""
+
+OWN_GRAPHS = ("export-graph", "raw-images")
+"""Further ways of `transform-classifier`. The command's graph of an own model has the transform only on request."""
 
 HEADER, *ROWS = (line.split() for line in TABLE.strip().splitlines())
 OUTCOMES = {row[0]: dict(zip(HEADER[1:8], row[1:8], strict=True)) for row in ROWS}
@@ -96,6 +99,8 @@ def run_program(folder, module, *arguments):
 
 def outcome(kind, which, way, form):
     outcomes = OUTCOMES[kind] | EXCEPTIONS.get((kind, which), {}) | EXCEPTIONS.get((kind, f"{which} {way}"), {})
+    if way == "export-graph":
+        return "states"
     if form == "command":
         return outcomes[way if way in ("predict", "eval") else "--model"]
     return outcomes.get(form, outcomes["raw"])
@@ -166,7 +171,7 @@ def pairs(ways):
 
 
 def test_ci_takes_every_way_out():
-    assert {"model"}.union(*IN_CI.values()) == set(WAYS)
+    assert {"model"}.union(*IN_CI.values()) == {*WAYS, "raw-images"}
 
 
 @pytest.mark.parametrize("kind", [kind for kind in CHOSEN if kind in IN_CI])
@@ -179,4 +184,4 @@ def test_a_saved_model_predicts_what_the_node_scored(kind, short_path):
 @pytest.mark.release
 @pytest.mark.parametrize("kind", CHOSEN)
 def test_every_way_out_of_both_models_predicts_what_the_node_scored(kind, short_path):
-    check(kind, pairs(WAYS), short_path)
+    check(kind, pairs(WAYS + OWN_GRAPHS * (kind == "transform-classifier")), short_path)

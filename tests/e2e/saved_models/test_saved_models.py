@@ -23,7 +23,7 @@ kind                    raw      array    tensor   predict  --model  eval     gr
 folder-built-in         right    -        right    right    right    right    right   save predict eval export
 folder-encoder          right    -        -        right    right    right    right
 folder-classifier       right    -        right    right    right    right    states
-folder-own-loss         right    -        right    right    right    right    states  save predict
+folder-own-loss         right    -        right    right    right    refuses  states  save predict
 folder-own-loop         right    -        right    right    right    refuses  states  save
 table-linear            right    refuses  right    right    right    right    right   save predict eval result
 table-trees             right    refuses  right    right    right    right    right
@@ -33,7 +33,7 @@ floats-built-in         right    right    refuses  right    right    right    st
 floats-collate          warns    warns    warns    warns    warns    warns    states  save predict
 timm-built-in           right    -        right    right    right    right    right   save predict eval result onnx
 transform-classifier    right    -        right    right    right    right    right   save eval raw-images
-transform-own-loss      right    -        right    right    right    right    right
+transform-own-loss      right    -        right    right    right    refuses  right
 transform-own-loop      right    -        right    right    right    refuses  right
 site-differs            right    -        right    right    right    right    right   save predict export
 lambda-built-in         refuses  -        right    refuses  refuses  refuses  states  save predict eval

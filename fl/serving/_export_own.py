@@ -28,6 +28,7 @@ def own_file(module: nn.Module, example: torch.Tensor, output: str, form: str, a
         return graph_file(rows, Signature({"input": rows.example}, axes, output), form, about)
     about = {key: value for key, value in about.items() if key not in ("columns", "column_names")}
     about["input"] = prepared_input(record, str(example.dtype).removeprefix("torch."), shape)
+    about["input"] += f", because {about['scaling']}" if "scaling" in about else ""
     if (transform := graph_transform(record)) is not None and example.dtype == torch.float32:
         if wants_raw:
             return raw_image_file(FromRawImages(module, transform, shape), output, form, about)

@@ -19,7 +19,7 @@ from bflnode.fl.models.own_scores import as_logits, ends_in_probabilities, score
 from bflnode.fl.recipes.in_process import imported_recipe, running
 from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.channel import Failure, Fault, OwnedArrays
-from bflnode.fl.recipes.runner.local_tensors import LOCAL_FILE, LocalTensors
+from bflnode.fl.recipes.runner.local_tensors import LOCAL_FILE, LocalTensors, _omitted_parameters
 from bflnode.fl.recipes.runner.native import NativeRecipe
 from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.tensors.weights import parse
@@ -42,6 +42,7 @@ class LoadedLoopModel(LoadedModel):
 
     _is_own = True
     _has_probabilities = False
+    _lacks_personal_layers = False
 
     def __init__(
         self,
@@ -68,6 +69,7 @@ class LoadedLoopModel(LoadedModel):
             with torch.inference_mode(False), running(code, FrozenMismatchError):
                 self.classifier = _loaded(NativeRecipe(code), spec.loop, tensors, config)
             self.may_have_local_tensors = hasattr(code, "get_weights")
+        self._lacks_personal_layers = not local_tensors and bool(_omitted_parameters(self.classifier, tensors))
         self.input_shape, self.class_names = cast(Any, spec.loop.input_shape), spec.loop.predicted_classes
         self.id, self.schema, self.preprocessing = identifier, None, NO_PREPROCESSING
         self._encoder = self._trees = None
@@ -77,9 +79,15 @@ class LoadedLoopModel(LoadedModel):
     def restore_local_tensors(self, state: Path) -> None:
         """Add the tensors that a site keeps in a recipe's state folder, such as personal layers."""
         LocalTensors(self.classifier, {}, state).restore()
+        self._lacks_personal_layers &= not (state / LOCAL_FILE).exists()
 
     def forward(self, *inputs: Any, **named: Any) -> Any:
         """The output of the user's `forward`. Nothing is converted or scaled."""
+        if self._lacks_personal_layers:
+            self._warn_once(
+                "the recipe does not exchange all trainable parameters, so any personal layers are untrained in this "
+                "file: for the predictions that a site scored, export a site's own model"
+            )
         return self.classifier(*inputs, **named)
 
     def predict(

@@ -100,15 +100,19 @@ class LocalTensors:
 
 def warn_of_omitted_parameters(module: Any, weights: Mapping[str, Any]) -> None:
     """Name the trainable parameters that are not among `weights`, unless other names there may stand for them."""
-    state = module.state_dict(keep_vars=True)
-    if not weights.keys() <= state.keys():
-        return
-    sent = {id(state[name]) for name in weights}
-    if names := [name for name, one in module.named_parameters() if one.requires_grad and id(one) not in sent]:
+    if names := _omitted_parameters(module, weights):
         warn(
             f"get_weights omits trainable parameters: {name_list(names)}. Each site keeps its own, and the task's "
             "model file lacks them: unless they are personal, return them too, or freeze them"
         )
+
+
+def _omitted_parameters(module: Any, weights: Mapping[str, Any]) -> list[str]:
+    state = module.state_dict(keep_vars=True)
+    if not weights.keys() <= state.keys():
+        return []
+    sent = {id(state[name]) for name in weights}
+    return [name for name, one in module.named_parameters() if one.requires_grad and id(one) not in sent]
 
 
 @contextmanager

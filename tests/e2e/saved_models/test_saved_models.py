@@ -144,8 +144,9 @@ def faults(kind, folder):
     for key, attempts in cells.items():
         which, way, form = key.split()
         first, last = attempts[0], attempts[-1]
-        if "personal layers" in (notice := notebook["notices"][f"{which} {way}"]) and which == "global":
-            first = last = {"complaint": "warns", "message": notice}  # at the hand-over, since no file knows of them
+        notice = notebook["notices"][f"{which} {way}"]
+        if "personal layers" in notice and (which, form) == ("global", "graph"):
+            first = last = {"complaint": "warns", "message": notice}  # at the hand-over, since a graph cannot warn
         if (found := first["complaint"] or "right") != (wanted := outcome(kind, which, way, form)):
             yield f"{key}: {found} instead of {wanted}: {first['message']}"
         if which == "global" and SITE_MODEL.search(last["message"]):

@@ -18,9 +18,10 @@ _MAX_STATEMENT = 1000
 
 
 def input_statement(content: bytes, form: str) -> str:
-    """A sentence with the `input` of a file's `about`; empty if it has none that can be read here."""
+    """The `input` and any `output` of a file's `about`; empty if it has none that can be read here."""
     try:
-        text = json.loads(_about(content, form))["input"] if form in ("onnx", "torch") else ""
+        about = json.loads(_about(content, form)) if form in ("onnx", "torch") else {}
+        text = f"{about['input']}. It returns {about['output']}" if "output" in about else about["input"]
     except (ValueError, LookupError, TypeError, zipfile.BadZipFile):
         return ""
     shown = str(text)[:_MAX_STATEMENT]

@@ -11,6 +11,8 @@ from ._export_about import RAW_IMAGES_KEY, RECORD_KEY
 from ._graph_inputs import FromRawImages, graph_file, graph_transform, prepared_input, raw_image_file
 from .program import Signature
 
+OWN_OUTPUT = "the output of the model's `forward`, such as logits, which is not converted to probabilities"
+
 
 def own_file(module: nn.Module, example: torch.Tensor, output: str, form: str, about: dict[str, Any]) -> bytes:
     """The file of an own model, whose `example` is zeros as `forward` takes them.
@@ -20,7 +22,7 @@ def own_file(module: nn.Module, example: torch.Tensor, output: str, form: str, a
     """
     shape, axes = tuple(example.shape[1:]), {0: torch.export.Dim.DYNAMIC}
     record = InputRecord.from_json(about[RECORD_KEY]) if RECORD_KEY in about else None
-    about = about | {"input_shape": shape}
+    about = about | {"input_shape": shape} | ({"output": OWN_OUTPUT} if output == "outputs" else {})
     schema, wants_raw = about.pop("schema", ""), about.pop(RAW_IMAGES_KEY, False)
     if schema and not (record and record.changed_before_forward):
         rows = _FromOwnRows(module, schema, example)

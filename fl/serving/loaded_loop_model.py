@@ -32,6 +32,11 @@ from .given_inputs import OWN_MODEL_ADVICE, is_path, shared_tensor
 from .loaded_model import LoadedModel
 from .loop_model import read_loop_inputs
 
+_NO_PERSONAL_LAYERS = (
+    "the recipe does not exchange all trainable parameters, so any personal layers are untrained in this file: for the "
+    "predictions that a site scored, export a site's own model"
+)
+
 
 class LoadedLoopModel(LoadedModel):
     """Calls the recipe's module, which is `classifier`, with the given arguments, and returns its output.
@@ -42,7 +47,6 @@ class LoadedLoopModel(LoadedModel):
 
     _is_own = True
     _has_probabilities = False
-    _lacks_personal_layers = False
 
     def __init__(
         self,
@@ -69,7 +73,8 @@ class LoadedLoopModel(LoadedModel):
             with torch.inference_mode(False), running(code, FrozenMismatchError):
                 self.classifier = _loaded(NativeRecipe(code), spec.loop, tensors, config)
             self.may_have_local_tensors = hasattr(code, "get_weights")
-        self._lacks_personal_layers = not local_tensors and bool(_omitted_parameters(self.classifier, tensors))
+        if not local_tensors and _omitted_parameters(self.classifier, tensors):
+            self._file_warning = _NO_PERSONAL_LAYERS
         self.input_shape, self.class_names = cast(Any, spec.loop.input_shape), spec.loop.predicted_classes
         self.id, self.schema, self.preprocessing = identifier, None, NO_PREPROCESSING
         self._encoder = self._trees = None
@@ -79,15 +84,13 @@ class LoadedLoopModel(LoadedModel):
     def restore_local_tensors(self, state: Path) -> None:
         """Add the tensors that a site keeps in a recipe's state folder, such as personal layers."""
         LocalTensors(self.classifier, {}, state).restore()
-        self._lacks_personal_layers &= not (state / LOCAL_FILE).exists()
+        if (state / LOCAL_FILE).exists():
+            self._file_warning = ""
 
     def forward(self, *inputs: Any, **named: Any) -> Any:
         """The output of the user's `forward`. Nothing is converted or scaled."""
-        if self._lacks_personal_layers:
-            self._warn_once(
-                "the recipe does not exchange all trainable parameters, so any personal layers are untrained in this "
-                "file: for the predictions that a site scored, export a site's own model"
-            )
+        if self._file_warning:
+            self._warn_once(self._file_warning)
         return self.classifier(*inputs, **named)
 
     def predict(

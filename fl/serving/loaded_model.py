@@ -95,6 +95,7 @@ class LoadedModel(nn.Module):
     _input_record: InputRecord | None = None
     _is_own = _lacks_site_schema = False
     _logit_offsets: torch.Tensor | None = None
+    _file_warning = ""
     _warnings_given: frozenset[str] = frozenset()
 
     def __init__(

@@ -13,11 +13,13 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 
 
 def class_number_notes(recipe: RecipeSpec | None, homes: Mapping[str, Home]) -> list[str]:
-    """The numbering of a testnet's task that names no classes, with a warning if it merges classes."""
+    """The numbering of a testnet's task whose classes are unnamed or unsorted, with a warning if it merges any."""
     assert recipe is not None, "only a task with code has class numbers without names"
     module = recipe.module or recipe.loop
-    if module is None or module.loads_data or _has_names(module.class_names or module.labels):
+    if module is None or module.loads_data:
         return []
+    if _has_names(names := module.class_names or module.labels):  # `ImageFolder` and scikit-learn would sort them
+        return [] if list(names) == sorted(names) else numbering_notes({"": names})
     # Only `start_testnet` stores a ClassLabel. A site with further datasets may train on one of those.
     shards = {site: home.shard for site, home in homes.items() if list(DatasetStore.of(home).names()) == [FIRST]}
     return numbering_notes({site: summary(path).label_names for site, path in shards.items()})

@@ -244,6 +244,9 @@ def _predict_with_export(
         raise CommandError("this model returns arrays instead of classes: call `bflnode.load_model(FILE).predict`")
     if model._lacks_site_schema and not source.is_prepared:
         raise CommandError(NO_SITE_SCHEMA)
+    if model._file_warning:
+        warn(model._file_warning)
+        model._warnings_given |= {model._file_warning}
     consumer = replace(_consumer(model), warn=warn, is_command=True)
 
     def checked_outputs(samples: "Inputs") -> "Outputs":

@@ -285,4 +285,5 @@ def test_an_own_export_takes_floats_as_released_unless_raw_images_are_asked_for(
     content = own_file(module, torch.zeros(2, 3, 8, 7), "outputs", "torch", about)
 
     assert applied(content, "torch", FLOATS.numpy()) == pytest.approx(module(FLOATS).detach().numpy())
-    assert "--raw-images" in input_statement(content, "torch")
+    assert "--raw-images" in (statement := input_statement(content, "torch"))
+    assert statement.endswith("which is not converted to probabilities.")

@@ -1,10 +1,13 @@
 """A notebook shows the class numbers of a task that names no classes."""
 
+from types import SimpleNamespace
+
 import pytest
 import torch
 from torch import nn
 
-from bflnode.node.studies._class_numbers import numbering_notes
+from bflnode.fl.data.manifest import ModuleSpec
+from bflnode.node.studies._class_numbers import class_number_notes, numbering_notes
 from bflnode.studies import SettingsError, start_testnet
 
 NUMBERS = "The task trains with these class numbers: "
@@ -20,6 +23,14 @@ NUMBERS = "The task trains with these class numbers: "
 )
 def test_sites_that_agree_get_the_numbering_without_a_warning(sites, notes):
     assert numbering_notes(sites) == notes
+
+
+def test_named_classes_are_shown_if_their_order_is_not_that_of_an_image_folder():
+    def notes(*names):
+        return class_number_notes(SimpleNamespace(module=ModuleSpec(labels=names)), {})
+
+    assert notes("9", "0010") == ["The task trains with these class numbers: 0 = 9, 1 = 0010."]
+    assert notes("0010", "9") == []
 
 
 def test_different_names_with_one_number_are_named_in_a_warning():

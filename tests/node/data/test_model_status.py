@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 import bflnode
+from bflnode.fl.models import model_file
 from bflnode.node.data.model_files import checked_model, with_description
 from bflnode.node.data.model_status import privacy_text, unfinished_text
 from bflnode.node.studies.repeats.identity import with_contents
@@ -30,9 +31,10 @@ def test_a_running_tasks_export_says_so_when_it_is_written_and_loaded(home, tmp_
     assert f"Differential privacy: {model.differential_privacy}" in done.stdout
 
 
-def test_exporting_a_model_again_after_an_upgrade_keeps_the_identity_of_a_request(home, tmp_path):
+def test_exporting_a_model_again_after_an_upgrade_keeps_the_identity_of_a_request(home, tmp_path, monkeypatch):
     read("model", "export", "--home", home, "-o", tmp_path / "model")
     weights, description = checked_model((tmp_path / "model").read_bytes())
+    monkeypatch.setattr(model_file, "_AS_TRAINED", model_file.IMAGES)  # the releases' text on inputs
     released = with_description(weights, replace(description, differential_privacy="", unfinished=""))
 
     assert hashlib.sha256(released).hexdigest() in str(with_contents({"initial": "model"}, tmp_path))

@@ -30,6 +30,9 @@ TOLERANCE = 2.01
 RANGE_MARGIN = 0.25
 """Bicubic resizing of floats overshoots 0 to 1 by less."""
 
+MIN_LEVELS = 8
+"""Distinct values of a sample that counts as an image. Indicators and ratings are multiples of 1/255 too."""
+
 _MAX_NAME = 60
 
 _STEP_LIBRARIES = ("torchvision.transforms.", "timm.data.", "torch.nn.modules.")
@@ -64,6 +67,7 @@ def array_record(samples: Sequence[Any]) -> InputRecord:
         kind=ARRAYS,
         dtype=dtypes.pop() if len(dtypes) == 1 and dtypes <= set(DTYPES) else "",
         refuses_raw=outside > max(1, len(inputs) // 2),
+        has_byte_levels=sum(map(_has_byte_levels, inputs)) > max(1, len(inputs) // 2),
     )
     with suppress(InputRecordError):  # a side of 0, or too many axes
         record = replace(record, shape=shapes.pop() if len(shapes) == 1 and len(inputs) > 1 else ())
@@ -105,9 +109,16 @@ def with_scaling(record: InputRecord, *, scales_bytes: bool) -> InputRecord:
 def without_statistics(record: InputRecord) -> InputRecord:
     """The record without the parts that may have been computed from the samples' values."""
     if record.transform is None or not record.transform.mean:
-        return replace(record, refuses_raw=False)
+        return replace(record, refuses_raw=False, has_byte_levels=False)
     reason = "the mean and standard deviation of the requester's transform are not published"
     return replace(record, kind=PREPARED, transform=None, reason=reason, refuses_raw=True)
+
+
+def _has_byte_levels(sample: NDArray[Any]) -> bool:
+    if sample.dtype.kind != "f" or not ((sample >= 0) & (sample <= 1)).all():
+        return False
+    levels = np.unique(sample) * 255
+    return len(levels) >= MIN_LEVELS and bool(np.abs(levels - levels.round()).max() < 1e-3)
 
 
 def _input_array(sample: Any) -> NDArray[Any] | None:

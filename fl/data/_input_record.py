@@ -125,6 +125,7 @@ class InputRecord:
         refuses_raw: whether raw inputs are known to skip a step, for example because samples lie outside 0 to 1.
             Otherwise float `arrays` and the kind `prepared` take raw inputs with a warning.
         changed_before_forward: whether `step`, `collate` or an own loop changes the samples before `forward` gets them.
+        has_byte_levels: whether float samples are pixels that were divided by 255, so that a graph can take uint8.
     """
 
     kind: str
@@ -135,10 +136,12 @@ class InputRecord:
     reason: str = ""
     refuses_raw: bool = False
     changed_before_forward: bool = False
+    has_byte_levels: bool = False
 
     def __post_init__(self) -> None:
         _require(self.kind in KINDS and self.dtype in ("", *DTYPES), _MALFORMED)
-        _require(_are(bool, (self.is_scaled, self.refuses_raw, self.changed_before_forward)), _MALFORMED)
+        flags = self.is_scaled, self.refuses_raw, self.changed_before_forward, self.has_byte_levels
+        _require(_are(bool, flags), _MALFORMED)
         _require(isinstance(self.transform, ImageTransform if self.kind == TRANSFORM else type(None)), _MALFORMED)
         is_shape = _are(int, self.shape) and len(self.shape) < MAX_DIMENSIONS and all(side > 0 for side in self.shape)
         _require(is_shape and math.prod(self.shape) <= MAX_FILE_SIZE, "the samples' shape is not supported")

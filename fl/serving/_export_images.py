@@ -43,10 +43,12 @@ def image_program(
 ) -> bytes:
     """The file of a graph, whose `about` states its input; raises `DatasetError` if ONNX is not installed.
 
-    It takes uint8 images if they were imported, given as uint8, or transformed by steps that a graph can repeat.
-    Otherwise it takes the floats of training.
+    It takes uint8 images if they were imported, given as uint8 or divided by 255, or transformed by steps that a graph
+    can repeat. Otherwise it takes the floats of training.
     """
     has_floats = record is not None and record.kind != IMPORTED and (bool(record.transform) or record.dtype != "uint8")
+    if record is not None and record.has_byte_levels and graph_transform(record) is None:
+        has_floats = False  # released programs give this graph uint8, and are right
     about = about | ({} if record is None else {RECORD_KEY: record.to_json()})
     if record is not None and has_floats and preprocessing.intensity is None:
         fits = bool(record.shape) and (len(record.shape) == 3 if encoder else prod(record.shape) == prod(input_shape))

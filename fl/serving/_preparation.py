@@ -77,6 +77,13 @@ def prepare(record: InputRecord | None, inputs: Any, consumer: Consumer, *, prep
         given = read_samples_as_given(Path(inputs)) if is_exact or consumer.is_own else inputs
         inputs = given if is_exact else inputs
     has_bytes = _has_bytes(given)
+    if has_bytes and record is not None and (transform := record.transform) and _are_transformed(record, given):
+        if transform.resize and transform.crop and not prepared:  # otherwise a second pass would change nothing
+            consumer.warn(
+                "these pixels have the type and shape of the transform's result, so they are not transformed: confirm "
+                f"that with {_flag(consumer)}, or give raw images as files or with their channels last"
+            )
+        record = replace(record, kind=ARRAYS, transform=None)
     is_raw = not _are_samples_bytes(record, consumer) if has_bytes else _is_raw_source(record, given, consumer)
     if prepared:
         if is_raw:
@@ -122,6 +129,11 @@ def as_given(inputs: NDArray[Any], name: str) -> NDArray[Any]:
     if inputs.dtype == np.uint8:
         return inputs
     return inputs.astype(np.float32 if inputs.dtype.kind == "f" else np.int64, copy=False)
+
+
+def _are_transformed(record: InputRecord, inputs: Any) -> bool:
+    """Whether uint8 inputs are a batch of samples as a transform that ends in `PILToTensor` gives them."""
+    return record.dtype == "uint8" and not isinstance(inputs, list) and tuple(inputs.shape[1:]) == record.shape
 
 
 def _has_plain_pixels(record: InputRecord) -> bool:

@@ -73,7 +73,7 @@ class LoadedLoopModel(LoadedModel):
             with torch.inference_mode(False), running(code, FrozenMismatchError):
                 self.classifier = _loaded(NativeRecipe(code), spec.loop, tensors, config)
             self.may_have_local_tensors = hasattr(code, "get_weights")
-        if not local_tensors and _omitted_parameters(self.classifier, tensors):
+        if not local_tensors and _omitted_parameters(self.classifier, {one.name: one for one in spec.tensors}):
             self._file_warning = _NO_PERSONAL_LAYERS
         self.input_shape, self.class_names = cast(Any, spec.loop.input_shape), spec.loop.predicted_classes
         self.id, self.schema, self.preprocessing = identifier, None, NO_PREPROCESSING

@@ -29,7 +29,9 @@ def file_record(manifest: TaskManifest, records: SiteInputs, *, is_personal: boo
     record, local = records.local if is_personal else records.shared, records.local
     if record is None and local is not None and not (manifest.module or manifest.loop):
         # Without a record, a built-in model would take image files and bytes.
-        return None if local.kind == IMPORTED or (local.kind, local.dtype) == (ARRAYS, "uint8") else _UNRECORDED
+        are_pixels = local.kind == IMPORTED or (local.kind, local.dtype) == (ARRAYS, "uint8")
+        has_bytes = local.has_byte_levels or local.dtype == "uint8"
+        return None if are_pixels else replace(_UNRECORDED, has_byte_levels=has_bytes)
     return None if record == manifest.inputs else record
 
 

@@ -80,6 +80,12 @@ def keep_record(home: Home, task: str, version: str, record: InputRecord, publis
         write_durably(path, "\n".join(lines).encode(), mode=KEY_MODE)
 
 
+def drop_record(home: Home, task: str) -> None:
+    """Delete a task's record, if there is one; raises `StorageError`."""
+    with disk_errors(path := _path(home, task), "deleting the input record"):
+        path.unlink(missing_ok=True)
+
+
 def record_text(record: InputRecord) -> str:
     """A record's steps in a few words."""
     if record.transform is not None:

@@ -7,7 +7,7 @@ from bflnode.fl.data._input_record import IMPORTED, InputRecord
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.data.samples import stored_form
 from bflnode.node.config.home import Home
-from bflnode.node.data._site_inputs import has_record, keep_record, site_warning
+from bflnode.node.data._site_inputs import drop_record, has_record, keep_record, site_warning
 from bflnode.node.task_profile import defines_inputs
 from bflnode.node.tasks._input_records import built_in_record
 from bflnode.node.workers.worker_protocol import TrainJob, TrainResult
@@ -32,3 +32,5 @@ def note_inputs(home: Home, task: str, version: str, job: TrainJob, result: Trai
         keep_record(home, task, version, record, manifest.inputs)
         if warning := site_warning(home, task):
             _log.warning("%s", warning)
+    else:  # any stored record is that of a replaced dataset
+        drop_record(home, task)

@@ -49,7 +49,8 @@ def _fitting_dataset(home: Home, draft: Draft, name: str, class_names: tuple[str
     if len(names := [name] if name else store.names()) == 1:
         with suppress(DatasetError):  # the review reports it
             known = summary(path := store.path(names[0]))
-            if known.class_names == class_names and not known.misfit(draft.body.specification, draft.body.terms):
+            has_classes = known.class_names in (class_names, numbered_classes(len(class_names)))
+            if has_classes and not known.misfit(draft.body.specification, draft.body.terms, is_named=True):
                 return path
     return None
 

@@ -510,7 +510,7 @@ class RpcMethods:
             await self._node.exchange.fetch(BlobId(bytes.fromhex(found["id"])), max_bytes=model.size_bytes)
         await trio.to_thread.run_sync(note_file, found, self._node.blobs, limiter=self._reading)
 
-    async def model_file(self, choice: Json) -> ModelAnswer:
+    async def model_file(self, choice: Json, *, is_owner: bool = False) -> ModelAnswer:
         """The file of a model, fetched from peers if it isn't here; parameters are those of `model`.
 
         Raises:
@@ -521,7 +521,7 @@ class RpcMethods:
         home, configuration = self._node.home, self._node.configuration
         sets = DataSets(shard_path(home, configuration), home.data_sets)
         data = await trio.to_thread.run_sync(class_name_files, home, sets, found, limiter=self._reading)
-        return await trio.to_thread.run_sync(open_model, found, data, limiter=self._reading)
+        return await trio.to_thread.run_sync(open_model, found, data, home if is_owner else None, limiter=self._reading)
 
     async def snapshots(self) -> list[chain_types.Snapshot]:
         """The snapshots that this node has for others, ascending by height."""

@@ -6,7 +6,7 @@ It says how to use it (`fl.models.model_file`), and goes out in pieces: of a lar
 """
 
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import BinaryIO
 
@@ -16,6 +16,9 @@ from bflnode.fl.models.model_file import described_header, header_size
 from bflnode.fl.tensors.weights import SIZE_PREFIX
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.learning_types import Model
+from bflnode.node.config.home import Home
+from bflnode.node.data._site_additions import file_record
+from bflnode.node.data._site_inputs import site_inputs
 from bflnode.node.data.model_files import complete_description, task_model_of
 from bflnode.node.data.model_identity import identity_headers
 
@@ -47,12 +50,13 @@ class ModelAnswer:
                 yield piece
 
 
-def open_model(found: Model, data: tuple[Path, ...]) -> ModelAnswer:
+def open_model(found: Model, data: tuple[Path, ...], home: Home | None = None) -> ModelAnswer:
     """Open a model's file.
 
     Args:
         found: what the method `model` answers.
         data: files that may know what the classes are called.
+        home: for its owner, whose file says if the home has trained on other inputs than the task records.
 
     Raises:
         InspectionError: it isn't here, or is no model.
@@ -72,6 +76,9 @@ def open_model(found: Model, data: tuple[Path, ...]) -> ModelAnswer:
     if size != model.size_bytes:
         raise InspectionError(f"{found['id']} is not a model: it is the {found['origin']}")
     description = complete_description(found, data)
+    if home is not None:
+        records = site_inputs(home, found["task"], model.manifest.inputs)
+        description = replace(description, input_record=file_record(model.manifest, records, is_personal=False))
     file = Path(found["path"]).open("rb")  # noqa: SIM115 - whoever sends it closes it
     start = file.read(SIZE_PREFIX)
     stored = start + file.read(header_size(start) - SIZE_PREFIX)

@@ -279,7 +279,8 @@ def make_application(methods: RpcMethods, token: str | None = None, host_names: 
             with suppress(ValueError):  # too many digits: refused below, like any other text
                 choice["cluster"] = int(choice["cluster"])
         try:
-            found = await _called(lambda _, params: methods.model_file(params), "model", choice)
+            opening = partial(methods.model_file, is_owner=is_owner(request))
+            found = await _called(lambda _, params: opening(params), "model", choice)
         except RequestError as error:
             return PlainTextResponse(f"{error}\n", status_code=HTTP_STATUS.get(error.code, 500))
         headers = {"content-length": str(found.size_bytes), **dict(found.http_headers)}

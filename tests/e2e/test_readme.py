@@ -66,7 +66,7 @@ def test_an_own_table_gives_a_report_on_one_screen_and_a_model_that_predicts(fol
         assert text in summary
     assert model.predict_labels(folder / "new.csv").tolist() == ["healthy", "ill"]
     shown = on_terminal("testnet", "report", "patients-trial")
-    assert_fits(shown.rpartition("  bflnode model export")[0], lines=34)  # a command is never wrapped
+    assert_fits(re.sub(r"(?m)^  bflnode .*\n", "", shown), lines=34)  # a command is never wrapped
 
 
 def test_the_method_of_bfln_finds_two_clusters(folder):

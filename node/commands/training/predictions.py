@@ -225,8 +225,7 @@ def model_predict(
     _print_remarks(samples)
     warn_of_absent_classes(predictor)
     announce_model(found, as_json)
-    about = {**found, "class_names": found.get("class_names") or list(names), **predictor.to_json()}
-    _report(predictions, {**about, **announce_rates(found, predictor)}, rule, output, as_json)
+    _report(predictions, {**found, **predictor.to_json(), **announce_rates(found, predictor)}, rule, output, as_json)
 
 
 def _predict_with_export(

@@ -38,7 +38,7 @@ transform-own-loop      right    -        right    right    right    refuses  ri
 site-differs            right    -        right    right    right    right    right   save predict export
 lambda-built-in         refuses  -        right    refuses  refuses  refuses  states  save predict eval
 lambda-classifier       refuses  -        right    refuses  refuses  refuses  states
-own-dataset-built-in    warns    -        right    warns    warns    warns    states  save predict
+own-dataset-built-in    warns    -        right    warns    warns    warns    right   save predict
 own-dataset-classifier  warns    -        right    warns    warns    warns    states
 hugging-face            refuses  -        right    refuses  refuses  refuses  states  save
 step                    refuses  -        warns    refuses  refuses  refuses  states  save

@@ -16,6 +16,7 @@ from torchvision.datasets.folder import pil_loader
 from torchvision.transforms import v2
 
 import bflnode
+from bflnode.fl.data._dataset_inputs import array_record
 from bflnode.fl.data._image_transform import replay
 from bflnode.fl.data._input_record import ImageTransform, InputRecord, InputRecordError
 from bflnode.fl.data.manifest import NO_PREPROCESSING, ManifestError, TaskManifest
@@ -197,6 +198,18 @@ def test_prepared_silences_the_warning_about_a_step_and_takes_no_raw_images(load
             model.predict_proba(PIXELS, prepared=prepared)
 
 
+def test_the_result_of_a_transform_that_ends_in_uint8_is_not_transformed_again(caplog):
+    model, steps = bflnode.load_model(model_file(None, "linear/3x8x7/2")), ImageTransform(resize=(10,), crop=(8, 7))
+    model._input_record = replace(RECORD, dtype="uint8", is_scaled=True, transform=steps)
+    real = v1.Compose([v1.Resize(10), v1.CenterCrop((8, 7)), v1.PILToTensor()])
+    samples, expected = torch.stack([real(Image.fromarray(one)) for one in PIXELS]), model.predict_proba(PIXELS)
+
+    assert model.predict_proba(samples, prepared=True) == pytest.approx(expected)
+    assert not caplog.text
+    assert model.predict_proba(samples) == pytest.approx(expected)
+    assert "so they are not transformed" in caplog.text
+
+
 def test_floats_up_to_255_get_a_warning(load, caplog):
     load(RECORD).predict_proba(torch.tensor(SMALL).float())
     assert "floats are not scaled" in caplog.text
@@ -287,3 +300,14 @@ def test_an_own_export_takes_floats_as_released_unless_raw_images_are_asked_for(
     assert applied(content, "torch", FLOATS.numpy()) == pytest.approx(module(FLOATS).detach().numpy())
     assert "--raw-images" in (statement := input_statement(content, "torch"))
     assert statement.endswith("which is not converted to probabilities.")
+
+
+@pytest.mark.slow
+def test_a_built_in_export_keeps_its_uint8_input_if_the_floats_were_divided_pixels():
+    model, floats = bflnode.load_model(model_file(None, "linear/3x8x7/2")), SMALL / np.float32(255)
+    record = array_record([(one, 0) for one in floats])
+    content = image_program(model.classifier, (3, 8, 7), NO_PREPROCESSING, None, record, "torch", {})
+
+    assert applied(content, "torch", SMALL) == pytest.approx(model.predict_proba(floats), abs=1e-4)
+    for other in floats / 16, floats.round():
+        assert not array_record([(one, 0) for one in other]).has_byte_levels

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -13,7 +14,7 @@ from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.fl.data._input_record import ImageTransform, InputRecord
 from bflnode.fl.data.manifest import Preprocessing
-from bflnode.fl.data.samples import load_shard, save_shard
+from bflnode.fl.data.samples import LabelledData, Shard, load_shard, save_shard
 from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.config.home import Home
@@ -21,6 +22,7 @@ from bflnode.node.data._plain_manifest import plain_manifest
 from bflnode.node.data._site_inputs import SiteInputs, keep_record, site_inputs, site_warning
 from bflnode.node.data.datasets import summary, summary_of
 from bflnode.node.data.task_models import model_of
+from bflnode.node.duties._input_records import note_inputs
 from bflnode.node.operations.drafting import draft_task
 from bflnode.node.operations.review import has_settings_of
 from bflnode.node.studies.errors import SettingsError
@@ -188,6 +190,27 @@ def test_named_dataset_does_not_fit_its_own_classes_in_another_order(images):
     with pytest.raises(SettingsError, match="in the order a, b: give `classes` in that order"):
         training_settings(home, "linear", "", {"classes": ["b", "a"]})
     assert training_settings(home, "linear", "", {"classes": ["a", "b"]})[0]["classes"] == ["a", "b"]
+
+
+def test_task_that_names_a_datasets_numbered_classes_has_its_record(images):
+    shard = load_shard((home := found_home(images)).shard)
+    train, test = (replace(one, class_names=("0", "1")) for one in (shard.train, shard.test))
+    save_shard(home.shard, replace(shard, train=train, test=test))
+    assert built_in_draft(home).model.manifest.inputs == RECORD
+
+
+def test_record_of_a_replaced_dataset_is_dropped(tmp_path):
+    home, samples = Home(tmp_path), LabelledData(np.zeros((4, 3, 8, 8), np.uint8), np.arange(4) % 2, ("a", "b"))
+    keep_record(home, TASK, "1", RECORD, None)
+    save_shard(tmp_path / "imported.npz", Shard(samples, samples))
+    note_inputs(
+        home,
+        TASK,
+        "2",
+        SimpleNamespace(architecture_id="mlp/3x8x8/2", manifest=b"", shard_path=tmp_path / "imported.npz"),
+        None,
+    )
+    assert site_inputs(home, TASK, None) == SiteInputs(None, None)
 
 
 def test_built_in_task_of_an_older_chain_has_no_manifest(images):

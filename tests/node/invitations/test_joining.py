@@ -416,13 +416,15 @@ async def test_one_of_two_members_returns_twice_by_the_printed_continuation(foun
             assert await admit(name, "--replace") == before
 
 
-def test_a_table_with_a_further_level_is_registered_as_advised(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_table_with_a_further_level_is_registered_by_a_copy_of_the_dictionary(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     for file, arms in (("two.csv", "ab"), ("three.csv", "abc")):
         Path(file).write_text("age,arm\n" + "".join(f"{20 + row / 4},{arms[row % len(arms)]}\n" for row in range(240)))
     assert run("found", "--name", "north", "--data", "two.csv", "--yes", "--home", "north").exit_code == 0
     adding = ("data", "add", "trial", "three.csv", "--home", "north")
-    assert "config/schema.toml in each home" in complaint(run(*adding), 1)
+    assert "--accept-unlisted" in complaint(run(*adding), 1)
 
     Path("copy.toml").write_text(Path("north/config/schema.toml").read_text().replace('"b"', '"b", "c"'))
 

@@ -62,7 +62,7 @@ def image_program(
     sides = "3, any height, any width" if encoder else ", ".join(map(str, input_shape))
     about["input"] = f"bytes (samples, {sides})"
     if record is not None and record.reason:
-        about["input"] += f", prepared as the training samples were, because {record.reason}"
+        about["input"] += f", after any steps of training other than the division by 255, because {record.reason}"
     if preprocessing.intensity is not None:
         about["input"] = f"float32 (samples, {sides}): unscaled values, in the units of the intensity range"
         about["intensity"] = preprocessing.intensity

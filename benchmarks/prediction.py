@@ -26,7 +26,7 @@ TRAINING_IMAGES = 500
 """Enough for a model whose labels vary."""
 
 BATCH_SIZE = 64
-"""Of plain PyTorch's loader."""
+"""The batch size of plain PyTorch's loader."""
 
 
 def small_cnn(classes: int) -> nn.Module:

@@ -24,7 +24,7 @@ from bflnode.fl.tensors.weights import HEADER_ALIGNMENT, SIZE_PREFIX, serialize
 
 IMAGES = "float32 (samples, channels, height, width), 0 to 1: bytes are divided by 255"
 ROWS = "float32 (rows, 1, 1, features), made of a table by the schema"
-"""What the two kinds of models take. Only files from before version 0.10.0 have the first text."""
+"""The input descriptions of image and table models. Only files from before version 0.10.0 have the first text."""
 
 _SAMPLES = "float32 (samples, channels, height, width), "
 _AS_TRAINED = f"{_SAMPLES}on the scale of the training samples: bytes are divided by 255, floats are not scaled"
@@ -123,7 +123,7 @@ class ModelDescription:
 
 
 def described_header(header: bytes, description: ModelDescription) -> bytes:
-    """What stands in the place of a canonical file's header, size included, so that the file says what it is.
+    """The header, with its size prefix, that adds a description to a canonical file's header.
 
     An earlier description in the header is replaced.
     """

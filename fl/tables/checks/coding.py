@@ -37,7 +37,7 @@ _MAX_OTHER_LINES = 5000
 """Mapping lines that one answer adds, for the most frequent values. They stay well within a mapping's size limit."""
 
 _MAX_LISTED_CHARACTERS = 100
-"""Of a list of values or levels in a message, beyond its first item."""
+"""The maximum length of a list of values or levels in a message, without its first item."""
 
 
 def shifted_codes(values: Collection[str], levels: Collection[str]) -> dict[str, str]:

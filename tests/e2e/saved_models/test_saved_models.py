@@ -84,7 +84,7 @@ PRELOADED = (
 """Both programs, the nodes and their recipes are forked from a process with these slow imports."""
 
 TOLERANCE, GRAPH_TOLERANCE = 1e-3, 0.03
-"""Of a probability. A graph resizes within one grey level of Pillow."""
+"""The allowed errors of a probability. A graph resizes within one grey level of Pillow."""
 
 
 def run_program(folder, module, *arguments):

@@ -68,10 +68,6 @@ nav:
       - how-to/networking.md
       - how-to/notifications.md
       - how-to/troubleshooting.md
-      - how-to/upgrading.md
-      - security-advisories.md
-      - changelog.md
-      - older-releases.md
   - Concepts:
       - explanation/learning.md
       - explanation/tabular-models.md
@@ -100,6 +96,11 @@ nav:
       - reference/python-api.md
       - reference/json-rpc.md
       - reference/glossary.md
+  - Releases:
+      - how-to/upgrading.md
+      - security-advisories.md
+      - changelog.md
+      - older-releases.md
   - Internals:
       - internals/architecture.md
       - internals/protocol.md
@@ -109,4 +110,6 @@ nav:
       - internals/papers.md
       - internals/testing.md
       - contributing.md
+      - internals/extending.md
+      - internals/compatibility.md
       - Design decisions: internals/adr/

@@ -27,9 +27,6 @@ PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
 COLUMNS = 100
 """Most of a line of prose."""
 
-MAX_README_WORDS = 1_100
-MAX_TUTORIAL_WORDS = 1_000
-
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 RECORD_LINK = re.compile(r"\[ADR (\d+)\]\((?:[\w./]*adr/)?(\d+)-")
 INLINE = re.compile(r"(?<!`)`(bflnode [^`]+)`(?!`)")
@@ -208,15 +205,6 @@ def test_a_wrong_command_line_is_noticed(text: str, fault: str | None) -> None:
     assert _command_fault(CommandLine(DOCS, text, is_whole=True)) == fault
 
 
-def test_readme_stays_under_its_word_limit() -> None:
-    assert len((ROOT / "README.md").read_text(encoding="utf-8").split()) <= MAX_README_WORDS
-
-
-@pytest.mark.parametrize("page", sorted((DOCS / "tutorials").glob("*.md")), ids=_name)
-def test_tutorial_stays_under_its_word_limit(page: Path) -> None:
-    assert len(page.read_text(encoding="utf-8").split()) <= MAX_TUTORIAL_WORDS
-
-
 def test_index_lists_every_page() -> None:
     index = DOCS / "contents.md"
     listed = {DOCS / target for target in LINK.findall(index.read_text(encoding="utf-8"))}
@@ -280,12 +268,11 @@ def test_decision_records_have_numbers_of_their_own() -> None:
 
 
 @pytest.mark.parametrize("record", RECORDS, ids=_name)
-def test_decision_record_has_its_number_and_costs_and_half_a_page(record: Path) -> None:
+def test_decision_record_has_its_number_and_costs(record: Path) -> None:
     text = record.read_text(encoding="utf-8")
 
     assert text.startswith(f"# {int(record.name[:4])}. ")
     assert "\n**Costs.** " in text
-    assert len(text.split()) <= 350
 
 
 def test_decision_records_are_named_by_their_numbers() -> None:

@@ -45,7 +45,7 @@ def test_every_round_on_sums_gives_the_released_bytes(method):
         if digest(result) != run.digests[index]
     ]
 
-    assert replayed(method), "record vectors for it: see CONTRIBUTING.md"
+    assert replayed(method), "record vectors for it: see docs/internals/compatibility.md"
     assert changed == []
 
 
@@ -59,7 +59,7 @@ def test_every_analysis_and_option_has_vectors_from_its_first_round_to_its_resul
         for run, results in replayed(method):
             needed -= completed_choices(run, results[-1])
 
-    assert needed == set(), "record vectors for them: see CONTRIBUTING.md"
+    assert needed == set(), "record vectors for them: see docs/internals/compatibility.md"
 
 
 CASES = sorted({*EXACT, *APPROXIMATE, *dict(recorded_cases())})
@@ -70,6 +70,6 @@ def test_a_job_on_models_gives_the_released_result(case):
     releases, found = [values for name, values in recorded_cases() if name == case], compute(case)
     tolerance = 1 if case.startswith("similarities") else TOLERANCE
 
-    assert releases, "record vectors for it: see CONTRIBUTING.md"
+    assert releases, "record vectors for it: see docs/internals/compatibility.md"
     for expected in releases:
         assert found == (expected if case in EXACT else pytest.approx(expected, abs=tolerance))

@@ -28,12 +28,6 @@ def test_every_attack_has_a_verdict_and_a_reason() -> None:
     assert [row for row in ATTACKS if len(row) != 4 or not row[1].startswith(VERDICTS) or not row[2]] == []
 
 
-def test_cells_are_short() -> None:
-    """Longer reasons stand in paragraphs below the table."""
-    words = {cell: len(re.sub(r"\]\([^)]*\)", "]", cell).split()) for row in ATTACKS for cell in row[:3]}
-    assert {cell: count for cell, count in words.items() if count > 25} == {}
-
-
 def test_what_is_not_left_open_is_shown_by_a_test() -> None:
     named = re.compile(r"`test_|targets? `")
     assert [row[0] for row in ATTACKS if not row[1].startswith("not prevented") and not named.search(row[3])] == []

@@ -277,6 +277,9 @@ class Rules:
     has_input_records: bool = False
     """New tasks record how raw inputs are prepared. Else a saved model can skip a step and predict wrongly."""
 
+    has_gam: bool = False
+    """A task on a table may train a differentially private additive model with pairwise interactions."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -380,7 +383,7 @@ _NINTH = replace(_EIGHTH, has_group_models=True, has_third_training_version=True
 
 _TENTH = replace(_NINTH, has_stable_groups=True, has_size_allowance=True)
 
-_ELEVENTH = replace(_TENTH, has_input_records=True)
+_ELEVENTH = replace(_TENTH, has_input_records=True, has_gam=True)
 
 _EDITIONS = (Rules(), _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH, _ELEVENTH)
 

@@ -63,6 +63,8 @@ class Method(IntEnum):
     """Sums of embeddings per class, with noise, for the linear head of an encoder."""
     TREES = 9
     """Histograms of residuals, for gradient-boosted trees."""
+    GAM = 10
+    """Counts and then gradients, with noise, for a generalised additive model with pairwise interactions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +108,7 @@ METHOD_RULES: Mapping[Method, MethodRules] = MappingProxyType(
         Method.EVALUATE: MethodRules(is_enabled=_has_sums, needs_schema=False, takes_epsilon=True),
         Method.POISSON: MethodRules(is_enabled=lambda rules: rules.has_poisson),
         Method.TREES: MethodRules(is_enabled=lambda rules: rules.has_trees, is_analysis=False),
+        Method.GAM: MethodRules(is_enabled=lambda rules: rules.has_gam, is_analysis=False),
         Method.CLASS_MEANS: MethodRules(
             is_enabled=lambda rules: rules.has_class_means, is_analysis=False, needs_schema=False
         ),

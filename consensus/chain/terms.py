@@ -668,13 +668,15 @@ def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) 
     for field, (is_set, instead) in needs_single_updates.items():
         if is_set:
             yield FieldFault(field, "needs each client's model, but this task has only a sum", f"use {instead}")
-    if sums.method not in (Method.NEWTON, Method.CLASS_MEANS) and not sums.is_masked:
-        fault = "is false, which only Newton's method and class means allow"
+    if sums.method not in (Method.NEWTON, Method.CLASS_MEANS, Method.GAM) and not sums.is_masked:
+        fault = "is false, which only Newton's method, class means and gam allow"
         yield FieldFault("terms.sums.is_masked", fault, "make it true")
     if sums.method is Method.CLASS_MEANS:
         yield from _class_means_faults(specification, terms)
     if sums.method is Method.TREES and terms.epsilon_milli:
         yield FieldFault("terms.epsilon_milli", "is set, but trees use exact histograms", "make it 0")
+    if sums.method is Method.GAM and not terms.epsilon_milli:
+        yield FieldFault("terms.epsilon_milli", "is 0, but gam is always differentially private", "set one")
     takes_epsilon = METHOD_RULES[sums.method].takes_epsilon and sums.version != FIRST_VERSION and not sums.stages
     if sums.is_analysis and terms.epsilon_milli and not takes_epsilon:
         yield FieldFault("terms.epsilon_milli", "is set, but this analysis uses exact sums", "make it 0")

@@ -83,7 +83,7 @@ def test_the_chain_sets_the_training_version_of_published_and_founding_tasks(edi
 def test_every_method_that_trains_a_model_has_the_training_version():
     stored = {method: terms_in_force(replace(TERMS, sums=SumTerms(method, 8, True)), rules_of(8)) for method in Method}
     marked = {method for method, terms in stored.items() if terms.training_version}
-    assert marked == {Method.MEAN, Method.NEWTON, Method.CLASS_MEANS, Method.TREES}
+    assert marked == {Method.MEAN, Method.NEWTON, Method.CLASS_MEANS, Method.TREES, Method.GAM}
 
 
 def test_older_editions_refuse_a_training_version():

@@ -1,8 +1,10 @@
 """The command `invite`, and the invited site's part of `start --join`."""
 
 import errno
+import os
+import shlex
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -48,6 +50,7 @@ MEMBERSHIP_CHECK_S = 10.0
 @click.command(
     epilog=examples(
         "bflnode invite south --validator",
+        "bflnode invite south east west --validator",
         "bflnode invite west -o west.invitation",
         "bflnode invite west --revoke",
         "bflnode invite south --replace",
@@ -55,6 +58,7 @@ MEMBERSHIP_CHECK_S = 10.0
     )
 )
 @click.argument("name", required=False)
+@click.argument("more", metavar="[NAME]...", nargs=-1)
 @click.option("--validator", is_flag=True, help="Give the site a validator's stake once its node has caught up.")
 @click.option(
     "--valid-hours",
@@ -69,11 +73,13 @@ MEMBERSHIP_CHECK_S = 10.0
     "vote and spent privacy budget; the old key loses all rights.",
 )
 @click.option("--revoke", is_flag=True, help="End the invitation of NAME, and its join request at all members.")
-@click.option("-o", "--output", "out", type=OwnPath(dir_okay=False), help="Write the invitation to a file.")
+@click.option("-o", "--output", "out", type=OwnPath(dir_okay=False), help="Write a single invitation to a file.")
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @local_options
-def invite(name: str | None, revoke: bool, home: "Home", as_json: bool, **given: Any) -> None:
-    """Invite a site to this network.
+def invite(
+    name: str | None, revoke: bool, home: "Home", as_json: bool, more: tuple[str, ...] = (), **given: Any
+) -> None:
+    """Invite sites to this network.
 
     Prints a secret, one-time invitation, which the site gives to `bflnode start --join`. Its join request then appears
     in `bflnode decision list`, and the members admit it with `bflnode decision approve`. This node must be running, and
@@ -81,6 +87,8 @@ def invite(name: str | None, revoke: bool, home: "Home", as_json: bool, **given:
 
     NAME is the new member's name. Its vote begins once its node has caught up; until then, repeating the command
     replaces its invitation. For a member that has lost its disk, add --replace. Without NAME, lists the invitations.
+
+    With several names, writes NAME.invitation for each into the current folder. The options apply to every name.
     """
     if name is None and (revoke or any(given.values())):
         raise click.UsageError("give the NAME of the site.")
@@ -88,62 +96,103 @@ def invite(name: str | None, revoke: bool, home: "Home", as_json: bool, **given:
         raise click.UsageError("--revoke creates no invitation: leave out the other options.")
     if given.get("replace") and given["validator"]:
         raise click.UsageError("with --replace the member keeps its stake: leave out --validator.")
+    if more and given["out"] is not None:
+        raise click.UsageError("several invitations go to NAME.invitation in the current folder: leave out -o.")
     home.require()
     if name is None:
         emit(_listed(home), as_json, _show_list)
-    elif revoke:
-        emit({"notes": _revoked(home, name)}, as_json, lambda answer: click.echo("\n".join(answer["notes"])))
+        return
+    names = _distinct((name, *more))
+    if revoke:
+        emit({"notes": _revoked(home, names)}, as_json, lambda answer: click.echo("\n".join(answer["notes"])))
     else:
-        emit(_invited(home, name, given), as_json, _show_invitation)
+        answers = _invited(home, names, given)
+        emit(answers if more else answers[0], as_json, lambda _: _show_invitations(answers))
 
 
-def _invited(home: "Home", name: str, given: dict[str, Any]) -> dict[str, Any]:
-    from bflnode.node.clock import now_ms
+def _distinct(names: Sequence[str]) -> Sequence[str]:
+    from bflnode.node.config.account_names import namesakes
+
+    for index, name in enumerate(names):
+        if namesakes(name, names[:index]):
+            raise click.UsageError(f"{printable(name)} is named twice: give each site its own name.")
+    return names
+
+
+def _files(names: Sequence[str], given: dict[str, Any]) -> list[Path | None]:
+    """The file of each invitation, once every name is valid and every file is free. None means standard output."""
     from bflnode.node.config.account_names import name_fault
-    from bflnode.node.config.home import KEY_MODE
+
+    is_single = len(names) == 1
+    for name in names:
+        if fault := name_fault(name):
+            raise click.BadParameter(fault if is_single else f"{name!r}: {fault}", param_hint="NAME")
+        if not is_single and "/" in name:
+            raise click.BadParameter(f"{name!r} cannot name a file: invite it alone, with -o FILE", param_hint="NAME")
+    files = [given["out"]] if is_single else [Path(f"{name}.invitation") for name in names]
+    for file in filter(None, files):
+        require_free(file, given["force"])
+    if not is_single and not os.access(".", os.W_OK):
+        raise CommandError("cannot write the invitations into the current folder: change to another one")
+    return files
+
+
+def _invited(home: "Home", names: Sequence[str], given: dict[str, Any]) -> list[dict[str, Any]]:
+    """Issue an invitation for each name. A name or file that is refused leaves all of them unissued."""
+    from bflnode.node.clock import now_ms
     from bflnode.node.invitations.issuing import inherited_role, issue, offered_role, revoke
     from bflnode.node.stewardship.decisions import returning_name_warnings
-    from bflnode.storage.durable import write_durably
 
-    if fault := name_fault(name):
-        raise click.BadParameter(fault, param_hint="NAME")
-    if (out := given["out"]) is not None:
-        require_free(out, given["force"])
+    files = _files(names, given)
     with reading(home) as reader:
         require_running(reader, home)
         if given.get("replace"):
-            role = inherited_role(reader, home, name)
+            roles = [inherited_role(reader, home, name) for name in names]
         else:
-            role = offered_role(reader, home, name, is_validator=given["validator"])
+            roles = [offered_role(reader, home, name, is_validator=given["validator"]) for name in names]
         addresses, chain = reader.net_info()["advertised"], reader.decisions()
-        returning = [] if role.replaces else returning_name_warnings(home, chain, role.name)
     expires_ms = now_ms() + round(HOUR_MS * (given["valid_hours"] or DEFAULT_HOURS))
-    replaced = revoke(home, name)
-    invitation = issue(home, role, addresses, expires_ms)
-    if out is not None:
-        try:
-            write_durably(out, f"{invitation.to_text()}\n".encode(), mode=KEY_MODE)
-        except OSError as error:
-            raise CommandError(f"cannot write {out}: {error.strerror}: choose another path") from error
-    return {
-        "name": role.name,
-        "invitation": None if out else invitation.to_text(),
-        "file": out and str(out),
-        "expires_ms": expires_ms,
-        "balance": role.balance,
-        "stake": role.stake,
-        "replaces": role.replaces and role.replaces.hex(),
-        "warnings": [*replaced, *returning, *_warnings(home, chain, invitation, role)],
-    }
+    answers = []
+    for name, role, out in zip(names, roles, files, strict=True):
+        returning = [] if role.replaces else returning_name_warnings(home, chain, role.name)
+        replaced = revoke(home, name)
+        invitation = issue(home, role, addresses, expires_ms)
+        if out is not None:
+            _write_invitation(out, invitation)
+        others = sum(other is not role and not other.replaces for other in roles)
+        answers.append(
+            {
+                "name": role.name,
+                "invitation": None if out else invitation.to_text(),
+                "file": out and str(out),
+                "expires_ms": expires_ms,
+                "balance": role.balance,
+                "stake": role.stake,
+                "replaces": role.replaces and role.replaces.hex(),
+                "warnings": [*replaced, *returning, *_warnings(home, chain, invitation, role, others)],
+            }
+        )
+    return answers
 
 
-def _warnings(home: "Home", chain: "Decisions", invitation: "Invitation", role: "Role") -> list[str]:
+def _write_invitation(out: Path, invitation: "Invitation") -> None:
+    from bflnode.node.config.home import KEY_MODE
+    from bflnode.storage.durable import write_durably
+
+    try:
+        write_durably(out, f"{invitation.to_text()}\n".encode(), mode=KEY_MODE)
+    except OSError as error:
+        raise CommandError(f"cannot write {out}: {error.strerror}: choose another path") from error
+
+
+def _warnings(home: "Home", chain: "Decisions", invitation: "Invitation", role: "Role", others: int) -> list[str]:
+    """`others` counts the further sites that the same command invites on the same terms."""
     from bflnode.node.founding.own_address import lost_address_warnings
     from bflnode.node.p2p.transport.hosts import is_loopback
     from bflnode.node.state.decision_file import FAULT_TOLERANT, FEW_VOTERS
     from bflnode.node.stewardship.decisions import is_awaited
 
-    warnings = _few_validators(sum(one["stake"] > 0 for one in chain["members"]), role)
+    warnings = _few_validators(sum(one["stake"] > 0 for one in chain["members"]) + others, role)
     if all(is_loopback(address.split("/")[2]) for address in invitation.addresses):
         warnings.append(
             "only this machine can reach this node. For a site elsewhere, let a reachable member invite, or run "
@@ -151,7 +200,7 @@ def _warnings(home: "Home", chain: "Decisions", invitation: "Invitation", role: 
         )
     warnings += [with_home(f"{text}, and invite again") for text in lost_address_warnings(home)]
     voters = sum(bool(one["votes"]) or is_awaited(one) for one in chain["members"])
-    if role.has_vote and not role.replaces and voters + 1 < FAULT_TOLERANT:
+    if role.has_vote and not role.replaces and voters + others + 1 < FAULT_TOLERANT:
         warnings.append(FEW_VOTERS)
     if invitation.network_key is None:
         warnings.append("this network has no pre-shared key: anybody can read its blocks and models uninvited")
@@ -171,34 +220,50 @@ def _say(text: str) -> None:
     notify(printable(text))
 
 
-def _show_invitation(answer: dict[str, Any]) -> None:
+def _show_invitations(answers: Sequence[dict[str, Any]]) -> None:
     """Only the invitation goes to standard output, so that it can be piped."""
-    name, file = answer["name"], answer["file"]
-    click.echo(f"wrote {file}" if file else answer["invitation"])
-    for warning in answer["warnings"]:
+    for answer in answers:
+        click.echo(f"wrote {answer['file']}" if answer["file"] else answer["invitation"])
+    for warning in dict.fromkeys(warning for answer in answers for warning in answer["warnings"]):
         _say(f"warning: {warning}.")
-    if answer["replaces"]:
-        _say(f"Its holder takes over the account {short(answer['replaces'])}. Both nodes need version 0.6 or later.")
-    _say(f"Send this secret invitation only to {name}. It works once, until {moment(answer['expires_ms'])}.")
-    options = "--data ITS-DATA" + (" --address ITS-ADDRESS" if answer["stake"] else "")
-    notify(f"{name} runs: bflnode start --join {Path(file).name if file else 'INVITATION'} {options}")
-    if answer["stake"]:
+    first, is_single = answers[0], len(answers) == 1
+    for answer in answers:
+        if answer["replaces"]:
+            holder = "Its holder" if is_single else f"The holder of {answer['file']}"
+            _say(f"{holder} takes over the account {short(answer['replaces'])}. Both nodes need version 0.6 or later.")
+    secret = f"this secret invitation only to {first['name']}" if is_single else "each secret file only to its site"
+    _say(f"Send {secret}. It works once, until {moment(first['expires_ms'])}.")
+    for answer in answers:
+        file = shlex.quote(Path(answer["file"]).name) if answer["file"] else "INVITATION"
+        options = "--data ITS-DATA" + (" --address ITS-ADDRESS" if answer["stake"] else "")
+        notify(f"{answer['name']} runs: bflnode start --join {file} {options}")
+    if any(answer["stake"] for answer in answers):
         _say(
             "ITS-ADDRESS is the IP address or host name at which the other validators can dial it, by default on TCP "
             "port 26656. A site that allows no inbound connections gives none, as in --address none."
         )
-    _say(with_home(f"next: send the invitation; once {name} has used it, admit the site from `bflnode decision list`"))
+    step = "send the invitations; once the sites have used them, admit them"
+    if is_single:
+        step = f"send the invitation; once {first['name']} has used it, admit the site"
+    _say(with_home(f"next: {step} from `bflnode decision list`"))
 
 
-def _revoked(home: "Home", name: str) -> list[str]:
+def _revoked(home: "Home", names: Sequence[str]) -> list[str]:
     from bflnode.node.config.account_names import namesakes
     from bflnode.node.invitations.issuing import revoke
 
-    states = {one["state"] for one in _listed(home) if namesakes(name, [one["name"]])}
-    if states - {"revoked"} == {"admitted"}:
-        raise CommandError(f"{name} is a member already: see --remove in `bflnode decision draft --help`")
-    if not (notes := revoke(home, name)):
-        raise CommandError(f"{printable(name)} has no invitation from this member: `bflnode invite` lists them")
+    def no_invitation(name: str) -> CommandError:
+        return CommandError(f"{printable(name)} has no invitation from this member: `bflnode invite` lists them")
+
+    listed = _listed(home)
+    for name in names:
+        states = {one["state"] for one in listed if namesakes(name, [one["name"]])}
+        if states - {"revoked"} == {"admitted"}:
+            raise CommandError(f"{name} is a member already: see --remove in `bflnode decision draft --help`")
+        if not states:
+            raise no_invitation(name)
+    if not (notes := [note for name in names for note in revoke(home, name)]):
+        raise no_invitation(names[0])
     return notes
 
 

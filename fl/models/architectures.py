@@ -6,6 +6,7 @@ into a code, and a decision layer, which turns the code into one logit a class (
 `linear` is a decision layer alone: its code is the sample itself. `linear/1x1xD/1` is linear regression.
 `trees` are gradient-boosted trees (see `forest`); their id ends in `/<trees>x<depth>`, such as `trees/1x1x9/2/49x6`.
 `splines` is `linear` on a table's row and its spline basis; see `fl.formulas.additive`.
+`gam` adds a curve for each column of a table and a surface for some pairs of columns; see `_gam`.
 
 Here belong the grammar of ids, tensor tables and initial weights. The torch modules are in `networks`.
 A node that doesn't train knows sizes, tables and initial weights from here without importing torch;
@@ -23,7 +24,7 @@ import numpy as np
 
 from bflnode.fl.tensors.weights import DType, Tensor, TensorSpec, TensorTable, expected_size, parse, serialize
 
-from . import forest
+from . import _gam, forest
 from .dimensions import (
     CNN_CHANNELS,
     CNN_KERNEL,
@@ -65,7 +66,7 @@ NAMES = ("linear", "mlp", "cnn", "resnet18", CONVNET)
 SPLINES = "splines"
 """The name of an additive model for tables, which only Newton's method fits."""
 
-ALL_NAMES = (*NAMES, SPLINES, forest.TREES)
+ALL_NAMES = (*NAMES, SPLINES, forest.TREES, _gam.GAM)
 """With the architectures that are not trained by gradient steps."""
 
 DENSE = ("linear", "mlp")
@@ -143,6 +144,11 @@ class Architecture:
         """The classifier head and BatchNorm's statistics."""
         return roles_by_name(spec.name for spec in self.table.tensors)
 
+    @property
+    def _is_stepwise(self) -> bool:
+        """Whether it looks its outputs up by the bins of a row's values, so that a rounding error can change them."""
+        return self.name in (forest.TREES, _gam.GAM)
+
     def initial_weights(self, seed: int) -> bytes:
         """Weights to start from: the same bytes for a seed on every machine, whatever the version of torch.
 
@@ -172,7 +178,7 @@ class Architecture:
         """A torch module of this architecture, whose tensors are not initialised to anything useful."""
         from .networks import build_classifier
 
-        if self.trees:
+        if self._is_stepwise:
             return self.load(self.initial_weights(0))
         return build_classifier(self)
 
@@ -189,6 +195,10 @@ class Architecture:
             from .forest_module import load_forest
 
             return load_forest(tensors)
+        if self.name == _gam.GAM:
+            from ._gam_module import load_gam
+
+            return load_gam(tensors)
         return load_classifier(self, tensors)
 
     def dump(self, classifier: "Classifier") -> bytes:
@@ -228,6 +238,8 @@ def architecture(architecture_id: str) -> Architecture:
         case forest.TREES:
             trees, depth = int(match[6] or forest.DEFAULT_TREES), int(match[7] or forest.DEFAULT_DEPTH)
             body, code_length = _forest_layers(input_shape, classes, trees, depth), forest.score_count(classes)
+        case _gam.GAM:
+            body, code_length = _gam_layers(input_shape, classes), input_shape[2] + forest.score_count(classes)
         case "linear":
             body, code_length = (), prod(input_shape)
         case "splines":
@@ -243,7 +255,7 @@ def architecture(architecture_id: str) -> Architecture:
             code_length = CODE_LENGTH_RESNET_MANY if classes >= MANY_CLASSES else CODE_LENGTH_RESNET
             body = _resnet_layers(input_shape[0], code_length)
     # Without a layer below it the best start for a decision is none: every class alike.
-    decision = _linear("decision", code_length, classes, None if body and not trees else _Start())
+    decision = _linear("decision", code_length, classes, None if body and name in NAMES else _Start())
     layers = tuple(sorted((*body, *decision), key=lambda layer: layer.spec.name))
     table = TensorTable(tuple(layer.spec for layer in layers))
     return Architecture(
@@ -264,7 +276,7 @@ def _refuse_out_of_range(name: str, input_shape: tuple[int, int, int], classes: 
     channels, height, width = input_shape
     if channels > MAX_CHANNELS:
         raise UnknownArchitecture(f"{channels} channels, at most {MAX_CHANNELS} are supported")
-    is_row = channels == height == 1 and name in (*DENSE, SPLINES, forest.TREES)
+    is_row = channels == height == 1 and name in (*DENSE, SPLINES, forest.TREES, _gam.GAM)
     if name == SPLINES and not is_row:
         raise UnknownArchitecture("splines are for tables: give a schema, or choose another architecture")
     if is_row and width > MAX_ROW:
@@ -273,7 +285,7 @@ def _refuse_out_of_range(name: str, input_shape: tuple[int, int, int], classes: 
         raise UnknownArchitecture(f"images of {height}x{width} pixels, at most {MAX_SIDE}x{MAX_SIDE} are supported")
     if min(height, width) < (least := {"cnn": MIN_SIDE_CNN, CONVNET: CONVNET_REDUCTION}.get(name, 1)):
         raise UnknownArchitecture(f"images of {height}x{width} pixels, {name} needs {least}x{least}")
-    is_regression = is_row and name in ("linear", SPLINES, forest.TREES) and classes == 1
+    is_regression = is_row and name in ("linear", SPLINES, forest.TREES, _gam.GAM) and classes == 1
     if not 2 <= classes <= MAX_CLASSES and not is_regression:
         raise UnknownArchitecture(f"{classes} classes, between 2 and {MAX_CLASSES} are supported")
 
@@ -287,6 +299,14 @@ def _forest_layers(input_shape: tuple[int, int, int], classes: int, trees: int, 
         most = f"{forest.MAX_TREES} of depth {forest.MAX_DEPTH}"
         raise UnknownArchitecture(f"{trees} trees of depth {depth}, at most {most} are supported")
     return tuple(_Layer(spec, _Start()) for spec in forest.forest_tensors(input_shape[2], classes, trees, depth))
+
+
+def _gam_layers(input_shape: tuple[int, int, int], classes: int) -> tuple[_Layer, ...]:
+    if input_shape[:2] != (1, 1):
+        raise UnknownArchitecture("gam is for tables: give a schema, or choose another architecture")
+    if classes > _gam.MAX_CLASSES:
+        raise UnknownArchitecture(f"gam takes at most {_gam.MAX_CLASSES} classes, not {classes}: merge some")
+    return tuple(_Layer(spec, _Start()) for spec in _gam.gam_tensors(input_shape[2], classes))
 
 
 def _mlp_layers(input_shape: tuple[int, int, int]) -> tuple[_Layer, ...]:

@@ -9,19 +9,24 @@ from typing import TYPE_CHECKING
 
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.samples import Inputs, LabelledData
+from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.architectures import Architecture
-from bflnode.fl.models.forest import forest_outputs
+from bflnode.fl.models.forest import TREES
 from bflnode.fl.scoring.comparison import Outputs
 from bflnode.fl.scoring.decision_rule import ModelFunction
+from bflnode.fl.sums._gam_tuning import tuned_gam
+from bflnode.fl.sums._table_outputs import OUTPUTS
 from bflnode.fl.sums.heads.blend import blended
 from bflnode.fl.sums.local import fine_tuned
-from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.sums.trees.local import with_site_intercept
 from bflnode.fl.tensors.weights import parse, serialize
 
 if TYPE_CHECKING:
     from bflnode.fl.models.networks import Classifier
     from bflnode.fl.train.prior import WithPrior
+
+_ADAPTERS = {TREES: with_site_intercept, GAM: tuned_gam}
+"""The architectures that have their own way of personalising."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +35,7 @@ class SiteModel:
 
     Attributes:
         network: the architecture.
-        is_newton: fitted by Newton's method, and personalised by `sums.local.fine_tuned`; trees by their intercept.
+        is_newton: fitted by Newton's method, and personalised by `sums.local.fine_tuned`.
         is_fitted: otherwise, whether `own_model` personalises it instead of the label prior.
         is_blended: a head from class means, personalised by `sums.heads.blend`; this overrides the other two.
         rates: the class rates for weights that assume equal ones. They apply only without training data.
@@ -47,7 +52,7 @@ class SiteModel:
     @property
     def personalises_weights(self) -> bool:
         """Whether the personalised model is only other weights of the same architecture, and needs no torch."""
-        return self.is_newton or self.is_blended or bool(self.network.trees)
+        return self.is_newton or self.is_blended or self.network.name in _ADAPTERS
 
     def personalised(self, weights: bytes, train: LabelledData) -> bytes:
         """The canonical weights of the personalised model. A label prior becomes part of the head's bias."""
@@ -57,7 +62,7 @@ class SiteModel:
 
             with repeatable_torch(threads=1):
                 return serialize(folded_tensors(self.module(weights, train)))
-        adapt = with_site_intercept if self.network.trees else blended if self.is_blended else fine_tuned
+        adapt = _ADAPTERS.get(self.network.name, blended if self.is_blended else fine_tuned)
         return serialize(adapt(parse(weights, self.network.table), train))
 
     @property
@@ -84,7 +89,7 @@ class SiteModel:
         """The model with these canonical weights, personalised if training data is given."""
         if self.personalises_weights:
             chosen = self.with_rates(weights) if train is None else self.personalised(weights, train)
-            return partial(forest_outputs if self.network.trees else linear_outputs, parse(chosen, self.network.table))
+            return partial(OUTPUTS[self.network.name], parse(chosen, self.network.table))
         from bflnode.fl.models.inference import logits, repeatable_torch
 
         with repeatable_torch(threads=1):

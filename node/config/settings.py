@@ -197,6 +197,8 @@ class Tasks(_Section):
 
     automatic: bool = True
     """Register for every task that a dataset fits and its policy allows. Otherwise each task needs approval."""
+    repetitions: bool = False
+    """Without `automatic`, still register for each repetition of a task in the genesis, as a testnet's guest does."""
     requesters: tuple[Annotated[str, AfterValidator(_checked_account)], ...] = ()
     """Accounts for which this node works; for everybody when empty."""
     least_reward: Annotated[float, Field(ge=0, allow_inf_nan=False)] = 0.0

@@ -228,6 +228,9 @@ class DutyRunner:
             limit=self.epsilon,
             delta=self.delta,
             is_automatic=self._settings.automatic,
+            series_requesters=tuple(
+                task.requester for task in self._chain.genesis.tasks if task.repeats and self._settings.repetitions
+            ),
             is_client=self.is_client,
         )
 

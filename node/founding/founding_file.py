@@ -28,6 +28,7 @@ from bflnode.fl.tables.views.derivation import NotDerivableError, derivation
 from bflnode.node.config.home import FOUNDING, HomeError, read_founded_genesis
 from bflnode.node.p2p.transport.network_key import opened_network_key, sealed_network_key
 
+from ._reachable_testnet import is_reachable_testnet
 from .genesis import Founded, beacon_of
 from .member import SignedMember
 
@@ -161,7 +162,7 @@ def _parsed(genesis: Genesis, content: Any) -> FoundingFile:
 
 def _has_own_dictionary(file: FoundingFile) -> bool:
     """Whether the only founder has signed the dictionary, or else the founding task's schema follows from it."""
-    if file.genesis.admission_key == NO_ADMISSION_KEY:
+    if file.genesis.admission_key == NO_ADMISSION_KEY and not is_reachable_testnet(file.genesis):
         return all(signed.member.agreed == dictionary_hash(file.dictionary) for signed in file.members)
     if file.dictionary is None or file.schema is None:
         return file.dictionary is None

@@ -8,6 +8,7 @@ from bflnode.node.config.toml_file import parse_table, read_bytes
 from bflnode.node.privacy.datasets.rebuilt_home import ON_HOLD, is_on_hold
 from bflnode.node.state.privacy_ledger import Approval
 
+from ._reachable_testnet import is_reachable_testnet
 from .founding_file import FoundingFile, read_founding_file
 
 
@@ -22,7 +23,7 @@ class Safeguards:
 
 def is_by_invitation(founding: FoundingFile | None) -> bool:
     """Whether `found --name` made this network or one that it continues: it has founders, and no admission key."""
-    return founding is not None and not founding.genesis.has_admission_key
+    return founding is not None and not (founding.genesis.has_admission_key or is_reachable_testnet(founding.genesis))
 
 
 def safeguards_of(founding: FoundingFile | None, *, is_invited: bool = False) -> Safeguards:

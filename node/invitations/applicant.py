@@ -8,6 +8,7 @@ import trio
 from bflnode.consensus.codec.keys import AccountKey
 from bflnode.consensus.store.tables import ACCOUNTS
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.founding._reachable_testnet import is_reachable_testnet
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.p2p.messages import MEMBERSHIP, MembershipRequest
 from bflnode.node.p2p.network import Network, TransportError
@@ -98,7 +99,9 @@ class Applicant:
         except HomeError as refusal:
             self._note(f"{refusal}; then stop this node, and give the new one to `bflnode start --join`")
             return await self._is_served()
-        if request is not None:
+        if request is not None and is_reachable_testnet(self._chain.genesis):
+            self.obstacle = "it waits for the block that admits it: the testnet's nodes must be running"
+        elif request is not None:
             self._note(waiting_text(request))
         return request is None
 

@@ -17,6 +17,7 @@ from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import namesakes
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.founding._reachable_testnet import is_reachable_testnet
 from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.state.decision_file import DecisionFile
 from bflnode.node.stewardship.decisions import consortium_after_arrival, equal_stake, has_vote, is_awaited, member_names
@@ -24,6 +25,7 @@ from bflnode.node.stewardship.record_folder import RecordFolder
 from bflnode.node.stewardship.revocations import revoke_request
 from bflnode.node.stewardship.sent_decisions import MIN_CODE_DIGITS, SentDecisions, includes_actions, sent_key
 
+from ._testnet_owner import owner_homes
 from .invitation import MAX_ADDRESSES, TOKEN_BYTES, Invitation, Role
 
 
@@ -56,9 +58,17 @@ def invitation_key(proof: Hash) -> str:
 def offered_role(reader: Questions, home: Home, name: str, *, is_validator: bool) -> Role:
     """The role of a newcomer, if this member can invite it. It replaces a namesake whose node has never arrived."""
     chain = _inviting_chain(reader, home)
+    is_guest = bool(owner_homes(home))
+    if is_guest and is_validator:
+        raise HomeError(
+            "a testnet's validators all belong to its owner: leave out --validator, or found a consortium with "
+            "`bflnode found`"
+        )
     names = member_names(home, chain)
     if taken := namesakes(name, names):
         member = next(one for one in chain["members"] if one["account"] == names[taken[0]])
+        if _is_owned(home, member["account"]):
+            raise HomeError(f"one of the testnet's nodes is named {taken[0]}: choose another name")
         if is_awaited(member) and taken == [name] and is_validator == bool(member["offer"]):
             return inherited_role(reader, home, name)
         raise HomeError(
@@ -69,7 +79,11 @@ def offered_role(reader: Questions, home: Home, name: str, *, is_validator: bool
         raise HomeError("--validator needs edition 6: run `bflnode chain upgrade`, or leave the option out")
     stake = equal_stake(chain) if is_validator else 0
     balance = home.load_genesis().parameters.admission_amount  # `found --name` gives the founder the same
-    return Role(name, balance, stake, chain["has_member_votes"] or is_validator)
+    return Role(name, balance, stake, (chain["has_member_votes"] or is_validator) and not is_guest)
+
+
+def _is_owned(home: Home, account: str) -> bool:
+    return any(account_text(owned.load_account()) == account for owned in owner_homes(home))
 
 
 def inherited_role(reader: Questions, home: Home, name: str) -> Role:
@@ -82,6 +96,8 @@ def inherited_role(reader: Questions, home: Home, name: str) -> Role:
     name, account = found[0], names[found[0]]
     if account == account_text(home.load_account()):
         raise HomeError(f"{name} is this home: to replace its key, run `bflnode keys new`")
+    if _is_owned(home, account):
+        raise HomeError(f"{name} is one of the testnet's own nodes: --replace takes the name of a guest")
     member = next(one for one in chain["members"] if one["account"] == account)
     _check_replaceable(chain, names, member, name)
     balance, stake = reader.account(account)["balance"], member["stake"]
@@ -118,7 +134,14 @@ def _inviting_chain(reader: Questions, home: Home) -> Decisions:
     chain = consortium_after_arrival(reader, home)
     if not chain["is_supported"]:
         raise HomeError("invitations need decisions, which came with edition 4: run `bflnode chain upgrade`")
+    if not chain["is_retired"] and home.is_in_testnet():
+        raise HomeError(
+            "this testnet is for one machine, and needs no invitation: give its folder to `start --join`. For guests "
+            "on other machines, create a new one with `bflnode testnet up NEW-FOLDER --address HOST`"
+        )
     if not has_vote(home, chain):
+        if is_reachable_testnet(home.load_genesis()):
+            raise HomeError("only the testnet's owner can invite, with the testnet's folder as --home: ask the owner")
         raise HomeError("only a member with a vote can invite: ask one of those in `bflnode decision list`")
     if not chain["is_retired"]:
         raise HomeError(

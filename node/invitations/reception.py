@@ -1,6 +1,10 @@
-"""The inviting node's side of JOIN. An invitation yields the terms, the genesis file and one unsigned draft."""
+"""The inviting node's side of JOIN. An invitation yields the terms, the genesis file and one draft.
 
-from collections.abc import Callable, Mapping
+The draft is unsigned, except in a reachable testnet.
+"""
+
+import logging
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 
 import trio
@@ -16,7 +20,7 @@ from bflnode.consensus.store.membership import STAKE_OFFERS, governance, is_remo
 from bflnode.consensus.store.tables import ACCOUNTS, current_rules, stake_of
 from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import known_names, namesakes
-from bflnode.node.config.home import Home
+from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import moment
 from bflnode.node.p2p.messages import hello_payload
 from bflnode.node.p2p.network import PeerId
@@ -24,9 +28,12 @@ from bflnode.node.state.chain import Chain
 from bflnode.node.state.decision_file import DecisionFile
 from bflnode.node.stewardship.sent_decisions import APPLIED, SentDecision, SentDecisions, next_workspace, sent_key
 
+from ._testnet_owner import approved_by_owner
 from .invitation import MAX_LISTED, MAX_REQUEST_BYTES, PAGE_BYTES, JoinMessage, JoinStep, JoinTerms, Role
 from .issuing import Issued, invitation_key, issued_invitations
 from .join_client import KEY_REMOVED
+
+_log = logging.getLogger(__name__)
 
 VALID_BLOCKS = 1_000_000
 """Lifetime of a join request: over a day on a chain that never rests, as members may take that long to approve."""
@@ -72,7 +79,9 @@ class Reception:
             if changed != issued:
                 await trio.to_thread.run_sync(self._record, key, issued, changed)
             if changed.request is not None:
-                return await trio.to_thread.run_sync(self._pending_draft, changed.request)
+                return await trio.to_thread.run_sync(
+                    self._pending_draft, changed.request, decision_votes(self._chain.tree)
+                )
             if message.step is JoinStep.TERMS:
                 return self._terms(issued.role).to_bytes()
             return await trio.to_thread.run_sync(self._genesis_page, message.offset)
@@ -117,12 +126,19 @@ class Reception:
             raise _refusal(f"its decision is not valid ({rejection.values['fault']})") from rejection
         return DecisionFile(chain.genesis.chain_id, body)
 
-    def _pending_draft(self, request: DecisionFile) -> bytes:
+    def _pending_draft(self, request: DecisionFile, voters: Collection[AccountId]) -> bytes:
         sent = self._decisions.get(sent_key(request))
         if sent is None or sent.ending not in ("", APPLIED):
             raise _refusal("its join request has lapsed")
         if sent.is_discarded and not sent.approvers:
             raise _refusal("its join request was declined")
+        try:
+            approved = sent.file if sent.ending else approved_by_owner(self._home, sent.file, voters)
+        except HomeError as error:
+            _log.error("a guest cannot be admitted: %s", error)
+            raise Rejection(Reason.LIMIT, fault="the testnet's keys cannot be read") from error
+        if approved != sent.file:  # also after a redraft, because the holder repeats its request
+            self._decisions.add_approvals(approved)
         return request.decision.to_bytes()
 
     def _terms(self, role: Role) -> JoinTerms:
@@ -140,8 +156,8 @@ class Reception:
         return JoinTerms(role, self._account, voting_members(state) is not None, tuple(members))
 
     def _listed_names(self) -> Mapping[str, str]:
-        """A continued chain lacks the decisions that named its members, so only their homes have those names."""
-        if self._chain.genesis.origin is None:
+        """No decision on the chain has named the first members of a continued chain or a testnet: their homes do."""
+        if self._chain.genesis.origin is None and not self._home.is_in_testnet():
             return self._names()
         return {**self._names(), **known_names(self._home)}
 

@@ -200,6 +200,7 @@ class Context:
         model_origins: by task id, where the model that an open task scores comes from; only for the owner's screens.
         split_sources: by id of an open task, its `sources_with_other_split`; only for the owner's screens.
         former_keys: of removed members that had this account's name; only for the node, so not in the JSON.
+        series_requesters: with `tasks.repetitions`, the keyless requesters of repeating tasks; not in the JSON.
     """
 
     tasks: tuple[TaskView, ...] = ()
@@ -214,6 +215,7 @@ class Context:
     model_origins: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
     split_sources: Mapping[str, Sequence[TaskView]] = field(default_factory=dict, compare=False, repr=False)
     former_keys: tuple[AccountId, ...] = field(default=(), compare=False)
+    series_requesters: tuple[AccountId, ...] = field(default=(), compare=False)
 
     def task_index(self) -> TaskIndex | None:
         """The index; None if there is none, or if this is a copy with other tasks."""

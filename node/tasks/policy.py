@@ -81,7 +81,7 @@ class TaskPolicy:
             return ""
         if was_dropped and binding is not None and binding.approval is Approval.MANUAL:
             return ""  # the owner registered by command, and has not left
-        if not self._settings.automatic:
+        if not (self._settings.automatic or (self._settings.repetitions and task.repeats)):
             return "it waits for your approval: run `bflnode task approve`, or register with `bflnode task register`"
         if task.terms is None or task.number < self._founding_tasks:
             return ""

@@ -111,6 +111,7 @@ class TestnetOptions:
         image_column: that table's column of file names.
         is_auto: whether `make_testnet` has replaced the architecture `auto` in `agreed` by `auto_settings`.
         auto_settings: the settings, by dotted key, that `auto` has added or would add.
+        address: the IP address or host name at which guests on other machines dial it; empty for a local testnet.
     """
 
     validators: int = DEFAULTS.participants
@@ -165,6 +166,7 @@ class TestnetOptions:
     image_column: str = ""
     is_auto: bool = False
     auto_settings: Mapping[str, Any] = field(default_factory=dict)
+    address: str = ""
 
     @property
     def is_founded(self) -> bool:
@@ -403,6 +405,7 @@ def save_testnet(testnet: Testnet) -> None:
     # These are omitted if unused, because earlier versions refuse unknown keys.
     optional = {"encoder", "recipe", "python", "drafting", "node_config", "clients", "test_share", "faulty", "is_live"}
     optional |= {"repeats", "has_planted_groups", "data", "labels", "image_column", "is_auto", "auto_settings"}
+    optional.add("address")
     options = {key: value for key, value in asdict(testnet.options).items() if value or key not in optional}
     if testnet.options.tasks == 1:
         del options["tasks"]

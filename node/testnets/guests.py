@@ -7,7 +7,7 @@ import fcntl
 import itertools
 import os
 import shlex
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -15,7 +15,7 @@ from pathlib import Path
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.planted_groups import GUEST_SAMPLES, group_of
 from bflnode.fl.support.progress import Progress, silent
-from bflnode.node.config.account_names import Names, namesakes
+from bflnode.node.config.account_names import Names, known_names, namesakes
 from bflnode.node.config.home import Home, HomeError, read_genesis, read_seed
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.data.datasets import FOLDER, TABLE, kind_of
@@ -26,6 +26,7 @@ from bflnode.node.founding.network_file import file_name_fault
 from bflnode.node.task_profile import task_profile
 from bflnode.storage.errors import disk_errors
 
+from ._reachable import invite_locally, limit_requesters
 from .demo import founders_in
 from .folder import Testnet, load_testnet
 from .homes import peer_addresses, share_names, spare_shard
@@ -57,14 +58,14 @@ def add_guest(testnet: Testnet, wanted: NewHome, progress: Progress = silent) ->
     """
     with disk_errors(testnet.directory, "joining the testnet"), _locked(testnet):
         first, setup = testnet.homes[0], setup_from_testnet(testnet)
-        name = _free_name(wanted.name, setup)
+        name = _free_name(wanted.name, {*setup.names, *known_names(first)})
         spare = None if wanted.data else spare_shard(testnet)
         network_key = read_seed(first.network_key_file) if first.network_key_file.exists() else None
         complete = replace(
             wanted,
             name=name,
             shard=spare,
-            admission_key=_admission_key(testnet),
+            admission_key=None if testnet.options.address else _admission_key(testnet),
             blobs=first.blobs if testnet.options.is_founded else testnet.directory / "blobs",
             test_set=first.test_set if first.test_set.exists() else None,
             setup=replace(setup, network_key=network_key, accepts_task_epsilon=spare is not None),
@@ -76,6 +77,9 @@ def add_guest(testnet: Testnet, wanted: NewHome, progress: Progress = silent) ->
                 (testnet.guest_folder / earlier).unlink()
         (testnet.guest_folder / name).write_bytes(os.fsencode(done.home.root.absolute()))
         share_names(testnet)
+        if testnet.options.address:
+            limit_requesters(testnet)
+            invite_locally(testnet, done.home, name)
         if spare is not None:
             spare.unlink()
             if testnet.options.has_planted_groups:
@@ -129,14 +133,14 @@ def _locked(testnet: Testnet) -> Iterator[None]:
         yield
 
 
-def _free_name(name: str, setup: HomeSetup) -> str:
+def _free_name(name: str, taken: Collection[str]) -> str:
     if not name:
         numbered = (f"guest{number}" for number in itertools.count(1))
-        return next(one for one in numbered if not namesakes(one, setup.names))
+        return next(one for one in numbered if not namesakes(one, taken))
     check_member_name(name)
     if fault := file_name_fault(name):
         raise HomeError(f"--name is not a member's name in a testnet, since {fault}")
-    if namesakes(name, setup.names):
+    if namesakes(name, taken):
         raise HomeError(f"the testnet already has a node named {name}: choose another --name")
     return name
 

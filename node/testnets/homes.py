@@ -1,7 +1,7 @@
 """The folders of a testnet: one genesis, one home a node, one data set spread over them.
 
     DIR/genesis.json            the chain
-    DIR/admission.key           signs newcomers in, mode 0600
+    DIR/admission.key           signs newcomers in, mode 0600; a reachable testnet has none (see `_reachable`)
     DIR/testnet.json            what was asked for, and the names of the nodes
     DIR/node0 … node{N-1}       homes (see `home`)
     DIR/spare/shard0.npz …      data for nodes that come later
@@ -31,6 +31,7 @@ import tomli_w
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.edition import FIRST_EDITION, rules_of
 from bflnode.consensus.chain.genesis import (
+    NO_ADMISSION_KEY,
     Genesis,
     GenesisAccount,
     GenesisTask,
@@ -59,7 +60,6 @@ from bflnode.fl.support.progress import Progress, silent
 from bflnode.node.config._testnet_homes import making_testnet
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, HomeError, expanded, make_home, read_secret_key, write_seed
-from bflnode.node.config.settings import load_configuration
 from bflnode.node.data.ingest import learnt_by_loop
 from bflnode.node.duties.requester import SealKeys
 from bflnode.node.founding.admission import sign_credential, write_credential
@@ -102,6 +102,7 @@ from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import TESTNET, Venue
 from bflnode.storage.blob_store import BlobStore
 
+from ._reachable import check_address, invite_locally, local_host, node_address, open_to_guests
 from .auto.resolution import with_chosen_model
 from .demo import FUNDED_TASKS, LIVE_BLOCK_INTERVAL_MS
 from .faulty_nodes import make_faulty
@@ -181,6 +182,7 @@ def make_testnet(
 def _make(directory: Path, options: TestnetOptions, progress: Progress, notify: Notify) -> Testnet:
     options = with_model_settings(options)
     check_series(options)
+    check_address(options)
     if options.is_founded:
         options = with_chosen_model(options, progress)
     if options.sites:
@@ -227,6 +229,8 @@ def _write(directory: Path, options: TestnetOptions, data: "_Data", notify: Noti
     names = tuple(home.root.name for home in homes)
     testnet = Testnet(directory, options, names, None if options.has_planted_groups else data.counts(names))
     share_names(testnet)
+    if options.address:
+        open_to_guests(testnet)
     save_testnet(testnet)
     return testnet
 
@@ -237,7 +241,7 @@ def samples_per_node(options: TestnetOptions) -> int:
 
 
 def add_node(testnet: Testnet) -> tuple[Testnet, Home]:
-    """Make and admit one more home: a new account with a credential, the next spare shard, all peers' addresses.
+    """Make and admit one more home: a new account with its admission, the next spare shard, all peers' addresses.
 
     Raises:
         HomeError: no spare shard is left, or the folder can't be written.
@@ -246,20 +250,24 @@ def add_node(testnet: Testnet) -> tuple[Testnet, Home]:
     spare = spare_shard(testnet)
     taken = [int(name.removeprefix("node")) for name in testnet.nodes]
     root = directory / f"node{max(taken) + 1}"
+    grown = replace(testnet, nodes=(*testnet.nodes, root.name))
     try:
         with making_testnet(directory), nothing_half_made(root):
             home = make_home(root)
             ports = free_ports(0, 2)
             _fill_home(directory, home, peer_addresses(testnet), (ports[0], ports[1]), testnet.options)
-            account = home.load_account()
-            credential = sign_credential(directory / "admission.key", home.load_genesis(), account)
-            write_credential(home, account, credential)
+            if testnet.options.address:
+                open_to_guests(grown)
+                invite_locally(testnet, home, root.name)
+            else:
+                account = home.load_account()
+                credential = sign_credential(directory / "admission.key", home.load_genesis(), account)
+                write_credential(home, account, credential)
             shutil.copy(spare, home.shard)
             approve_recipe(home, testnet.options, len(taken), len(taken) + 1)
             spare.unlink()
     except OSError as error:
         raise HomeError(f"cannot add a node to {directory}: {error.strerror}: {error.filename}") from error
-    grown = replace(testnet, nodes=(*testnet.nodes, home.root.name))
     save_testnet(grown)  # first: on a disk without permissions, only a listed node's key can be read
     share_names(grown)
     return grown, home
@@ -286,7 +294,7 @@ def spare_shard(testnet: Testnet) -> Path:
 def peer_addresses(testnet: Testnet) -> tuple[str, ...]:
     """The multiaddrs that a later node dials."""
     peers = _validating(testnet.homes) if testnet.options.clients else testnet.homes
-    return tuple(peer_address(home, load_configuration(home).p2p.port) for home in peers)
+    return tuple(node_address(home, local_host(testnet.options.address)) for home in peers)
 
 
 def share_names(testnet: Testnet) -> None:
@@ -515,8 +523,10 @@ def _completed(settings: TaskSettings, options: TestnetOptions, whole: Shard) ->
 def _make_genesis(
     directory: Path, options: TestnetOptions, data: _Data, homes: Sequence[Home], blobs: BlobStore
 ) -> Genesis:
-    write_seed(directory / "admission.key", secrets.token_bytes(32))
-    admission = read_secret_key(directory / "admission.key").account
+    admission = NO_ADMISSION_KEY
+    if not options.address:
+        write_seed(directory / "admission.key", secrets.token_bytes(32))
+        admission = read_secret_key(directory / "admission.key").account
     accounts = sorted(home.load_account() for home in homes)
     validators = sorted(home.load_account() for home in homes[: options.validators])
     requester = min(homes[: max(1, len(homes) - options.faulty)], key=Home.load_account)

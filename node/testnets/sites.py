@@ -59,6 +59,7 @@ from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import TRIAL
 
+from ._reachable import open_to_guests, without_admission_key
 from .faulty_nodes import make_faulty
 from .folder import (
     RUN_FOLDER,
@@ -191,8 +192,9 @@ def found_testnet(
     validation = agreement.validation
     genesis = _found(agreement, sources, free_ports(options.base_port, 2 * len(sources)), progress)
     homes = [Home(directory / name) for name in sources]
-    for index, home in enumerate(homes):
-        joining = check_genesis(home, genesis, agreement if validation else None)
+    joinings = [check_genesis(home, genesis, agreement if validation else None) for home in homes]
+    for index, joining in enumerate(without_admission_key(joinings) if options.address else joinings):
+        home = joining.home
         record_consent(joining, exact=settings.needs_exact_consent)
         store_validation(home, agreement)
         join(joining)
@@ -210,7 +212,10 @@ def found_testnet(
     made = homes[0].load_genesis()
     rounds, validators = made.tasks[0].specification.rounds, len(made.validators)
     options = replace(options, rounds=rounds, validators=validators, clients=len(homes) - validators)
-    return Testnet(directory, options, tuple(sources), validation_samples=validation.samples if validation else 0)
+    testnet = Testnet(directory, options, tuple(sources), validation_samples=validation.samples if validation else 0)
+    if options.address:
+        open_to_guests(testnet)
+    return testnet
 
 
 def named_validators(clients: int, sites: Sequence[str], stated: Mapping[str, Any]) -> dict[str, list[str]]:

@@ -99,7 +99,8 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
     for task in context.open_tasks:
         decision, has_manifest = gate.ledger.decision(task.key), plain_manifest_id(task.terms) != NO_BLOB
         profile = task.profile
-        is_manual = not context.is_automatic or needs_new_approval(gate.store, task)
+        is_automatic = context.is_automatic or task.requester in context.series_requesters
+        is_manual = not is_automatic or needs_new_approval(gate.store, task)
         needs_decision = decision is None and (is_manual or _has_filters(gate, task))
         needs_consent = profile.needs_code_approval or profile.needs_exact_consent or bool(selection_of(task.terms))
         has_prerequisite = has_manifest or needs_consent or not profile.has_model

@@ -38,7 +38,8 @@ def check_address(options: TestnetOptions) -> None:
     """Raise `HomeError` if the options have an address that guests could not dial."""
     if options.address and (options.address == NOBODY or address_fault(options.address)):
         raise HomeError(
-            f"guests cannot dial {options.address!r}: give --address with this machine's IP address or host name"
+            f"guests cannot dial {options.address!r}: give --address with this machine's IP address or host name, "
+            "without a port"
         )
     if options.address and not rules_of(options.edition).has_closed_founding:
         raise HomeError(f"edition {options.edition} cannot start with members only: use the latest edition")

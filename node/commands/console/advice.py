@@ -7,6 +7,7 @@ texts that address this node's owner.
 import re
 import shlex
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -56,7 +57,18 @@ class HomeAdvice:
         variable = next((option.envvar for option in options if "--home" in option.opts), None)
         if variable not in self.homes or " ".join(path) in skipped or {"--home", "--help"} & set(words):
             return advised[0]
-        return f"`bflnode {advised[1]} --home {shlex.quote(str(self.homes[variable]))}`"
+        home = _node_home(self.homes[variable]) if path in (["start"], ["stop"]) else self.homes[variable]
+        return f"`bflnode {advised[1]} --home {shlex.quote(str(home))}`"
+
+
+def _node_home(folder: Path) -> Path:
+    """The home that `--home` has meant: `start` and `stop` do not take a testnet's folder for its first node."""
+    from bflnode.node.config.home import Home, HomeError
+    from bflnode.node.config.testnet_file import node_homes
+
+    with suppress(HomeError, OSError, IndexError):
+        return folder if Home(folder).genesis_file.exists() else folder / node_homes(folder)[0].root.name
+    return folder
 
 
 def with_home(text: str, *, is_all_own: bool = False) -> str:

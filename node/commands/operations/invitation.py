@@ -27,9 +27,11 @@ from bflnode.node.commands.console.output import emit, notify, paragraph, printa
 from bflnode.node.commands.console.sending import require_running
 from bflnode.node.formatting import moment, short
 
+from ._testnet_guests import await_admission, guest_terms, host_warnings, hosted_testnet, make_guest_home
 from .new_home import JoinRequest, MemberRow, confirm_terms, make_joined_home, note_existing_home, show_terms
 
 if TYPE_CHECKING:
+    from bflnode.consensus.chain.genesis import Genesis
     from bflnode.node.api.decision_types import Decisions
     from bflnode.node.config.home import Home
     from bflnode.node.invitations.invitation import Invitation, JoinTerms, Role
@@ -89,6 +91,8 @@ def invite(
     replaces its invitation. For a member that has lost its disk, add --replace. Without NAME, lists the invitations.
 
     With several names, writes NAME.invitation for each into the current folder. The options apply to every name.
+
+    In a testnet of `bflnode testnet up --address`, give its folder as --home. Its guests need no further approval.
     """
     if name is None and (revoke or any(given.values())):
         raise click.UsageError("give the NAME of the site.")
@@ -107,7 +111,7 @@ def invite(
         emit({"notes": _revoked(home, names)}, as_json, lambda answer: click.echo("\n".join(answer["notes"])))
     else:
         answers = _invited(home, names, given)
-        emit(answers if more else answers[0], as_json, lambda _: _show_invitations(answers))
+        emit(answers if more else answers[0], as_json, lambda _: _show_invitations(answers, home))
 
 
 def _distinct(names: Sequence[str]) -> Sequence[str]:
@@ -192,6 +196,8 @@ def _warnings(home: "Home", chain: "Decisions", invitation: "Invitation", role: 
     from bflnode.node.state.decision_file import FAULT_TOLERANT, FEW_VOTERS
     from bflnode.node.stewardship.decisions import is_awaited
 
+    if (testnet := hosted_testnet(home)) is not None:
+        return host_warnings(testnet)
     warnings = _few_validators(sum(one["stake"] > 0 for one in chain["members"]) + others, role)
     if all(is_loopback(address.split("/")[2]) for address in invitation.addresses):
         warnings.append(
@@ -220,7 +226,7 @@ def _say(text: str) -> None:
     notify(printable(text))
 
 
-def _show_invitations(answers: Sequence[dict[str, Any]]) -> None:
+def _show_invitations(answers: Sequence[dict[str, Any]], home: "Home") -> None:
     """Only the invitation goes to standard output, so that it can be piped."""
     for answer in answers:
         click.echo(f"wrote {answer['file']}" if answer["file"] else answer["invitation"])
@@ -233,10 +239,15 @@ def _show_invitations(answers: Sequence[dict[str, Any]]) -> None:
             _say(f"{holder} takes over the account {short(answer['replaces'])}. Both nodes need version 0.6 or later.")
     secret = f"this secret invitation only to {first['name']}" if is_single else "each secret file only to its site"
     _say(f"Send {secret}. It works once, until {moment(first['expires_ms'])}.")
+    testnet = hosted_testnet(home)
+    data = "--data ITS-DATA" if testnet is None or testnet.options.is_founded else ""
     for answer in answers:
         file = shlex.quote(Path(answer["file"]).name) if answer["file"] else "INVITATION"
-        options = "--data ITS-DATA" + (" --address ITS-ADDRESS" if answer["stake"] else "")
-        notify(f"{answer['name']} runs: bflnode start --join {file} {options}")
+        options = data + (" --address ITS-ADDRESS" if answer["stake"] else "")
+        notify(f"{answer['name']} runs: bflnode start --join {file} {options}".rstrip())
+    if testnet is not None:
+        _say(with_home("The testnet admits a guest without further approval. `bflnode members` then lists it."))
+        return
     if any(answer["stake"] for answer in answers):
         _say(
             "ITS-ADDRESS is the IP address or host name at which the other validators can dial it, by default on TCP "
@@ -356,6 +367,7 @@ def _removed_text(home: "Home") -> str:
 def _request_admission(
     home: "Home", request: JoinRequest, invitation: "Invitation", advise: Callable[[str], None]
 ) -> None:
+    from bflnode.node.founding._reachable_testnet import is_reachable_testnet
     from bflnode.node.invitations.applicant import stored_invitation
     from bflnode.node.invitations.join_client import InviterUnreachableError, JoinClient, ask_inviter
 
@@ -375,6 +387,9 @@ def _request_admission(
         return
     if role is not None and not role.is_drafted_as(home.load_account(), draft.decision.actions):
         raise CommandError("the inviting node drafted other terms than it showed: tell the members not to approve")
+    if is_reachable_testnet(home.load_genesis()):
+        await_admission(home, invitation)
+        return
     advise(with_home("This node waits for its admission: see `bflnode status`.", is_all_own=True))
     if role is not None and role.replaces is not None:
         advise(with_home("Once it is admitted, confirm this home: `bflnode data withdraw --confirm-list`."))
@@ -409,9 +424,9 @@ def _read_invitation(target: str) -> "Invitation":
 
 def _accept_terms(home: "Home", request: JoinRequest, invitation: "Invitation") -> "Role":
     """Fetch and confirm the terms, and set up the home. The keys come first, because the token binds to them."""
-    from bflnode.consensus.codec.keys import account_text
-    from bflnode.node.config.account_names import add_names, name_fault, namesakes
+    from bflnode.node.config.account_names import add_names, namesakes
     from bflnode.node.config.home import KEY_MODE, make_home, read_genesis
+    from bflnode.node.founding._reachable_testnet import is_reachable_testnet
     from bflnode.node.founding.founding_file import read_founding_file
     from bflnode.node.founding.home_setup import HomeSetup, set_up_home
     from bflnode.node.invitations.join_client import JoinClient, ask_inviter
@@ -426,35 +441,50 @@ def _accept_terms(home: "Home", request: JoinRequest, invitation: "Invitation") 
     name = printable(terms.role.name)
     with disk_errors(received, "storing the genesis file"):
         write_durably(received, content)
-    if read_genesis(received).chain_id != invitation.chain_id:
+    genesis = read_genesis(received)
+    if genesis.chain_id != invitation.chain_id:
         raise CommandError("the inviting node sent the genesis of another chain: ask for a new invitation")
     if request.name is not None and not namesakes(request.name, [name]):
         raise CommandError(f"the invitation is for the name {name}: leave out --name, or ask for a new invitation")
-    _show_offer(received, terms)
+    is_guest = is_reachable_testnet(genesis)
+    _show_offer(received, terms, guest_terms(genesis) if is_guest else ())
     confirm_terms(request)
     if is_new and terms.role.stake and not request.address:
         request = replace(request, address=ask_address(may_prompt=not request.yes))
 
     founding = read_founding_file(received)
-    founders = () if founding is None else founding.peers_of(terms.role.replaces or home.load_account())
+    # A testnet's genesis has only loopback addresses.
+    founders = () if founding is None or is_guest else founding.peers_of(terms.role.replaces or home.load_account())
     peers = tuple(dict.fromkeys((*invitation.addresses, *founders)))
     is_rebuilt = terms.role.replaces is not None
     setup = HomeSetup(peers=peers, network_key=invitation.network_key, is_invited=True, is_rebuilt=is_rebuilt)
     with disk_errors(home.root, "setting up the home"):
         write_durably(home.invitation_file, invitation.to_text().encode(), mode=KEY_MODE)
-        if is_new:
+        if is_new and is_guest:
+            make_guest_home(home, request, received, setup, terms)
+        elif is_new:
             make_joined_home(home, request, received, setup, name=name)
         else:
             if is_rebuilt:
                 record_origin(home, has_imported_key=False, is_rebuilt=True)
             set_up_home(home, received, setup)
-        if read_genesis(received).origin is not None:  # a continued chain lacks the decisions that gave the names
-            add_names(home, {one.name: account_text(key) for key, one in terms.members if not name_fault(one.name)})
+        if genesis.origin is not None or founding is None:
+            add_names(home, _reported_names(genesis, terms))
         received.unlink()
     return terms.role
 
 
-def _show_offer(genesis_file: Path, terms: "JoinTerms") -> None:
+def _reported_names(genesis: "Genesis", terms: "JoinTerms") -> dict[str, str]:
+    """The inviter's names for the members of a continued chain or a testnet, where no decision has named the first."""
+    from bflnode.consensus.codec.keys import account_text
+    from bflnode.consensus.economy.treasury import treasury_account
+    from bflnode.node.config.account_names import name_fault
+
+    names = {"treasury": account_text(treasury_account(genesis.beacon))} if genesis.tasks else {}
+    return names | {one.name: account_text(key) for key, one in terms.members if not name_fault(one.name)}
+
+
+def _show_offer(genesis_file: Path, terms: "JoinTerms", of_testnet: Sequence[tuple[str, str]]) -> None:
     from bflnode.node.state.decision_file import token_count
 
     role = terms.role
@@ -470,8 +500,8 @@ def _show_offer(genesis_file: Path, terms: "JoinTerms") -> None:
     ]
     if role.replaces is not None:
         offer.append(("replaces", f"the key {short(role.replaces.hex())}, whose spent privacy budget you keep"))
-    else:
+    elif not of_testnet:
         offer.append(("earlier key", RETURNING))
-    show_terms(genesis_file, sorted(rows, key=lambda row: row.name), offer)
+    show_terms(genesis_file, sorted(rows, key=lambda row: row.name), [*offer, *of_testnet])
     for warning in _few_validators(sum(row.stake > 0 for row in rows), role):
         _say(f"warning: {warning}.")

@@ -128,12 +128,15 @@ def _usable_port(default: int) -> int:
 
 
 def make_joined_home(
-    home: "Home", request: JoinRequest, genesis_file: Path, setup: "HomeSetup", *, name: str
+    home: "Home", request: JoinRequest, genesis_file: Path, setup: "HomeSetup", *, name: str, **fields: Any
 ) -> "Initialised":
-    """Make a new member's home, and print its summary. Nothing is written if the data does not fit."""
+    """Make a new member's home, and print its summary. Nothing is written if the data does not fit.
+
+    `fields` are further fields of `NewHome`.
+    """
     from bflnode.node.founding.initialisation import initialise
 
-    wanted = replace(describe_home(home, request, genesis_file), name=name, setup=setup)
+    wanted = replace(describe_home(home, request, genesis_file), name=name, setup=setup, **fields)
     with reading_bar() as progress:
         done = initialise(wanted, progress)
     show_home(done)

@@ -1,4 +1,4 @@
-"""`start --join`: makes the home of a node that joins a local testnet, or a consortium by invitation."""
+"""`start --join`: makes the home of a node that joins a testnet by its folder, or any network by invitation."""
 
 import logging
 import os
@@ -22,6 +22,7 @@ from bflnode.node.commands.datasets.data_tables import offer_options
 from bflnode.node.config.default_home import DEFAULT_GUEST, DEFAULT_TESTNET
 from bflnode.node.wait_notices import long_step
 
+from ._testnet_guests import await_admission
 from .invitation import join_by_invitation
 from .new_home import JoinRequest, describe_home, host_only, note_existing_home, show_home, show_home_terms
 
@@ -36,7 +37,7 @@ _OPTIONS = (
     click.option(
         "--join",
         metavar="TESTNET|INVITATION",
-        help="Create the home and join a network first: a local testnet's folder, or a member's invitation "
+        help="Create the home and join a network first: a local testnet's folder, or an invitation "
         "(its text, its file, or - for standard input).",
     ),
     click.option(
@@ -142,6 +143,7 @@ def join_network(home: "Home", request: JoinRequest) -> list[str]:
 
 def _join_testnet(home: "Home", request: JoinRequest, folder: Path) -> None:
     from bflnode.node.config.home import read_genesis
+    from bflnode.node.invitations.applicant import stored_invitation
     from bflnode.node.testnets.folder import free_ports, load_testnet
     from bflnode.node.testnets.guests import add_guest, planted_guest_text
     from bflnode.node.testnets.processes import status_of
@@ -167,6 +169,8 @@ def _join_testnet(home: "Home", request: JoinRequest, folder: Path) -> None:
         else:
             show_home_terms(home)
             show_home(done)
+        if testnet.options.address:
+            notify("The testnet's nodes take this guest's tasks automatically from their next start on.")
     elif home.load_genesis().chain_id == read_genesis(testnet.genesis_file).chain_id:
         note_existing_home(home, request)
     else:
@@ -175,6 +179,8 @@ def _join_testnet(home: "Home", request: JoinRequest, folder: Path) -> None:
         )
     if _may_link_default_home():
         link_guest(home.root)
+    if not home.chain.exists() and (invitation := stored_invitation(home)) is not None:
+        await_admission(home, invitation)  # until then no peer would send it a snapshot
     if testnet.options.is_live and status["height"] > MAX_REPLAYED_BLOCKS and not home.chain.exists():
         _start_from_snapshot(home, testnet.home(name))
     if status["round"] is None and status["settled_rounds"] and not testnet.options.repeats:

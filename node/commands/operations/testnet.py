@@ -27,6 +27,7 @@ from bflnode.node.commands.console.output import emit, facts, notify, paragraph,
 from bflnode.node.config.default_home import DEFAULT_TESTNET
 from bflnode.node.wait_notices import long_step
 
+from ._testnet_guests import announce_address, with_address
 from .debug import log_options, print_logs
 
 if TYPE_CHECKING:
@@ -205,6 +206,7 @@ def _live_option_groups() -> OptionGroups:
     common=("rule", "election", "dataset_path", "target", "architecture"),
     epilog=examples(
         "bflnode testnet up",
+        "bflnode testnet up --address 192.0.2.7",
         "bflnode testnet up --rule paa",
         "bflnode testnet up --election race",
         "bflnode testnet up --data patients.csv --outcome diagnosis",
@@ -214,44 +216,61 @@ def _live_option_groups() -> OptionGroups:
 )
 @_directory
 @_name
-def up(directory: Path, name: str | None, **values: Any) -> None:
+@click.option(
+    "--address",
+    metavar="HOST",
+    help="This machine's IP address or host name, at which invited guests on other machines reach a new testnet.",
+)
+def up(directory: Path, name: str | None, address: str | None = None, **values: Any) -> None:
     """Start all nodes, or node NAME, in the background.
 
     DIR is ./testnet by default. If that is absent, this creates it: four nodes in two planted groups, which run
     successive tasks on handwritten digits until you stop them. With --data, it creates DIR with one task on your data
     instead. `bflnode testnet init` creates other testnets.
 
+    With --address, it creates DIR so that `bflnode invite NAME --home DIR` can admit guests from other machines. Such a
+    testnet has a pre-shared key and serves only members. A testnet that was created without an address cannot get one.
+
     Returns once the nodes respond to RPC requests.
     """
     from bflnode.node.testnets import processes
     from bflnode.node.testnets.folder import remember_testnet
 
+    if address == "":
+        raise click.UsageError("--address is empty: give this machine's IP address or host name.")
     is_default = directory == Path(DEFAULT_TESTNET)
     is_absent = name is None and not (directory / "testnet.json").exists()
     wanted, settings = _wanted_data(values), {key: values[key] for key in ("rule", "election")}
-    is_new = is_absent and is_default and wanted is None
+    is_new = is_absent and (is_default or address is not None) and wanted is None
     with _complaining():
         if is_new:
-            _make_live(directory, settings)
+            _make_live(directory, settings, address or "")
         elif is_absent and wanted is not None:
-            _make_of_data(directory, wanted)
+            _make_of_data(directory, replace(wanted, address=address or ""))
         elif wanted is not None:
             _require_data(_load(directory), wanted)
         loaded = _load(directory)
         _require_settings(loaded, settings)
+        if address is not None:
+            loaded = with_address(loaded, address)
+        if loaded.options.address and name is None:
+            announce_address(loaded)
         if is_default:
             remember_testnet(loaded)
         with long_step(notify, "waiting for the nodes to start"):
             found = processes.up(loaded, _names(name))
+    quoted = shlex.quote(str(directory))
+    invite = f"bflnode invite NAME --home {quoted}"
     if is_new:
-        click.echo(f"next: bflnode start --join {directory}, or in a browser {found[0].rpc}/")
+        step = invite if address else f"bflnode start --join {quoted}"
+        click.echo(f"next: {step}, or in a browser {found[0].rpc}/")
         return
     table(("node", "pid", "rpc", "height"), ((node.name, node.pid, node.rpc, _height(node)) for node in found))
-    quoted = shlex.quote(str(directory))
     click.echo(f"next: bflnode testnet status {quoted}, or in a browser {found[0].rpc}/")
     facts(
         [
             ("  join it", f"bflnode start --join {quoted}" + " --data PATH" * loaded.options.is_founded),
+            *[("  invite a guest", invite)] * bool(loaded.options.address),
             ("  inspect it", f"bflnode rounds --home {quoted}"),
             *[("  export its model", f"bflnode model export --home {quoted}")] * bool(loaded.options.data),
             ("  stop it", f"bflnode testnet down {quoted}"),
@@ -353,18 +372,19 @@ def _require_new(directory: Path) -> None:
         raise CommandError(f"{cause}: run this command in another folder{remains}") from error
 
 
-def _make_live(directory: Path, values: Mapping[str, str]) -> None:
+def _make_live(directory: Path, values: Mapping[str, str], address: str) -> None:
     from bflnode.fl.data.planted_groups import GROUPS
     from bflnode.node.testnets.demo import LIVE_DISK_MB_PER_HOUR, founders_in, live_options
     from bflnode.node.testnets.homes import make_testnet
 
     _require_new(directory)
-    made = make_testnet(directory, live_options(**values))
+    made = make_testnet(directory, replace(live_options(**values), address=address))
     nodes, options = len(made.nodes), made.options
     groups = (f"{' and '.join(founders_in(group, nodes))} have {group} digits" for group in GROUPS)
     paragraph(f"made {directory}: {nodes} nodes that restart the task {options.dataset} every {options.rounds} rounds")
     facts(zip(("planted groups:", ""), groups, strict=True))
-    paragraph(f"It runs until `bflnode testnet down`, and grows by about {LIVE_DISK_MB_PER_HOUR} MB per hour.")
+    down = "bflnode testnet down" + f" {shlex.quote(str(directory))}" * (directory != Path(DEFAULT_TESTNET))
+    paragraph(f"It runs until `{down}`, and grows by about {LIVE_DISK_MB_PER_HOUR} MB per hour.")
 
 
 def _height(node: "NodeStatus") -> object:
@@ -471,6 +491,8 @@ def add(directory: Path) -> None:
         grown, home = add_node(loaded)
         name = home.root.name
         click.echo(f"made {home.root}: admitted with 5 tokens, its data in {home.shard}")
+        if is_up and loaded.options.address:
+            notify("The other nodes take its tasks automatically from their next start on.")
         if is_up:
             with long_step(notify, f"waiting for {name} to start"):
                 (node,) = processes.up(grown, (name,))

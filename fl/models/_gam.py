@@ -9,6 +9,7 @@ personalises the model by fine-tuning that layer.
     columns.levels    (inputs,)                                each column's levels; 0 for a number
     columns.inputs    (inputs,)                                its encoded inputs; 0 after the last column
     curves            (64 inputs, scores)                      the values of all cells, column after column
+    shares            (64 inputs,)                             each cell's share of the rows, from noisy counts
     pairs.columns     (PAIRS, 2)                               the columns of each pair
     pairs.start       (PAIRS, 2)                               the row of `pairs.bases` for each one's first cell
     pairs.bases       (rows, FUNCTIONS)                        functions of the paired columns' cells
@@ -127,17 +128,20 @@ class Gam:
         columns: in the order of the inputs.
         curves: for each column (cells, scores).
         pairs: at most `PAIRS`. A column has the same basis in all of its pairs.
+        shares: for each column (cells,), the noisy share of the rows. Only importances and figures use them.
     """
 
     columns: Sequence[Column]
     curves: Sequence[Array]
     pairs: Sequence[Pair] = ()
+    shares: Sequence[Array] = ()
 
     @classmethod
     def of(cls, model: Tensors) -> "Gam":
         """Unpack the tensors of a `gam` model."""
         columns = tuple(_columns(model))
-        curves = [model["curves"][span].astype(np.float64) for span in spans([column.size for column in columns])]
+        places = spans([column.size for column in columns])
+        curves, shares = ([model[name][span].astype(np.float64) for span in places] for name in ("curves", "shares"))
         pairs, bases = [], model["pairs.bases"].astype(np.float64)
         for index in np.flatnonzero(model["pairs.cores"].any(axis=(1, 2, 3))) if columns else ():
             first, second = np.clip(model["pairs.columns"][index], 0, len(columns) - 1).tolist()
@@ -147,7 +151,7 @@ class Gam:
                 for start, column in zip(starts, (first, second), strict=True)
             )
             pairs.append(Pair((first, second), (left, right), model["pairs.cores"][index].astype(np.float64)))
-        return cls(columns, curves, pairs)
+        return cls(columns, curves, pairs, shares)
 
     def tensors(self, classes: int, intercept: Array, centre: float = 0.0, scale: float = 1.0) -> Tensors:
         """The global model that predicts `centre + scale * (intercept + scores)`, by elementwise operations only.
@@ -162,7 +166,9 @@ class Gam:
         model = {spec.name: np.zeros(spec.shape, spec.dtype.numpy) for spec in gam_tensors(inputs, classes)}
         model["columns.levels"][: len(self.columns)] = [column.levels for column in self.columns]
         model["columns.inputs"][: len(self.columns)] = [column.inputs for column in self.columns]
-        model["curves"][: sum(map(len, self.curves))] = _rounded(np.concatenate(self.curves))
+        for name, parts in (("curves", self.curves), ("shares", self.shares)):
+            for span, part in zip(spans([len(part) for part in parts]), parts, strict=True):
+                model[name][span] = _rounded(part)
         bases = {column: basis for pair in self.pairs for column, basis in zip(pair.columns, pair.bases, strict=True)}
         places = dict(zip(bases, spans([len(basis) for basis in bases.values()]), strict=True))
         for column, basis in bases.items():
@@ -191,6 +197,7 @@ def gam_tensors(inputs: int, classes: int) -> tuple[TensorSpec, ...]:
         TensorSpec("columns.levels", DType.I64, (inputs,)),
         TensorSpec("columns.inputs", DType.I64, (inputs,)),
         TensorSpec("curves", DType.F32, ((CELLS + 1) * inputs, scores)),
+        TensorSpec("shares", DType.F32, ((CELLS + 1) * inputs,)),
         TensorSpec("pairs.columns", DType.I64, (PAIRS, 2)),
         TensorSpec("pairs.start", DType.I64, (PAIRS, 2)),
         TensorSpec("pairs.bases", DType.F32, (paired_cells, FUNCTIONS)),

@@ -241,7 +241,7 @@ def export_program(
     about |= table_about(schema)
     if schema.numeric_target is not None:
         about |= {"classes": (), "target": schema.target, "output": VALUES}
-    return program_file(FromRows(module, schema, is_exact=bool(chosen.trees)), form, about)
+    return program_file(FromRows(module, schema, is_exact=chosen._is_stepwise), form, about)
 
 
 def checked_model(content: bytes) -> tuple[bytes, ModelDescription | None]:

@@ -38,6 +38,7 @@ _METHOD_LABELS = {
     Method.NEWTON: "Newton's method on sums",
     Method.CLASS_MEANS: "class means on sums",
     Method.TREES: "gradient-boosted trees on sums",
+    Method.GAM: "a generalised additive model on sums",
     **{Method[name.upper()]: kind.label for name, kind in ANALYSIS_KINDS.items()},
 }
 
@@ -85,7 +86,7 @@ class TaskProfile:
     """The consequences of a task's kind. A new kind must decide each field; defaults are for released callers."""
 
     method: str
-    """`gradient`, `newton`, `class-means`, `trees` or the name of an analysis, as in a task file. For display."""
+    """`gradient`, `newton`, `class-means`, `trees`, `gam` or an analysis' name, as in a task file. For display."""
     label: str
     """The method in a few words."""
     trains_locally: bool
@@ -156,6 +157,8 @@ class TaskProfile:
     """A site adds the rounding error of a compressed update to its next update, as tasks did before edition 8."""
     chooses_group: bool = False
     """A site may publish which group's model has the lowest exact loss on its data. No epsilon covers that choice."""
+    imitates_faults: bool = True
+    """The setting `training.update_scale` multiplies a site's update, as a testnet's `--faulty` needs."""
 
     @property
     def omits_class_rates(self) -> bool:
@@ -223,7 +226,7 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         boosts_small_sites=is_second_version,
         has_baseline=has_baseline,
         trains_baseline=has_baseline and method is Method.MEAN,
-        scores_after_round=method in (Method.NEWTON, Method.CLASS_MEANS, Method.TREES),
+        scores_after_round=method in (Method.NEWTON, Method.CLASS_MEANS, Method.TREES, Method.GAM),
         shows_job_errors=not trains_network,
         needs_torch=trains_network,
         torch_validation=_torch_validation(specification, terms) if sums is None and not has_recipe else "",
@@ -234,6 +237,7 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         takes_imported_data=not has_recipe or training is RecipeTraining.MODULE_ON_IMPORTS,
         has_error_feedback=compresses(terms) and not is_second_version,
         chooses_group=has_group_models(terms) and not (is_private or is_masked),
+        imitates_faults=method in (Method.MEAN, Method.GAM),
     )
 
 
@@ -336,7 +340,7 @@ def choose_personalisation(*, is_newton: bool, is_private: bool, has_prior: bool
 def _personalisation(method: Method, *, is_private: bool, has_prior: bool) -> Personalisation:
     if method is Method.CLASS_MEANS:
         return Personalisation.BLEND
-    is_newton = method in (Method.NEWTON, Method.TREES)
+    is_newton = method in (Method.NEWTON, Method.TREES, Method.GAM)
     return choose_personalisation(is_newton=is_newton, is_private=is_private, has_prior=has_prior)
 
 

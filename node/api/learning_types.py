@@ -157,7 +157,7 @@ class TaskLine(Consequences):
     """The model for people: the architecture with its encoder, or the recipe's name."""
     rule: str
     method: str
-    """`gradient`, `newton`, `class-means`, `trees`, or the name of an analysis."""
+    """`gradient`, `newton`, `class-means`, `trees`, `gam`, or the name of an analysis."""
     is_analysis: bool
     secure_aggregation: bool
     clients: int

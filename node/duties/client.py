@@ -330,10 +330,13 @@ class ClientWork(Work):
         else:
             plan = await self._plan(duty)
             store, rules = self._gate.store, None
-            has_model = task_profile(duty.specification, duty.terms).has_model
-            if not has_model and current.task.version > 1 and not current.task.is_private:
+            profile = task_profile(duty.specification, duty.terms)
+            if not profile.has_model and current.task.version > 1 and not current.task.is_private:
                 rules = await self._site_rules(duty, plan, current.state_path)
-            result = await tools.trainer.run(StatisticJob(current, str(plan.path), str(path), rules))
+            scale = tools.update_scale if profile.imitates_faults else 1.0
+            if scale != 1:
+                _log.warning("training.update_scale multiplies this node's sums by %g", scale)
+            result = await tools.trainer.run(StatisticJob(current, str(plan.path), str(path), rules, scale))
             await trio.to_thread.run_sync(record_objections, store.home, slot.task, result.objections)
             measured = {"training_s": result.seconds}
             _log.info("learning round %d: computed the site's sums in %.1f s", slot.number, result.seconds)

@@ -40,6 +40,7 @@ from bflnode.fl.dp.accounting import (
     right_picks,
     task_cost,
 )
+from bflnode.fl.sums._gam import budget as gam_budget
 from bflnode.fl.sums.heads import budget as class_means_budget
 from bflnode.fl.sums.newton_budget import budget_share
 from bflnode.node.api.chain_types import PrivacyTold
@@ -125,15 +126,17 @@ def has_exact_sums(terms: Terms | None) -> bool:
 
 def rounds_share(terms: Terms | None, rounds: int, numbers: Collection[int]) -> float:
     """The part of the models' privacy loss that some of a task's rounds take. Rounds on sums are unequal."""
-    if _uses_class_means(terms):
+    if _uses(Method.CLASS_MEANS, terms):
         return sum(map(class_means_budget.budget_share, numbers))
+    if _uses(Method.GAM, terms):
+        return sum(gam_budget.budget_share(number, rounds) for number in numbers)
     if sends_statistics(terms):
         return sum(budget_share(number, rounds) for number in numbers)
     return len(numbers) / rounds
 
 
-def _uses_class_means(terms: Terms | None) -> bool:
-    return (sums := sums_of(terms)) is not None and sums.method is Method.CLASS_MEANS
+def _uses(method: Method, terms: Terms | None) -> bool:
+    return (sums := sums_of(terms)) is not None and sums.method is method
 
 
 def update_share(terms: Terms | None) -> float:
@@ -348,11 +351,10 @@ def _masking_text(terms: Terms | None, clients: int) -> str:
 
 def _noise_text(terms: Terms | None) -> str:
     if has_exact_sums(terms):
-        is_trees = terms is not None and terms.sums is not None and terms.sums.method is Method.TREES
-        return EXACT if is_analysis(terms) else EXACT_TREES if is_trees else EXACT_NEWTON
+        return EXACT if is_analysis(terms) else EXACT_TREES if _uses(Method.TREES, terms) else EXACT_NEWTON
     epsilon, method = epsilon_asked(terms), "Newton's method" if sends_statistics(terms) else "DP-SGD"
-    method = "bounded counts and sums" if is_analysis(terms) else method
-    method = "sums of clipped embeddings" if _uses_class_means(terms) else method
+    method = "bounded counts and sums" if is_analysis(terms) or _uses(Method.GAM, terms) else method
+    method = "sums of clipped embeddings" if _uses(Method.CLASS_MEANS, terms) else method
     if not epsilon:
         return WITHOUT_PRIVACY if is_of_table(terms) else ""
     delta = task_delta(terms, LEAST_COUNTED)

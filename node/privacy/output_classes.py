@@ -25,6 +25,7 @@ OUTPUT_CLASSES: Mapping[tuple[str, bool], OutputClass] = MappingProxyType(
     {
         ("gradient", True): OutputClass.PRIVATE,
         ("newton", True): OutputClass.PRIVATE,
+        ("gam", True): OutputClass.PRIVATE,
         ("class-means", True): OutputClass.PRIVATE,
         ("describe", True): OutputClass.PRIVATE,
         ("evaluate", True): OutputClass.PRIVATE,

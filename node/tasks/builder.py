@@ -44,6 +44,7 @@ from bflnode.consensus.chain.terms import (
 )
 from bflnode.consensus.codec.keys import parse_account
 from bflnode.consensus.codec.types import MAX_CLIENTS, TOKEN, BlobId, Hash
+from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.node.api.attendance_types import SiteCounts
 from bflnode.node.config.home import HomeError
 from bflnode.node.task_profile import task_profile
@@ -162,7 +163,7 @@ def unsupported_setting(terms: Terms | None, rules: Rules) -> str:
         method = "secure_aggregation" if profile.needs_all_updates else "Newton's method (solver, or a numeric target)"
         return method if profile.has_model else "analysis"
     if term == "sums.method" and (profile := task_profile(STANDARD_TASK, terms)).has_model:
-        return toml_spelling("architecture" if profile.reveals_rows else "solver", profile.method)
+        return toml_spelling("architecture" if profile.method in ALL_NAMES else "solver", profile.method)
     keys = {name: key for key, (name, _) in TERM_FIELDS.items()}
     keys |= {"waits_for_all": "wait_for_all", "sums.method": "analysis", "optimiser": "server_optimiser"}
     keys |= {"sums.epsilon": "an analysis with an epsilon", "selection": "select"}

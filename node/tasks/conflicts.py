@@ -15,9 +15,11 @@ from bflnode.consensus.chain.sum_terms import CLASS_MEANS_ROUNDS, MAX_COHORT
 from bflnode.consensus.rounds.screening import MIN_AGREEMENT_SITES, MIN_SITES
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS, STRATEGIES, combinations_with
 from bflnode.fl.formulas import additive
+from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.architectures import CONVNET, DENSE, NAMES, SPLINES
 from bflnode.fl.models.forest import MAX_TREES
 from bflnode.fl.sums import newton
+from bflnode.fl.sums._gam import budget as gam_budget
 from bflnode.fl.sums.analysis_registry import PRIVATE_ANALYSES, analyses_with
 from bflnode.fl.sums.plans.keys import PLAN_KEYS
 
@@ -64,7 +66,7 @@ class Scope(Enum):
     MODEL = auto()
     """Everywhere, before any data is read."""
     TREES = auto()
-    """Everywhere, before the rows of `METHOD`, whose advice does not suit boosted trees."""
+    """Everywhere, before the rows of `METHOD`, whose advice suits neither boosted trees nor `gam`."""
     METHOD = auto()
     """Everywhere, before the method is chosen, which changes defaults."""
     NEWTON = auto()
@@ -151,6 +153,7 @@ _MANIFEST = (
 
 _SPLINES = Condition("<architecture=splines>", lambda s: s.model_kind == SPLINES)
 _TREES = Condition("<architecture=trees>", lambda s: s.grows_trees)
+_GAM = Condition("<architecture=gam>", lambda s: s._fits_gam)
 _NEEDS_NEWTON = (
     replace(_SPLINES, holds=lambda s: s.model_kind == SPLINES and not s.evaluate),
     equals("solver", "newton"),
@@ -184,6 +187,11 @@ _SINGLE_UPDATES: tuple[tuple[Condition, str], ...] = (
 
 _FOR_NEWTON = "{setting} uses Newton's method, which "
 _FOR_CLASS_MEANS = "{setting} builds the head from class means, which "
+_LEAVE_OTHER = "{setting} cannot be combined with {other}, because {reason}: leave that out"
+_GAM_ROUNDS = (
+    "{setting} cannot be used with {other}, because {reason}: "
+    f"leave out <rounds> for the default of {gam_budget.DEFAULT_ROUNDS}"
+)
 _NO_MODEL = "{setting} trains no model, so it cannot use {other}: leave that out"
 _NO_EFFECT = "{setting} has no effect without {other}: set that, or leave it out"
 _USE_SITES = ": name their folder with --sites"
@@ -259,11 +267,11 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         Conflict(
             (_TREES,),
             (_EPSILON, *used("shared_noise")),
-            "noise removes their advantage over splines",
-            "{setting} has no differential privacy, because {reason}: leave out {other}, or use <architecture=splines>",
+            "noise removes their advantage over additive models",
+            "{setting} has no differential privacy, because {reason}: leave out {other}, or use <architecture=gam>",
         ),
         Conflict(
-            (_TREES,),
+            (_TREES, _GAM),
             (without(_SCHEMA),),
             "",
             "{setting} is for tables: give their schema, which `bflnode data schema` drafts",
@@ -293,6 +301,38 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             ),
             "each round after the first adds a tree, which the learning rate shrinks",
             "{setting} cannot be used with {other}, because {reason}: change that",
+        ),
+        Conflict(
+            (_GAM,),
+            (without(_EPSILON),),
+            "its sums would otherwise show single rows",
+            "{setting} is always differentially private, because {reason}: leave out <epsilon=0>, or use "
+            "<architecture=trees>, which has no noise",
+        ),
+        Conflict((_GAM,), (_INITIAL,), "it builds its basis functions from this task's own first round", _LEAVE_OTHER),
+        Conflict(
+            (_GAM,),
+            (*given("solver"), *_GRADIENT_SETTINGS[1:]),
+            "it has its own solver, which works on sums and takes no local gradient steps",
+            _LEAVE_OTHER,
+        ),
+        Conflict(
+            (_GAM,),
+            tuple(setting for setting, _ in _SINGLE_UPDATES),
+            "sites send sums, and no models that could be compared",
+            _LEAVE_OTHER,
+        ),
+        Conflict(
+            (_GAM,),
+            (Condition(f"<rounds> below {gam_budget.MIN_ROUNDS}", lambda s: s.rounds < gam_budget.MIN_ROUNDS),),
+            "it fits its pairs of columns only after the counts and the curves",
+            _GAM_ROUNDS,
+        ),
+        Conflict(
+            (_GAM,),
+            (Condition(f"<rounds> above {gam_budget.MAX_ROUNDS}", lambda s: s.rounds > gam_budget.MAX_ROUNDS),),
+            "further rounds only add noise",
+            _GAM_ROUNDS,
         ),
     ),
     Scope.METHOD: (
@@ -697,6 +737,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         Conflict(
             (
                 _TREES,
+                _GAM,
                 _SPLINES,
                 *used("evaluate", "analysis", "shared_noise", "secure_aggregation"),
                 *given("colluders", "site_effects"),
@@ -742,7 +783,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             (_SHAPLEY,),
             (_TREES,),
             "masked sums cannot be valued",
-            "{setting} cannot value the masked sums of {other}: choose linear, splines or mlp, or leave out <pay>",
+            "{setting} cannot value the masked sums of {other}: choose gam, linear or mlp, or leave out <pay>",
         ),
         Conflict((_ANALYSIS,), (_SHAPLEY,), "an analysis trains no model", _NO_MODEL),
         Conflict(
@@ -782,6 +823,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_server_optimisers": (_OPTIMISER,),
     "has_trees": (_TREES,),
     "has_splines": (_SPLINES,),
+    "has_gam": (Condition("<architecture=gam>", lambda s: s.model_kind == GAM),),
     "has_convnet": (Condition("<architecture=convnet>", lambda s: s.model_kind == CONVNET),),
     "has_selection": (_SELECT,),
     "compares_same_sites": tuple(used("min_test_samples")),
@@ -831,7 +873,8 @@ class MissingRule:
     def obstacle(self) -> str:
         """The refusal on an existing chain."""
         edition = next(one for one in range(1, LATEST_EDITION + 1) if getattr(rules_of(one), self.flag))
-        architecture = {"has_trees": "linear", "has_splines": "linear", "has_convnet": "cnn"}.get(self.flag)
+        older = {"has_trees": "linear", "has_splines": "linear", "has_gam": "linear", "has_convnet": "cnn"}
+        architecture = older.get(self.flag)
         remedy = f'use "{architecture}"' if architecture else "leave it out"
         if self.flag == "has_own_models":
             remedy = "give the recipe its own `train`"

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bflnode.fl.data.samples import numbered_classes, printable
+from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.architectures import CONVNET, DECISION, SPLINES, Architecture, UnknownArchitecture, architecture
 from bflnode.fl.models.dimensions import CONVNET_REDUCTION
 from bflnode.fl.models.forest import TREES
@@ -217,8 +218,8 @@ def read_stored(
             if description is not None and description.architecture != model.id:
                 detail = f"it is a {printable(description.architecture)}, whose tensors differ"
                 remedy = "give the task that architecture and input size, or leave out initial"
-                if description.architecture.startswith((f"{SPLINES}/", f"{TREES}/")):
-                    remedy = "training cannot continue from splines or trees, so leave out initial"
+                if (kind := description.architecture.partition("/")[0]) in (SPLINES, TREES, GAM):
+                    remedy = f"training cannot continue from {kind}, so leave out initial"
             # Only the name: a task's result is exported to a temporary folder.
             raise OrderError(f"{path.name} is not a model of {model.id} ({detail}): {remedy}") from error
         return StoredModel(published, model, is_published=True)

@@ -50,7 +50,7 @@ def resolve_method(
     refuse(CONFLICTS[Scope.TREES] + CONFLICTS[Scope.METHOD], settings, spell)
     if not settings.analysis and _uses_class_means(settings, has_class_means, spell):
         settings = settings.model_copy(update={"solver": "class-means", "rounds": CLASS_MEANS_ROUNDS})
-    is_open = settings.solver != "class-means" and not (settings.analysis or settings.grows_trees)
+    is_open = settings.solver != "class-means" and not (settings.analysis or settings.grows_trees or settings._fits_gam)
     is_newton = is_open and _uses_newton(settings, has_sums, spell)
     if settings.trains_locally and not (is_newton or settings.secure_aggregation):
         return settings

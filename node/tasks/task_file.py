@@ -42,8 +42,10 @@ from bflnode.fl.aggregate.registry import COMBINATIONS, SERVER_OPTIMISERS, STRAT
 from bflnode.fl.data.manifest import MAX_NAME, ModuleSpec, Preprocessing
 from bflnode.fl.data.recipe_settings import setting_values
 from bflnode.fl.formulas.plan import MAX_ANALYSES, MAX_IMPUTATIONS
+from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.architectures import ALL_NAMES, MAX_CLASSES
 from bflnode.fl.models.forest import DEFAULT_LEARNING_RATE, DEFAULT_TREES, MAX_DEPTH, TREES
+from bflnode.fl.sums._gam import budget as gam_budget
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 from bflnode.fl.sums.plans.keys import PLAN_KEYS
 from bflnode.fl.support.characters import is_printable
@@ -264,6 +266,9 @@ FOR_RECIPES: Mapping[str, object] = {"architecture": "", "rule": "paa", "rounds"
 FOR_TREES: Mapping[str, object] = {"rounds": DEFAULT_TREES + 1, "epsilon": 0, "secure_aggregation": True}
 """Defaults for boosted trees, which come before `FOR_TABLES`."""
 
+_FOR_GAM: Mapping[str, object] = {"rounds": gam_budget.DEFAULT_ROUNDS, "epsilon": FOR_TABLES["epsilon"]}
+"""Defaults for `gam`. They hold before a trial has drafted its schema too."""
+
 FOR_OPTIMISERS: Mapping[str, object] = {"rule": "paa", "similarity": "updates"}
 """Defaults with a server optimiser, which follows FedAvg and needs no probe."""
 
@@ -272,12 +277,12 @@ FOR_SCORING: Mapping[str, object] = {**FOR_RECIPES, "rounds": 1, "wait_for_all":
 """Defaults with `evaluate` and `select`: a recipe's model gets one evaluation round, and no training."""
 
 
-def _grows_trees(values: Mapping[str, Any]) -> bool:
-    return str(values.get("architecture")).partition("/")[0] == TREES and not values.get("analysis")
+def _fits(kind: str, values: Mapping[str, Any]) -> bool:
+    return str(values.get("architecture")).partition("/")[0] == kind and not values.get("analysis")
 
 
 def _training_defaults(values: Mapping[str, Any]) -> Mapping[str, object]:
-    if _grows_trees(values):
+    if _fits(TREES, values):
         return {"learning_rate": DEFAULT_LEARNING_RATE}
     if not values.get("epsilon"):
         return ENCODER_TRAINING if values.get("encoder") else {}
@@ -288,8 +293,9 @@ def _with_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
     implied = implied_settings(values)
     if values.get("evaluate") and values.get("select"):
         implied = {**FOR_SCORING, "initial": values["evaluate"]}
-    if _grows_trees({**implied, **values}):
-        implied = {**FOR_TREES, **implied}
+    for kind, own in ((TREES, FOR_TREES), (GAM, _FOR_GAM)):
+        if _fits(kind, {**implied, **values}):
+            implied = {**own, **implied}
     said = {**(FOR_TABLES if "schema" in values else {}), **implied, **values}
     if said.get("server_optimiser"):
         said = {**FOR_OPTIMISERS, **said}
@@ -596,12 +602,17 @@ class TaskSettings(Section):
     @property
     def trains_locally(self) -> bool:
         """As in `TaskProfile`, once the method is resolved: a round starts with local training."""
-        return self.analysis is None and self.solver in (None, "gradient") and not self.grows_trees
+        return self.analysis is None and self.solver in (None, "gradient") and self.model_kind not in (TREES, GAM)
 
     @property
     def grows_trees(self) -> bool:
         """Whether the task fits boosted trees, and does not merely evaluate them."""
         return self.has_model and self.model_kind == TREES
+
+    @property
+    def _fits_gam(self) -> bool:
+        """Whether the task fits a `gam` model, and does not merely evaluate one."""
+        return self.has_model and self.model_kind == GAM
 
     @property
     def needs_all_updates(self) -> bool:

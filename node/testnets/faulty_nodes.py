@@ -1,5 +1,6 @@
 """Testnet nodes that send oversized updates, and the report on how the network treated them."""
 
+import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
@@ -15,6 +16,8 @@ from bflnode.node.task_profile import profile_of
 
 from .earnings import earnings_of
 from .folder import Testnet
+
+_log = logging.getLogger(__name__)
 
 UPDATE_SCALE = 100.0
 """Without the screen, one such node ruins every model."""
@@ -56,7 +59,7 @@ def make_faulty(homes: Sequence[Home], count: int) -> None:
     if not count:
         return
     task = homes[0].load_genesis().tasks[0]
-    if not profile_of(task).trains_locally:
+    if not profile_of(task).imitates_faults:
         raise HomeError(
             "--faulty changes model updates, but this task's sites send sums: leave it out, or train a linear "
             "classifier with --solver gradient"
@@ -64,6 +67,11 @@ def make_faulty(homes: Sequence[Home], count: int) -> None:
     most = (len(homes) - 1) // 2
     if count > most:
         raise HomeError(f"most nodes must be honest: with {len(homes)} nodes, lower --faulty to {most}")
+    if not profile_of(task).trains_locally:
+        _log.warning(
+            "Warning: sums are not screened, so this trial shows the damage that faulty nodes do. To see update "
+            "screening, train a linear classifier with --solver gradient."
+        )
     for home in homes[-count:]:
         change_settings(home, {"training": {"update_scale": UPDATE_SCALE}})
 

@@ -83,10 +83,10 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
 def _verdict(job: SiteScoreJob, model: TaskModel, kind: str, tested: tuple[Measured, Measured]) -> Verdict | None:
     """A table's linear or spline model is also cross-validated.
 
-    Trees and networks are not: they fit the training rows so closely that those would hide a loss on the test rows.
+    Other models are not: they can fit the training rows so closely that those would hide a loss on the test rows.
     """
     one, all_rows = _candidate(job, kind), None
-    is_linear = one.personalisation == Personalisation.NEWTON_STEPS and not model.network.trees
+    is_linear = one.personalisation == Personalisation.NEWTON_STEPS and not model.network._is_stepwise
     if job.is_table and job.baseline_path and is_linear:
         dataset, weights = load_shard(Path(job.data_path), exact=False), _weights(one, model)
         site = _site_model(one, model, dataset)

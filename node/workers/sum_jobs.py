@@ -14,7 +14,7 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.forest import TREES
 from bflnode.fl.models.task_model import task_model
-from bflnode.fl.sums.engine import RoundStart
+from bflnode.fl.sums.engine import RoundStart, Statistic
 from bflnode.fl.sums.mean import MeanOfUpdates
 from bflnode.fl.sums.methods import engine_for, reducer_for
 from bflnode.fl.sums.ring import SpoiltSumError, check_total, partial_total, total
@@ -102,6 +102,8 @@ def run_statistic(job: StatisticJob) -> StatisticResult:
             statistic = engine_for(task).statistic(start, shard)
         else:
             statistic = cast("StagedEngine", engine_for(task)).statistic(start, shard, job.rules)
+        if job.update_scale != 1 and statistic.sensitivity is not None:  # the noise grows alike, so privacy holds
+            statistic = Statistic(job.update_scale * statistic.values, abs(job.update_scale) * statistic.sensitivity)
         write_result(Path(job.output_path), serialize_statistic(statistic))
         objections = statistic.objections
     return StatisticResult(monotonic() - started_s, objections)
@@ -136,7 +138,7 @@ def _write_mean(job: SumJob, reducer: MeanOfUpdates, start: RoundStart) -> None:
 
 
 def run_sum_coalitions(job: CoalitionsJob, current: SumRound) -> CoalitionsResult:
-    """Do a `CoalitionsJob` whose clients sent the vectors of Newton's method."""
+    """Do a `CoalitionsJob` whose clients sent the vectors of Newton's method or of `gam`."""
     from bflnode.fl.sums.contribution import newton_coalitions, validation_loss
 
     data = read_samples(Path(job.data_path), task_model(job.architecture_id))

@@ -402,13 +402,15 @@ class AggregateResult:
 class StatisticJob:
     """Write a site's vector without noise or masks. The input is the dataset, or for FedAvg the trained model.
 
-    `rules` are only for an analysis that is released in stages.
+    `rules` are only for an analysis that is released in stages. `update_scale` multiplies a vector that will get noise,
+    to imitate a faulty site.
     """
 
     round: SumRound
     input_path: str
     output_path: str
     rules: SiteRules | None = None
+    update_scale: float = 1.0
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,13 +8,12 @@ import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard
 from bflnode.fl.data.splitting import held_out
-from bflnode.fl.models.forest import forest_outputs
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, log_probabilities
+from bflnode.fl.sums._table_outputs import OUTPUTS
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.linalg import dot
 from bflnode.fl.sums.ring import Vector
-from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensors, serialize
@@ -138,10 +137,8 @@ class ModelEvaluation:
         return held_out(shard)
 
     def _outputs(self, model: Tensors, test: LabelledData) -> Vector:
-        if self.network.trees:
-            return forest_outputs(model, test.inputs)
-        if self.network.name in ("linear", "splines"):
-            return linear_outputs(model, test.inputs)
+        if self.network.name in OUTPUTS:
+            return OUTPUTS[self.network.name](model, test.inputs)
         from bflnode.fl.models.inference import logits, repeatable_torch
 
         with repeatable_torch(threads=1):

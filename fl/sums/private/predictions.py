@@ -12,6 +12,7 @@ import numpy as np
 from bflnode.fl.data.samples import DatasetError, Inputs, LabelledData, Shard, as_float
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.formulas.additive import linear_form, with_basis
+from bflnode.fl.models._gam import GAM, gam_outputs
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.forest import forest_outputs
 from bflnode.fl.sums.ring import Vector
@@ -30,6 +31,8 @@ def held_out_predictions(network: Architecture, model: Tensors, shard: Shard) ->
     test = held_out(shard)
     if network.trees:
         return forest_outputs(model, test.inputs), test
+    if network.name == GAM:
+        return np.nan_to_num(gam_outputs(model, test.inputs)), test
     if network.name in ("linear", "splines"):
         return _linear_outputs(network, model, test.inputs), test
     return _network_outputs(network, model, test.inputs), test

@@ -15,6 +15,7 @@ from bflnode.node.formatting import duration, moment, natural_order, plain_token
 from bflnode.node.operations.quote import BY_CLUSTERS, PARTS, Plan, plan_text
 from bflnode.node.reports.statement import Statement, deposit_text, participant_status, sorted_sites, statement_table
 
+from ._waiting_text import sooner_text
 from .measures import class_list
 from .members import Labels
 from .output import facts, paragraph, size_text, table
@@ -224,6 +225,7 @@ def _attendance_facts(answer: learning_types.Task, label: Labels, *, has_stateme
         "start": found["start"],
         "not registered yet": ", ".join(sorted(map(label, found["awaited"]))),
         "declined": ", ".join(sorted(map(label, found["declined"]))),
+        "to start sooner": sooner_text(answer),
         **{phrase: ", ".join(sorted(map(label, accounts))) for phrase, accounts in absence_groups(found).items()},
     }
     return [(name, text) for name, text in lines.items() if text]

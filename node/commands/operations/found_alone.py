@@ -1,7 +1,6 @@
 """`found --name`: one organisation founds a network, and invites the others later."""
 
 import shlex
-import sys
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -11,7 +10,7 @@ import click
 
 from bflnode.node.commands.console.guest_link import release_link
 from bflnode.node.commands.console.options import CommandError, Function, OwnPath
-from bflnode.node.commands.console.output import emit, facts, notify, paragraph, printable, reading_bar
+from bflnode.node.commands.console.output import emit, facts, paragraph, reading_bar
 from bflnode.node.commands.datasets._unlisted_values import unlisted_option
 from bflnode.node.commands.datasets.data_policy import print_warnings
 from bflnode.node.commands.datasets.data_tables import offer_options
@@ -43,7 +42,13 @@ _OPTIONS = (
     ),
     click.option("--data", metavar="PATH|KIND[:PATH]", help="Your dataset, such as a table or a folder of images."),
     click.option("--start", is_flag=True, help="Also start your node, in the background."),
-    click.option("--schema", type=OwnPath(), help="The network's data dictionary; default: drafted from your table."),
+    click.option(
+        "--schema",
+        type=OwnPath(),
+        metavar="FILE|TRIAL",
+        help="The network's data dictionary, or a trial's folder, which also gives the default of --unit. Default: "
+        "drafted from your table.",
+    ),
     answers_option,
     unlisted_option,
     unit_option,
@@ -113,6 +118,10 @@ def _with_dictionary(home: "Home", request: JoinRequest) -> "NewHome":
     from bflnode.fl.tables.schemas.schema_text import read_schema
     from bflnode.node.data.datasets import TABLE
 
+    from ._trial_home import trial_home
+
+    if (of_trial := trial_home(home, request)) is not None:
+        return of_trial
     reading = dict(request.reading)
     file = reading.pop("schema", None) if request.data is None else reading.get("schema")
     wanted = describe_home(home, replace(request, reading=reading), home.genesis_file)
@@ -134,22 +143,14 @@ def _with_dictionary(home: "Home", request: JoinRequest) -> "NewHome":
 def _draft_dictionary(path: Path, wanted: "NewHome", yes: bool) -> "Schema":
     """Draft the dictionary from the offered columns only, since all members will see it, and show it for review."""
     from bflnode.fl.tables.draft.draft_options import DraftOptions
-    from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
     from bflnode.fl.tables.loading import draft_site
-    from bflnode.fl.tables.schemas.schema_text import schema_text
+
+    from ._trial_home import review_dictionary
 
     options = replace(wanted.table, schema=None, draft=DraftOptions(columns=wanted.columns, exclude=wanted.exclude))
     with reading_bar() as progress:
         _, draft = draft_site(path, options, progress=progress)
-    notify("The network's data dictionary, drafted from your table. Every invited member receives it:\n")
-    for line in (*schema_text(draft.schema).splitlines(), "", *draft.decisions(), f"Warning: {DRAFT_WARNING}."):
-        notify(printable(line))
-    notify(
-        f"For another dictionary, run `bflnode data schema {shlex.quote(str(path))} -o dictionary.toml`, edit that "
-        "file, and found the network with --schema dictionary.toml."
-    )
-    if sys.stdin.isatty() and not yes:  # without a terminal, the founder can still review it before inviting
-        click.confirm("Found the network with this dictionary?", default=True, abort=True, err=True)
+    review_dictionary(draft.schema, "drafted from your table", draft.decisions(), str(path), yes=yes)
     return draft.schema
 
 

@@ -30,6 +30,7 @@ from bflnode.node.commands.console.output import emit, paragraph, printable, tab
 from bflnode.node.commands.console.spellings import round_selector
 from bflnode.node.formatting import short, task_label
 
+from ._awaited_model import wait_for_model
 from ._model_code import announce_code, carrying_code, model_code, no_code_option
 from .chosen_model import announce_model, choice_options, find_model, model_task_option, path_of, refuse_recipe
 from .class_rates import announce_rates, class_rates_option, export_command, rated_predictor, which_for_rates
@@ -323,6 +324,11 @@ def model_get(
     help="Put an own model's recorded transform into its ONNX or PyTorch export, which then takes uint8 images.",
 )
 @which_option("the model in service; the local-only model is written only if it is named here")
+@click.option(
+    "--wait",
+    is_flag=True,
+    help="Wait until the task has finished. Without --task: the newest task that you have published or approved.",
+)
 @no_code_option
 @class_rates_option
 @local_options
@@ -338,6 +344,7 @@ def model_export(
     task: str,
     no_code: bool = False,
     raw_images: bool = False,
+    wait: bool = False,
 ) -> None:
     """Write the model in service, with its classes and preprocessing.
 
@@ -356,6 +363,9 @@ def model_export(
     if raw_images and form not in ("onnx", "torch"):
         raise click.UsageError("--raw-images is for an .onnx or .pt2 file: name one with -o, or leave it out.")
     which = which_for_rates(class_rates, which, False, {})
+    if wait:
+        require_free(output, force)
+        task = wait_for_model(home, task, which)
     found = find_model(home, identifier="", client="", cluster=None, number="", task=task)
     _check_format(found, form, prior=False)
     options = ["-o", str(output), *["--format", form] * (form != "safetensors"), *["--force"] * force]

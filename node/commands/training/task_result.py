@@ -12,6 +12,7 @@ from bflnode.node.api.errors import NO_TASKS, QuestionError, UnreachableError
 from bflnode.node.api.learning_types import ENDED
 from bflnode.node.api.pending.work import BASELINE, PERSONALISATION
 from bflnode.node.api.selection_types import BEST, NO_REPORTS, Selection, selection_facts
+from bflnode.node.commands.console._waiting_text import missing_text
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import Labels, chosen_task, labels_of
 from bflnode.node.commands.console.options import (
@@ -322,7 +323,7 @@ def _wait_through_restarts(home: "Home", reference: str) -> None:
         with open_reader(home) as reader:
             if not reader.is_running:
                 raise UnreachableError(f"no node runs on {home.root}: {home.how_to_start}")
-            _wait_for_end(reader, reference, reconnection.note_answer)
+            _wait_for_end(reader, reference, reconnection.note_answer, labels_of(reader, home))
 
     try:
         reconnection.run(attempt, limit_s=RECONNECT_S)
@@ -330,7 +331,9 @@ def _wait_through_restarts(home: "Home", reference: str) -> None:
         raise UnreachableError(f"{error}. The task goes on: once the node runs, repeat this command") from error
 
 
-def _wait_for_end(reader: "Reader", reference: str, on_answer: Callable[[], None] = lambda: None) -> None:
+def _wait_for_end(
+    reader: "Reader", reference: str, on_answer: Callable[[], None] = lambda: None, label: Labels | None = None
+) -> None:
     """Follow a task through its learning rounds."""
     from bflnode.node.operations.waiting import PhaseLines
 
@@ -346,7 +349,8 @@ def _wait_for_end(reader: "Reader", reference: str, on_answer: Callable[[], None
             click.echo(with_home(f"? So far the task has {NO_REPORTS}. {remedy}."), err=True)
         text = found.get("status_reason") or f"learning round {found['round']} of {found['rounds']}"
         if found["status"] == "registration":
-            text = f"waiting for sites to register: see `bflnode task show {found['number']}`"
+            missing = f" ({names})" if (names := missing_text(found, label or Labels({}))) else ""
+            text = f"waiting for sites to register{missing}: see `bflnode task show {found['number']}`"
         if text != said:
             said = text
             notify(with_home(text))

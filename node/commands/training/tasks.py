@@ -11,6 +11,7 @@ import click
 
 from bflnode.node.api.errors import NO_TASKS
 from bflnode.node.api.learning_types import ENDED
+from bflnode.node.commands.console._waiting_text import missing_text, sooner_text
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import labels_of
 from bflnode.node.commands.console.node_config import node_config_option
@@ -161,6 +162,7 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
 @task.command(
     "publish",
     epilog=examples(
+        "bflnode task publish patients-trial --approve",
         "bflnode task publish --name risk --set outcome=died --approve",
         "bflnode task publish --name effect --set analysis=logistic --set formula='died == yes ~ arm'",
         "bflnode task publish examples/orders/digits.toml --dry-run",
@@ -169,7 +171,7 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
         "bflnode task publish task.toml --name lr-0.01 --set settings.lr=0.01",
     ),
 )
-@click.argument("file", metavar="[FILE.toml]", type=OwnPath(), required=False)
+@click.argument("file", metavar="[FILE.toml|TRIAL]", type=OwnPath(), required=False)
 @click.option(
     "--dry-run",
     is_flag=True,
@@ -220,6 +222,10 @@ def task_publish(
     The settings come from the task file FILE.toml, from --set, or from both. The reward defaults to 0.01 tokens per
     round. A task on tables defaults to the dictionary of this node's table, or else the network's.
 
+    TRIAL is the folder of `bflnode testnet run --data` or `--sites`, or its network.toml. The task gets the trial's
+    model, settings, schema and code, but none of its data or trained models, and waits up to seven days for all
+    members.
+
     Validators must accept the task. This node serves the task's files until they have them; then it may go offline.
     With Shapley pay, it must run again when training ends, to open the validation set.
 
@@ -234,13 +240,15 @@ def task_publish(
     from bflnode.node.studies.repeats.matching import Repetition
 
     from ._data_request import data_request
-    from .publish_settings import file_table, publish_call, publish_settings
+    from ._from_trial import review_trial, task_source
+    from .publish_settings import publish_call, publish_settings
 
     if as_json and not (yes or dry_run):
         raise click.UsageError("--json cannot prompt for confirmation: give --yes, or --dry-run.")
     approval = _approval_options(home, options, wait=wait)
-    content, folder = file_table(file), file.parent if file else Path()
-    settings = publish_settings(home, file, options["assignments"], options["name"], approval["name"], content=content)
+    trial, content, file = task_source(file, home, options)
+    folder, full = file.parent if file else Path(), trial.with_defaults(content) if trial else content
+    settings = publish_settings(home, file, options["assignments"], options["name"], approval["name"], content=full)
     order = draft_for_chain(settings, folder, home, dry_run, options)
     repetition = Repetition(home, publish_call(content, folder, options), order)
     if options["approve"]:
@@ -249,6 +257,8 @@ def task_publish(
     is_attempt = (lambda _: False) if is_new else repetition.is_attempt
     with reading(home) as reader:
         plan = review_draft(reader, home, order, is_attempt)
+        if trial:
+            review_trial(trial, home, order, plan, options)
         request = data_request(approval, is_approving=options["approve"], may_ask=not (yes or dry_run or as_json))
         own = review_dataset(reader, home, order, request, is_attempt)
         own.amend(plan)
@@ -270,6 +280,9 @@ def task_publish(
                 click.echo(line, err=True)
             click.echo(plan["start"], err=True)
         answer = _publish(reader, home, order, repetition, own=own, wait=wait, is_new=is_new)
+        if not as_json and "task" in answer:
+            approver = reader.account()["account"] if options["approve"] else ""
+            answer["missing"] = missing_text(answer["task"], labels_of(reader, home), approver)
     answer |= {"start": plan["start"], "on_chain": plan["on_chain"]}
     answer |= {"notes": plan["notes"]} if plan["notes"] else {}
     answer |= {"dataset_choice": own.facts} if own.facts else {}
@@ -397,6 +410,10 @@ def _render_published(answer: dict[str, Any], *, is_approving: bool = False) -> 
             click.echo("it must run again when training ends, to open the validation set; otherwise nothing is valued")
         own = with_home("sites with manual approval, also your own, must approve it: see `bflnode task pending`")
         click.echo("other sites with manual approval must approve it" if is_approving else own)
+        if missing := answer.get("missing"):
+            click.echo(f"waiting for {missing}: each runs `bflnode task approve {found['number']}`")
+        if sooner := sooner_text(found):
+            click.echo(with_home(f"to start sooner, {sooner}"))
         click.echo(with_home(f"get the result with `bflnode task result {short(found['id'])}`"))
 
 

@@ -1,0 +1,44 @@
+"""Sentences on a task that waits for sites to approve it."""
+
+from bflnode.node.api.learning_types import Task
+from bflnode.node.formatting import moment
+
+from .members import Labels
+
+LONG_WAIT_MS = 3_600_000
+"""A shorter timer runs out before the sites could approve a second task."""
+
+
+def missing_text(task: Task, label: Labels, own: str = "") -> str:
+    """The members that have not registered, without the account `own`; empty if there are none."""
+    awaited = [account for account in task["attendance"]["awaited"] if account != own] if "attendance" in task else []
+    return ", ".join(sorted(map(label, awaited)))
+
+
+def sooner_text(task: Task) -> str:
+    """How the requester starts a task without its missing sites; empty if the timer is short, or all are needed."""
+    specification = task["specification"]
+    fewer = specification["clients_start"] - 1
+    if not _waits_long(task) or fewer < max(2, (task["colluders"] or 0) + 2):
+        return ""
+    sites = min(fewer, max(task["clients"], specification["clients_min"]))
+    return (
+        f"its requester runs `bflnode task cancel {task['number']}`, and publishes it again with --set "
+        f"participants={sites}. That task starts once {sites} sites have approved it"
+    )
+
+
+def rejection_text(task: Task) -> str:
+    """The effect of a site's rejection on a long wait; otherwise empty."""
+    if not _waits_long(task):
+        return ""
+    until = f", at most until {moment(task['closes_ms'])}" if task["closes_ms"] else ""
+    sooner = f" To start without this site, {text}." if (text := sooner_text(task)) else ""
+    return f"A rejection does not end the task's wait for this site{until}: tell its requester.{sooner}"
+
+
+def _waits_long(task: Task) -> bool:
+    is_waiting = "attendance" in task and bool(task["attendance"]["start"])
+    specification = task["specification"]
+    is_long = specification["deadlines"]["registration_ms"] > LONG_WAIT_MS
+    return is_waiting and is_long and task["terms"] is not None and task["clients"] < specification["clients_start"]

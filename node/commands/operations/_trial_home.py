@@ -1,0 +1,82 @@
+"""`found --schema TRIAL`, and the founder's review of a drafted data dictionary."""
+
+import shlex
+import sys
+from collections.abc import Iterable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import click
+
+from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import schema_text
+from bflnode.fl.tables.views.roles import offered
+from bflnode.node.commands.console.options import CommandError
+from bflnode.node.commands.console.output import notify, printable
+from bflnode.node.config.home import Home
+from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place
+from bflnode.node.founding.initialisation import NewHome
+from bflnode.node.testnets._trial_task import Trial, read_trial
+
+from .new_home import JoinRequest, describe_home
+
+
+def trial_home(home: Home, request: JoinRequest) -> NewHome | None:
+    """The founder's home if `--schema` names a trial; raises `DatasetError` for unusable `--data`."""
+    reading = dict(request.reading)
+    if "schema" not in reading or (trial := read_trial(reading.pop("schema"))) is None:
+        return None
+    kind, path = ("", None) if request.data is None else kind_and_place(request.data)
+    if reading.get("target") or reading.get("text"):
+        raise click.UsageError("the trial names the outcome: leave out --outcome and --text.")
+    dictionary = trial.dictionary
+    if kind and (kind == TABLE) != (dictionary is not None):
+        raise CommandError(_mismatch_text(trial))
+    inherited = {key: value for key, value in _reading_options(trial, kind, path).items() if key not in reading}
+    wanted = describe_home(home, replace(request, reading=reading | inherited), home.genesis_file)
+    if "unit" in inherited:
+        notify(printable(f"As in the trial, the column {inherited['unit']} identifies a person."))
+    if dictionary is None:
+        notify("The trial has no table, so the network needs no data dictionary.")
+        return wanted
+    # All members see the dictionary, so it must not describe a column that the founder withholds.
+    dictionary = offered(dictionary, wanted.columns, wanted.exclude)
+    review_dictionary(dictionary, "from the trial", (), str(path or "TABLE"), yes=request.yes)
+    return replace(wanted, table=replace(wanted.table, schema=dictionary, schema_file=None), columns=(), exclude=())
+
+
+def review_dictionary(dictionary: Schema, origin: str, notes: Iterable[str], table: str, *, yes: bool) -> None:
+    """Show a dictionary that was made from the founder's rows, and ask at a terminal."""
+    notify(f"The network's data dictionary, {origin}. Every invited member receives it:\n")
+    for line in (*schema_text(dictionary).splitlines(), "", *notes, f"Warning: {DRAFT_WARNING}."):
+        notify(printable(line))
+    notify(
+        f"For another dictionary, run `bflnode data schema {shlex.quote(table)} -o dictionary.toml`, edit that "
+        "file, and found the network with --schema dictionary.toml."
+    )
+    if sys.stdin.isatty() and not yes:  # without a terminal, the founder can still review it before inviting
+        click.confirm("Found the network with this dictionary?", default=True, abort=True, err=True)
+
+
+def _reading_options(trial: Trial, kind: str, path: Path | None) -> dict[str, Any]:
+    """The trial's person column. Its labels table describes only the trial's own images."""
+    if (options := trial.options) is None or path is None:
+        return {}
+    found: dict[str, Any] = {"unit": options.unit} if kind == TABLE else {}
+    if kind == IMAGES and options.data and Path(options.data.removeprefix(f"{IMAGES}:")).resolve() == path.resolve():
+        labels = options.labels and Path(options.labels)
+        found = {"unit": options.unit, "target": options.target, "labels": labels, "image_column": options.image_column}
+    return {key: value for key, value in found.items() if value}
+
+
+def _mismatch_text(trial: Trial) -> str:
+    if trial.dictionary is not None:
+        return "the trial learnt from a table, but --data is none: give your table"
+    if trial.table.get("text"):
+        return (
+            "the trial learnt from texts, which are imported for a published task: leave out --data, and after `task "
+            "publish` run `bflnode data add NAME FILE --task TASK` at each site"
+        )
+    return "the trial has no data dictionary for a table: give --data of the trial's kind, or leave out --schema"

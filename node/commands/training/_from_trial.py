@@ -1,0 +1,81 @@
+"""The parts of `task publish` that apply only to a trial's folder."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import click
+
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import read_schema, schema_text
+from bflnode.node.commands.console.options import CommandError, reading
+from bflnode.node.commands.console.output import printable
+from bflnode.node.commands.console.recipe_settings import parse_assignment
+from bflnode.node.config.home import Home
+from bflnode.node.formatting import listed
+from bflnode.node.operations.quote import Plan
+from bflnode.node.operations.review import site_counts
+from bflnode.node.tasks.publish import Draft
+from bflnode.node.testnets._trial_task import Trial, read_trial
+
+from .publish_settings import file_table
+
+
+def task_source(
+    file: Path | None, home: Home, options: dict[str, Any]
+) -> tuple[Trial | None, dict[str, Any], Path | None]:
+    """The trial that the argument names, if any; the settings; and their file.
+
+    A trial's interpreter and node settings become the defaults in `options`.
+    """
+    if file is None or (trial := read_trial(file)) is None:
+        return None, file_table(file), file
+    assigned = dict(map(parse_assignment, options["assignments"]))
+    content = trial.settings(assigned)
+    if "participants" not in assigned:
+        _require_other_members(home)
+    if trial.options is not None and content.get("recipe"):
+        options["python"] = options["python"] or trial.options.python
+        options["node_config"] = {**trial.options.node_config, **(options["node_config"] or {})}
+    return trial, content, trial.file
+
+
+def review_trial(trial: Trial, home: Home, order: Draft, plan: Plan, options: Mapping[str, Any]) -> None:
+    """Show the schema unless the members have it, and add the trial's notes to the plan."""
+    assigned = dict(map(parse_assignment, options["assignments"]))
+    specification = order.body.specification
+    schema = order.settings and order.settings.columns
+    if schema and "schema" not in assigned and trial.dictionary != _network_dictionary(home):
+        click.echo("The task's schema, from the trial. Every member receives it:\n", err=True)
+        for line in (*schema_text(schema).splitlines(), "", f"Warning: {DRAFT_WARNING}."):
+            click.echo(printable(line), err=True)
+    if ignored := [key for key in trial.ignored if key not in assigned]:
+        plan["notes"].append(f"The trial's {listed(ignored)} applied only to its own nodes; --set gives this task's.")
+    if not assigned.keys() & {"participants", "times.registration"}:
+        plan["notes"] += filter(None, [_sooner_note(specification, order)])
+
+
+def _require_other_members(home: Home) -> None:
+    """A task for all members would otherwise start at once, and spend the founder's privacy budget."""
+    with reading(home) as reader:
+        if site_counts(reader, reader.publishing(architecture=""))["sites"] < 2:
+            raise CommandError(
+                "the network has only one member: first admit the others from `bflnode decision list`, or name the "
+                "number of sites to wait for with --set participants=N"
+            )
+
+
+def _network_dictionary(home: Home) -> Schema | None:
+    return read_schema(home.dictionary_file) if home.dictionary_file.is_file() else None
+
+
+def _sooner_note(specification: TaskSpecification, order: Draft) -> str:
+    fewest = specification.clients_min
+    if order.settings is None or not order.settings.min_cohort <= fewest < specification.clients_start:
+        return ""
+    return (
+        "The task also waits for a member that rejects it. To start sooner, publish it with --set "
+        f"participants={fewest}, or with a shorter wait in seconds, such as --set times.registration=3600."
+    )

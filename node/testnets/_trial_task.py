@@ -1,0 +1,195 @@
+"""Reads a trial's folder as the task and the data dictionary of a real network.
+
+Only network.toml and the options in testnet.json are read. The homes, with their data, validation set and trained
+models, are never opened.
+"""
+
+import shlex
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.recipes.folder import recipe_digest
+from bflnode.fl.recipes.installation import RecipeError
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.views.roles import dictionary_of
+from bflnode.node.config.home import HomeError, expanded
+from bflnode.node.config.toml_file import parse_table, read_bytes
+from bflnode.node.data._examples import split_source
+from bflnode.node.founding.network_file import NetworkFile, TrialFile
+from bflnode.node.founding.sites import NETWORK_FILE
+from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.publish import with_absolute_paths
+from bflnode.node.tasks.schema_file import with_inline_schema
+from bflnode.node.tasks.task_file import TaskSettings, flatten, merge_settings, nest, require_valid_values
+from bflnode.node.tasks.venues import FOUNDING
+
+from .folder import TestnetOptions, load_testnet
+from .sites import INITIAL_FILE
+
+REGISTRATION_S = 7 * 86_400
+"""People approve within hours or days, and training takes minutes: a shorter wait would leave sites out."""
+
+_NETWORK_KEYS = NetworkFile.model_fields.keys() - TaskSettings.model_fields.keys()
+
+_ATTENDANCE_KEYS = ("participants", "min_participants", "max_participants", "times.registration", "times.approval")
+"""The settings that describe a trial's own nodes, which all start together."""
+
+_FILE_KEYS = {
+    "validation": "a validation set, which every node can read after training",
+    "probe": "probe samples, which every node can read",
+    "evaluate": "the model to evaluate",
+    "initial": "an initial model, which may have been trained on your data",
+}
+"""The settings whose files a task publishes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Trial:
+    """A trial's settings.
+
+    Attributes:
+        file: its network.toml.
+        table: the task settings in that file, with an inline schema.
+        options: those of its command; None for a network file outside a trial's folder.
+    """
+
+    file: Path
+    table: Mapping[str, Any]
+    options: TestnetOptions | None
+
+    @property
+    def schema(self) -> Schema | None:
+        """None unless the task is on tables."""
+        return Schema.from_document(self.table["schema"]) if "schema" in self.table else None
+
+    @property
+    def dictionary(self) -> Schema | None:
+        """The data dictionary that reads the sites' raw tables, and from which `schema` can be derived."""
+        if (schema := self.schema) is None or not schema.classes:
+            return schema and dictionary_of(schema)
+        plain = dictionary_of(schema)
+        columns = (_outcome_column(schema) if one.name == schema.target else one for one in plain.columns)
+        return replace(plain, columns=tuple(columns))
+
+    @property
+    def ignored(self) -> list[str]:
+        """The file's settings that a real task replaces."""
+        return [key for key in _ATTENDANCE_KEYS if key in flatten(self.table)]
+
+    def with_defaults(self, settings: Mapping[str, Any]) -> dict[str, Any]:
+        """The result of `settings` with the wait, and with the rounds that the trial had by default."""
+        is_plain_network = not any(self.table.get(key) for key in ("schema", "encoder", "recipe"))
+        rounds = {"rounds": FOUNDING.defaults["rounds"]} if is_plain_network else {}
+        return merge_settings({**rounds, "times": {"registration": REGISTRATION_S}}, settings)
+
+    def settings(self, assigned: Mapping[str, Any]) -> dict[str, Any]:
+        """The trial as a task file. `assigned` has the settings that will override it, by dotted key.
+
+        Raises:
+            OrderError: the task needs a file that `assigned` does not name, or the recipe has changed.
+        """
+        flat = {key: value for key, value in flatten(self.table).items() if key not in _ATTENDANCE_KEYS}
+        if flat.get("recipe"):
+            flat = self._with_recipe(flat, assigned)
+        if flat.get("evaluate") and flat.get("initial") == flat["evaluate"]:
+            del flat["initial"]
+        self._check_files(with_absolute_paths(flat, self.file.parent), assigned)
+        return nest(flat)
+
+    def _with_recipe(self, flat: dict[str, Any], assigned: Mapping[str, Any]) -> dict[str, Any]:
+        """Name the code's folder, which builds the initial model again: the trial built its own with a site's data."""
+        stated = {} if self.options is None else self.options.agreed
+        if flat.get("initial") == INITIAL_FILE:
+            flat = {key: value for key, value in flat.items() if key != "initial"}
+            flat |= {"initial": stated["initial"]} if stated.get("initial") else {}
+        if "recipe" in assigned:
+            return flat
+        if not (folder := stated.get("recipe")):
+            raise OrderError(f"{self.file} has only the hash of its recipe: add --set recipe=FOLDER")
+        try:
+            is_same = recipe_digest(Path(folder)) == flat["recipe"]
+        except RecipeError as error:
+            raise OrderError(f"cannot read the trial's recipe ({error}): add --set recipe=FOLDER") from error
+        if not is_same:
+            raise OrderError(
+                f"the recipe has changed since the trial: to publish the changed code, add {_option('recipe', folder)}"
+            )
+        return flat | {"recipe": folder}
+
+    def _check_files(self, flat: Mapping[str, Any], assigned: Mapping[str, Any]) -> None:
+        named = with_absolute_paths({key: assigned[key] for key in assigned.keys() & _FILE_KEYS}, Path())
+        for key, source in named.items():
+            if self._holds(key, source):
+                raise OrderError(
+                    f"{key} names a file in the trial's folder, whose data and models are never published: name "
+                    "another file"
+                )
+        if assigned.get("pay", flat.get("pay")) == "shapley" and not (flat.get("validation") or "validation" in named):
+            raise OrderError(
+                "the trial's validation set is part of your data, and is never published. For Shapley pay, add --set "
+                "validation=PATH with samples that every node may read; or add --set pay=bfln"
+            )
+        for key, description in _FILE_KEYS.items():
+            if key not in named and _path(key, source := flat.get(key)):
+                option = _option(key, "PATH" if self._holds(key, source) else str(source))
+                raise OrderError(
+                    f"the trial used {description}. A trial gives a task only its settings, dictionary and code: to "
+                    f"publish that file too, add {option}"
+                )
+
+    def _holds(self, key: str, source: object) -> bool:
+        path = _path(key, source)
+        return self.options is not None and path is not None and path.is_relative_to(self.file.parent.resolve())
+
+
+def read_trial(place: Path) -> Trial | None:
+    """The trial in a folder, or in a network file; None for any other file.
+
+    Raises:
+        HomeError: a folder is not that of a trial on own data, or its files are damaged.
+    """
+    file = place / NETWORK_FILE if place.is_dir() else place
+    if place.is_dir() and not file.is_file():
+        raise HomeError(
+            f"{place} is not the folder of a trial on your own data, since it has no {NETWORK_FILE}: make one with "
+            "`bflnode testnet run --data PATH`"
+        )
+    if not file.is_file() or file.suffix != ".toml":
+        return None
+    table = parse_table(read_bytes(file, "task"), file, "task")
+    if "founders" not in table and not place.is_dir():
+        return None
+    table = {key: value for key, value in with_inline_schema(table, file.parent).items() if key not in _NETWORK_KEYS}
+    if isinstance(table.get("times"), list):
+        table.setdefault("report_times", table.pop("times"))
+    require_valid_values(TrialFile, table, file)
+    is_in_trial = file.name == NETWORK_FILE and file.with_name("testnet.json").is_file()
+    trial = Trial(file, table, load_testnet(file.parent).options if is_in_trial else None)
+    try:
+        trial.dictionary  # noqa: B018 - checks the schema once, for all later uses
+    except DatasetError as error:
+        raise HomeError(f"{file}: {error}") from error
+    return trial
+
+
+def _outcome_column(schema: Schema) -> SchemaColumn:
+    """The outcome as the tables have it. `dictionary_of` has a level per class, which suits only stored datasets."""
+    if not all(one.values for one in schema.classes):
+        return NumberColumn(name=schema.target)
+    return CategoryColumn(name=schema.target, levels=tuple(value for one in schema.classes for value in one.values))
+
+
+def _path(key: str, source: object) -> Path | None:
+    """The file or folder in a setting from `with_absolute_paths`; None for a public dataset such as `digits`."""
+    if not isinstance(source, str):
+        return None
+    place = split_source(source, Path())[1] if key in ("probe", "validation") else source
+    return expanded(place).resolve() if place else None
+
+
+def _option(key: str, value: str) -> str:
+    return shlex.join(["--set", f"{key}={value}"])

@@ -44,6 +44,7 @@ from bflnode.node.data.offers import for_founding_task
 from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on
 from bflnode.node.p2p.transport.network_key import read_network_key
+from bflnode.node.privacy.datasets._image_sources import remember_source
 from bflnode.node.privacy.datasets.rebuilt_home import NEW_SPLIT, ON_HOLD, is_on_hold, record_origin
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import epsilon_asked
@@ -209,6 +210,7 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
             is_private = any(one.specification.name == task and epsilon_asked(one.terms) for one in genesis.tasks)
             context = genesis_context(home, genesis)
             stored = store_dataset(DatasetStore(home), context, FIRST, dataset, is_private=is_private)
+            remember_source(DatasetStore(home), FIRST, source)
             shard, warnings = stored.shard, warnings + stored.warnings
         if not _is_testnet(setup, genesis, founding):
             is_rebuilt = setup.is_rebuilt or (key is not None and _had_home(wanted, founding, own.account))

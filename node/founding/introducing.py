@@ -29,6 +29,7 @@ from bflnode.node.data.offers import for_founding_task
 from bflnode.node.formatting import listed
 from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on, is_wildcard
 from bflnode.node.p2p.transport.peer_identity import public_key
+from bflnode.node.privacy.datasets._image_sources import remember_source
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.outputs.sample_checks import SampleSets
@@ -139,6 +140,8 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
     home = make_home(wanted.root, account_seed=None if key is None else key.seed)
     own = home.load_account_key()
     shard, warnings = _store(store, agreement.task, folder or shard)
+    if wanted.source.data is not None:
+        remember_source(store, FIRST, wanted.source)
     warnings += _release_task_files(store, agreement.task)
     member = Member(
         agreed=agreement.hash,

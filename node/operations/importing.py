@@ -18,6 +18,7 @@ from bflnode.node.data.dataset_choice import choice_note
 from bflnode.node.data.datasets import IMAGES
 from bflnode.node.data.ingest import Source, own_folder
 from bflnode.node.data.offers import NoDictionaryError, with_offered_columns
+from bflnode.node.privacy.datasets._image_sources import remember_source
 from bflnode.node.privacy.datasets.offered_columns import load_offers, withheld_column_warnings
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
@@ -163,6 +164,7 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
     if context.limit and policy.privacy == "default" and _needs_protection(dataset, replaced, is_private):
         policy = policy.model_copy(update={"privacy": "required"})
     stored = store_dataset(store, context, name, dataset, policy=policy, chosen=new.chosen, people=people, ask=ask)
+    remember_source(store, name, source)
     for other, fields in stored.inherited.items():
         inherited.setdefault(other, []).extend(fields)
     return Imported(

@@ -1,0 +1,176 @@
+"""Serves an encoder task from images that the owner has imported before, by importing their folder again."""
+
+import re
+import shlex
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from itertools import count
+from pathlib import Path
+
+from bflnode.fl.data.manifest import EncoderSpec
+from bflnode.fl.data.samples import DatasetError, read_npz
+from bflnode.fl.images.listing import list_images
+from bflnode.fl.support.progress import Progress, silent
+from bflnode.fl.tables.schemas._stored_mapping import StoredMapping, entry_names
+from bflnode.node.config.dataset_names import NAME_PATTERN
+from bflnode.node.config.home import Home
+from bflnode.node.data.datasets import IMAGES
+from bflnode.node.data.ingest import Source
+from bflnode.node.formatting import listed
+from bflnode.node.privacy.context import TaskView
+from bflnode.node.privacy.datasets._image_sources import ImageSource, has_lost_people, image_sources
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.policy import Policy, load_policies
+from bflnode.node.privacy.preparation import manifest_model
+
+from .errors import OperationError
+from .importing import Imported, NewDataset, import_dataset
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Embedding:
+    """A planned import of a dataset's images with a task's encoder.
+
+    Attributes:
+        folder: the folder or archive of the images.
+        dataset: the stored dataset that came from it.
+        name: of the new dataset.
+        policy: of the new dataset: the restrictions of `dataset`, without its consents.
+        encoder: the task's; it may not be installed yet.
+        source: the folder with the options of its first import.
+        text: describes the import in the list of an approval.
+        problems: the reasons why it cannot go ahead, each with the next step.
+    """
+
+    folder: Path
+    dataset: str
+    name: str
+    policy: Policy
+    encoder: EncoderSpec
+    source: Source
+    text: str
+    problems: tuple[str, ...]
+
+
+def plan_embedding(home: Home, task: TaskView, dataset: str = "") -> Embedding | None:
+    """The import that would give a task its dataset; None unless it has an image encoder and the home knows a folder.
+
+    This writes nothing, and needs neither the encoder nor the chain. The owner chooses among several folders.
+
+    Args:
+        home: has the task's manifest.
+        task: published or drafted.
+        dataset: the only dataset whose folder may be used; empty for any.
+    """
+    model = manifest_model(home, task)
+    encoder = None if model is None else model.manifest.preprocessing.encoder
+    if model is None or encoder is None or encoder.modality != "image":
+        return None
+    classes = model.manifest.class_names or (task.terms.class_names if task.terms else ())
+    store = DatasetStore.of(home)
+    records = {name: record for name, record in image_sources(store).items() if dataset in ("", name)}
+    by_folder: dict[Path, Embedding] = {}
+    for name in sorted(records, key=lambda name: not store.policy(name).unit):  # a unit protects people better
+        if records[name].path not in by_folder:
+            by_folder[records[name].path] = _plan(store, name, records[name], task, encoder, classes)
+    usable = [plan for plan in by_folder.values() if not plan.problems]
+    if len(usable) > 1:
+        names = listed([plan.dataset for plan in usable])
+        return replace(usable[0], problems=(f"the images of datasets {names} all fit: choose one with --data NAME",))
+    return next(iter(usable or by_folder.values()), None)
+
+
+def embed(
+    home: Home, plan: Embedding, task: str, *, progress: Progress = silent, ask: Callable[[str], bool] | None = None
+) -> Imported:
+    """Carry out a plan as `data add --task` does. `task` is published, and its encoder is installed.
+
+    Raises:
+        HomeError: the plan has problems, or as `import_dataset`.
+    """
+    if plan.problems:
+        raise OperationError("; ".join(plan.problems))
+    new = NewDataset(name=plan.name, source=plan.source, task=task, policy=plan.policy)
+    return import_dataset(home, new, progress=progress, ask=ask)
+
+
+def _plan(
+    store: DatasetStore,
+    dataset: str,
+    record: ImageSource,
+    task: TaskView,
+    encoder: EncoderSpec,
+    classes: tuple[str, ...],
+) -> Embedding:
+    name, policy = _free_name(store, task), _restrictions(store.policy(dataset))
+    labels = replace(record.label_options, unit=policy.unit, _stored_mapping=_stored_mapping(store, dataset))
+    subject, images = f"the images of dataset {dataset}", "images"
+    again = _command(name, record, policy, task)
+    problems = []
+    if not record.path.exists():
+        moved = _command(name, record.model_copy(update={"path": Path("FOLDER")}), policy, task)
+        problems.append(f"{subject} are no longer at {record.path}: put them back, or run {moved}")
+    elif not policy.unit and has_lost_people(store, dataset):
+        problems.append(
+            f"people were withdrawn from dataset {dataset}, and {record.path} has no identifiers by which to leave "
+            f"them out: run {again} with --labels TABLE --unit COLUMN, where COLUMN identifies the person"
+        )
+    else:
+        try:
+            if changed := record.changed_files():
+                files = f"{changed} new or modified {'image' if changed == 1 else 'images'}"
+                change = f"has {files}" if record.path.is_dir() else "was modified"
+                problems.append(
+                    f"{record.path} {change} since dataset {dataset} was imported: to use it as it is now, run {again}"
+                )
+            images = f"{len(list_images(record.path, classes or None, labels).entries):,} images"
+        except DatasetError as error:
+            lacks_file = labels._stored_mapping is not None and labels._stored_mapping.is_used
+            problems.append(f"{error}" + ": put the column mapping file back beside the labels table" * lacks_file)
+    text = f"embed the {images} of {record.path} (dataset {dataset}) with {encoder.name}, as the new dataset {name}"
+    return Embedding(
+        folder=record.path,
+        dataset=dataset,
+        name=name,
+        policy=policy,
+        encoder=encoder,
+        source=Source(data=(IMAGES, record.path), labels=labels),
+        text=text,
+        problems=tuple(problems),
+    )
+
+
+def _restrictions(policy: Policy) -> Policy:
+    """A policy without the consents, which the owner gives for each dataset."""
+    privacy = "required" if policy.privacy == "required" else "default"
+    return policy.model_copy(update={"privacy": privacy, "exact": False, "asks_exact": False})
+
+
+def _stored_mapping(store: DatasetStore, dataset: str) -> StoredMapping | None:
+    """The column mapping of the labels table, which may leave rows out. It applies even if its file is gone."""
+    stored = read_npz(store.path(dataset), ("answers",))
+    text = stored["answers"].tobytes() if stored else b""
+    return StoredMapping(text) if entry_names(text) else None
+
+
+def _free_name(store: DatasetStore, task: TaskView) -> str:
+    """The task's name if possible. A name that was ever used has a policy and a history of its own."""
+    taken = {*store.names(), *store.former_names(), *load_policies(store.home)}
+    wanted = task.specification.name
+    stem = wanted if re.fullmatch(NAME_PATTERN, f"{wanted}-999") else "embeddings"
+    names = (stem if number == 1 else f"{stem}-{number}" for number in count(1))
+    return next(name for name in names if name not in taken)
+
+
+def _command(name: str, record: ImageSource, policy: Policy, task: TaskView) -> str:
+    """The import by hand, with the options of the first one. It needs the encoder, and a published task."""
+    options = {
+        "--task": task.specification.name if task.status is None else task.key[:12],
+        "--labels": record.labels,
+        "--outcome": record.outcome,
+        "--image-column": record.image_column,
+        "--unit": policy.unit,
+        "--budget": policy.budget,
+    }
+    words = [word for option, value in options.items() if value for word in (option, str(value))]
+    return f"`{shlex.join(('bflnode', 'data', 'add', name, str(record.path), *words))}`"

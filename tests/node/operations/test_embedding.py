@@ -1,0 +1,147 @@
+"""Images that a home has imported serve a later encoder task."""
+
+import re
+import shlex
+import shutil
+from pathlib import Path
+
+import numpy as np
+import pytest
+from PIL import Image
+
+from bflnode.fl.data.samples import load_shard
+from bflnode.node.commands.datasets.approval import open_gate
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.operations._embedding import embed, plan_embedding
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.queries.reader import open_reader
+from bflnode.node.testnets.folder import free_ports
+from tests.fl.encoders.tiny import install_tiny
+from tests.node.command_line import read
+from tests.node.nodes import by_command, running
+
+pytestmark = pytest.mark.slow
+
+CLASSES = ("cat", "dog")
+
+
+def photographs(folder, layout="{label}/p{number}/photo.png", seed=0):
+    generator = np.random.default_rng(seed)
+    for number in range(20):
+        path = Path(folder, layout.format(label=CLASSES[number % 2], number=number))
+        path.parent.mkdir(parents=True, exist_ok=True)
+        Image.fromarray(generator.integers(0, 256, (12 + number % 3, 12, 3), np.uint8)).save(path)
+
+
+class Owner:
+    """A stopped home whose chain has the encoder task `pets`."""
+
+    def __init__(self, root):
+        self.home = Home(root)
+        self.store = DatasetStore(self.home)
+
+    def command(self, *words):
+        return read(*words, "--home", self.home.root)
+
+    def plan(self, dataset=""):
+        with open_reader(self.home) as reader:
+            [task] = open_gate(self.home, reader, is_writing=False)[1].tasks
+        return plan_embedding(self.home, task, dataset)
+
+    def follow(self, problem, *options):
+        return self.command(*shlex.split(re.findall("`(.*?)`", problem)[-1])[1:], *options)
+
+    def size(self, name):
+        shard = load_shard(self.store.path(name))
+        return len(shard.train) + len(shard.test)
+
+
+@pytest.fixture
+async def owner(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    encoder = install_tiny("dinov2", tmp_path, monkeypatch)
+    photographs("photos")
+    owner = Owner(tmp_path / "north")
+    owner.command("found", "--name", "north", "--data", "photos", "--port", free_ports(0, 1)[0], "--rpc-port", 0)
+    Path("pets.toml").write_text(f'name = "pets"\nreward = 1\nencoder = "{encoder.name}"\nclasses = ["dog", "cat"]\n')
+    async with running([owner.home], training={"enabled": False}) as (node,):
+        published = await by_command(node, "task", "publish", "pets.toml", "--yes")
+        assert published.exit_code == 0, published.output
+    return owner
+
+
+async def test_the_folder_given_at_founding_is_embedded_with_its_restrictions_and_withdrawals(owner, monkeypatch):
+    owner.command("data", "policy", "shard", "--privacy", "required", "--min-cell", 20)
+    owner.command("data", "withdraw", "p4", "--yes")
+    folder = Path("photos").absolute()
+    monkeypatch.chdir(owner.home.root)
+    plan = owner.plan()
+    assert plan.text == f"embed the 20 images of {folder} (dataset shard) with tiny/dinov2, as the new dataset pets"
+    assert (plan.problems, owner.store.names()) == ((), ("shard",))
+
+    assert embed(owner.home, plan, "pets").withdrawn_rows == 1
+    assert owner.store.policy("pets") == owner.store.policy("shard")
+    assert (owner.size("pets"), owner.store.policy("pets").unit) == (19, "patient")
+    owner.command("data", "add", "by-hand", folder, "--task", "pets")
+    assert owner.store.version("pets") == owner.store.version("by-hand")
+    assert (owner.plan().name, owner.plan().problems) == ("pets-2", ())
+
+
+async def test_each_problem_shows_without_the_encoder_and_its_remedy_works(owner, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setenv("BFLNODE_ENCODERS", "nothing-installed")
+        Path("photos/dog").rename("photos/dogs")
+        [misnamed] = (plan := owner.plan()).problems
+        assert "has a folder 'dogs', which is not one of the classes dog, cat: rename or remove it" in misnamed
+        with pytest.raises(HomeError, match="dogs"):
+            embed(owner.home, plan, "pets")
+        Path("photos/dogs").rename("photos/dog")
+        shutil.rmtree("photos/cat/p0")
+        assert owner.plan().problems == ()
+
+        Path("photos").rename("moved")
+        assert "are no longer at" in owner.plan().problems[0]
+        Path("moved").rename("photos")
+        Image.new("RGB", (9, 9)).save("photos/cat/p2/new.png")
+        [changed] = owner.plan().problems
+        assert "has 1 new or modified image since dataset shard was imported" in changed
+    assert owner.follow(changed)["encoder"]["name"] == "tiny/dinov2"
+
+
+@pytest.mark.release
+async def test_a_labels_table_keeps_its_options_and_its_mapping(owner):
+    photographs("flat", "{number}.png", seed=1)
+    rows = (f"{number}.png,{CLASSES[number % 2]},x{number},{'no' if number < 3 else 'yes'}" for number in range(20))
+    Path("sheet.csv").write_text("\n".join(("shot,animal,code,consent", *rows)))
+    Path("sheet.toml").write_text('leave_out.consent = ["no"]\n')
+    columns = ("--labels", "sheet.csv", "--outcome", "animal", "--image-column", "shot", "--unit", "code")
+    owner.command("data", "add", "sheet", "flat", *columns, "--input-shape", "3x8x8", "--disjoint")
+    assert owner.plan().problems == ("the images of datasets shard and sheet all fit: choose one with --data NAME",)
+
+    Path("sheet.toml").rename("away")
+    assert "put the column mapping file back" in owner.plan("sheet").problems[0]
+    Path("away").rename("sheet.toml")
+    embed(owner.home, owner.plan("sheet"), "pets")
+    assert (owner.size("pets"), owner.store.policy("pets")) == (17, owner.store.policy("sheet"))
+
+
+@pytest.mark.release
+async def test_a_folder_is_not_used_once_its_dataset_is_gone_or_has_lost_unidentified_people(owner):
+    owner.command("data", "remove", "shard")
+    assert owner.plan() is None
+
+    photographs("flat", "{label}/{number}.png", seed=1)
+    rows = (f"{number}.png,{CLASSES[number % 2]},x{number}" for number in range(20))
+    Path("sheet.csv").write_text("\n".join(("file,label,code", *rows)))
+    owner.command("data", "add", "plain", "flat", "--input-shape", "3x8x8")
+    owner.command("data", "add", "sheet", "flat", "--labels", "sheet.csv", "--unit", "code", "--input-shape", "3x8x8")
+    owner.command("data", "withdraw", "x4", "--yes")
+    assert (owner.size("plain"), owner.plan().dataset) == (19, "sheet")
+    owner.command("data", "remove", "sheet")
+    [problem] = owner.plan().problems
+    assert "has no identifiers by which to leave them out" in problem
+    assert owner.follow(problem, "--labels", "sheet.csv", "--unit", "code")["withdrawn_rows"] == 1
+
+    owner.command("data", "remove", "pets")
+    owner.command("data", "add", "plain", "example:digits", "--force")
+    assert owner.plan() is None

@@ -96,6 +96,7 @@ bflnode.add_lazy_section(
         "model": CommandSource(
             "training.models:model",
             subcommands=(
+                "training._curves:model_curves",
                 "training.blobs:model_pin",
                 "training.predictions:model_predict",
                 "training.blobs:model_unpin",

@@ -25,12 +25,16 @@ class Prediction:
         reasons: (samples, parts) float64, by how much that class's log-odds, or the predicted value, would fall if a
             part of the input were 0. None if no parts were given.
         values: (samples,) float64, the predictions of a numeric target; None for a classifier.
+        _intercepts: (samples,) for an additive model, whose `reasons` are instead its terms, and add up with these.
+        _rivals: (samples,), the class against which an additive model's log-odds are taken.
     """
 
     labels: Labels
     probabilities: NDArray[np.float64]
     reasons: NDArray[np.float64] | None = None
     values: NDArray[np.float64] | None = None
+    _intercepts: NDArray[np.float64] | None = None
+    _rivals: Labels | None = None
 
 
 @dataclass(frozen=True, slots=True)

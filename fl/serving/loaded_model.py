@@ -38,8 +38,9 @@ from bflnode.fl.tables.schemas.mapping import parse_answers
 from bflnode.fl.tables.schemas.python_values import label_array, outcome_values, site_outcome_values
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import name_key
-from bflnode.fl.tensors.weights import parse
+from bflnode.fl.tensors.weights import Tensors, parse
 
+from ._gam_terms import column_importances
 from ._memory_images import as_batch, image_batch
 from ._preparation import Consumer, is_recorded, prepare
 from ._raw_images import TransformedImages
@@ -94,6 +95,7 @@ class LoadedModel(nn.Module):
     class_rates: ClassRates | None = None
     _input_record: InputRecord | None = None
     _is_own = _lacks_site_schema = False
+    _gam: Tensors | None = None
     _logit_offsets: torch.Tensor | None = None
     _file_warning = ""
     _warnings_given: frozenset[str] = frozenset()
@@ -116,7 +118,8 @@ class LoadedModel(nn.Module):
         self.schema = schema
         self.preprocessing = preprocessing
         self._encoder = None if preprocessing.encoder is None else load_encoder(preprocessing.encoder)
-        self._trees = parse(without_description(weights), chosen.table) if chosen.trees else None
+        tensors = parse(without_description(weights), chosen.table) if chosen._is_stepwise else None
+        self._trees, self._gam = (tensors, None) if chosen.trees else (None, tensors)
         self.eval()
 
     def forward(self, inputs: Any) -> torch.Tensor:
@@ -204,13 +207,18 @@ class LoadedModel(nn.Module):
             return finite(as_array(self._logits(torch.from_numpy(inputs))))
 
     def feature_importance(self) -> dict[str, float]:
-        """For boosted trees, each column's part of the gain of all splits, the largest first.
+        """Each column's importance, from 0 to 1, the largest first.
+
+        For boosted trees it is the column's part of the gain of all splits. For `gam` it is the importance of the
+        column's curve, and half of that of each of its pairs.
 
         Raises:
             ValueError: the model has another architecture, or its file has no schema.
         """
+        if self._gam is not None and self.schema is not None:
+            return column_importances(self._gam, self.schema)
         if self._trees is None or self.schema is None:
-            raise ValueError("feature importance needs a trees model from a file that was written with `--described`")
+            raise ValueError("feature importance needs a trees model or a gam model, written with `--described`")
         return {one.column: one.gain for one in importances(self._trees, [one.name for one in self.schema.columns])}
 
     def read(self, file: Any, *, text: str = "", mapping: str = "") -> torch.Tensor:

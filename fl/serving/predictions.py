@@ -61,6 +61,7 @@ class Predictions:
                 "kept": {name: texts[place] for name, texts in kept},
                 **self._outcome(place),
                 "reasons": self._reasons(place),
+                **self._explanation(place),
                 "notes": self._notes(place),
             }
 
@@ -113,6 +114,19 @@ class Predictions:
             predicted = rounded_text(record["value"], 7) if is_numeric else record["name"]
             texts = (record["sample"], *record["kept"].values(), predicted)
             yield [*texts, *shares, reasons_text(record["reasons"])]
+
+    def _explanation(self, index: int) -> dict[str, Any]:
+        """All contributions of an additive model."""
+        found, rows = self.prediction, self.samples.rows
+        if found.reasons is None or found._intercepts is None or found._rivals is None or rows is None:
+            return {}
+        names = [one.column.name for one in rows.columns]
+        explanation = {
+            "against": self.class_names[found._rivals[index]] if found.values is None else None,
+            "intercept": float(found._intercepts[index]),
+            "contributions": dict(zip(names, found.reasons[index].tolist(), strict=True)),
+        }
+        return {"explanation": explanation}
 
     def _reasons(self, place: int) -> list[dict[str, Any]]:
         """The columns that speak most for a sample's class, or move its value most, the strongest first."""

@@ -46,6 +46,7 @@ from bflnode.node.reports.statement import Statement, legend_text, sorted_sites,
 from bflnode.storage.task_archives import MissingArchiveError
 
 from . import contribution, shown
+from ._curves import CurveSections
 from .calibration import calibration_plot
 from .chart import chart, pooled_chart
 from .forms import USER
@@ -119,6 +120,7 @@ class Pages:
         """Pages of who answers `call`, with the accounts that have names."""
         self._call = call
         self._accounts = accounts
+        self._curves = CurveSections()
         self._templates = Environment(
             # Read now: an upgrade may replace the files while the node runs.
             loader=DictLoader({path.name: path.read_text("utf-8") for path in (HERE / "templates").glob("*.html")}),
@@ -393,9 +395,11 @@ class Pages:
 
     async def _task(self, request: Request) -> Context:
         found = await self._ask(lambda node: node.task(request.path_params["task"]))
+        model = await self._maybe(lambda node: node.model(task=found["id"]))
         return {
             **await self._overview(found, _before(request)),
-            "model": await self._maybe(lambda node: node.model(task=found["id"])),
+            "model": model,
+            "curves": await self._curves.of(model),
             "result": await self._maybe(lambda node: node.result(found["id"])),
             "analysis": await self._maybe(lambda node: node.analysis(found["id"])),
         }

@@ -1,17 +1,22 @@
-"""The command `model importance`: the feature importance of boosted trees."""
+"""The command `model importance`: the feature importance of boosted trees, or of a `gam` model's terms."""
 
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from bflnode.node.commands.console.options import CommandError, examples, reading_options, rpc_url
 from bflnode.node.commands.console.output import emit, printable, table
 
-from .chosen_model import announce_model, choice_options, find_model, model_task_option, path_of
+from .chosen_model import announce_model, choice_options, find_model, model_task_option
 
 if TYPE_CHECKING:
+    from bflnode.fl.tables.schemas.schema import Schema
+    from bflnode.fl.tensors.weights import Tensors
+    from bflnode.node.api.learning_types import Model
     from bflnode.node.config.home import Home
+
+_Result = TypeVar("_Result")
 
 
 @click.command(
@@ -21,33 +26,64 @@ if TYPE_CHECKING:
 @reading_options
 @model_task_option
 def model_importance(home: "Home", as_json: bool, **choice: Any) -> None:
-    """Rank the columns of a boosted-trees model by feature importance.
+    """Rank the columns of boosted trees, or the terms of a gam model.
 
-    A column's gain is its part of the reduction in training loss by all splits, over all sites. Gain favours columns
-    with many distinct values, and does not show a cause.
+    With trees, a column's gain is its part of the reduction in training loss by all splits, over all sites. Gain
+    favours columns with many distinct values.
+
+    A gam model's terms are columns and pairs of columns. A term's spread is the typical size of its contribution to the
+    log-odds or to the predicted value, and its importance is its part of all spreads.
+
+    Neither shows a cause.
     """
-    from bflnode.fl.models.forest import importances
-    from bflnode.fl.tables.schemas.schema import Schema
-    from bflnode.fl.tensors.weights import parse
-    from bflnode.node.data.model_files import complete_description, task_model_of
+    from bflnode.fl.models._gam import GAM
+    from bflnode.fl.models.forest import TREES, importances
+    from bflnode.fl.serving._gam_terms import ranked_terms
+
+    found = _table_model(home, "feature importance", (TREES, GAM), choice)
+    answer: dict[str, Any] = {"id": found["id"], "task": found["task"], "origin": found["origin"]}
+    if found["architecture"].startswith(f"{GAM}/"):
+        answer["terms"] = _inspected(found, ranked_terms)
+    else:
+        ranked = _inspected(found, lambda model, schema: importances(model, [one.name for one in schema.columns]))
+        answer["columns"] = [{"name": one.column, "gain": one.gain, "splits": one.splits} for one in ranked]
+    announce_model(found, as_json)
+    emit(answer, as_json, _render_terms if "terms" in answer else _render)
+
+
+def _table_model(home: "Home", purpose: str, kinds: Sequence[str], choice: Mapping[str, Any]) -> "Model":
+    """The chosen model, which must have one of these architectures."""
+    from bflnode.node.data.model_files import task_model_of
 
     if rpc_url() is not None:
         raise click.UsageError("this command reads the model from this home: leave out --rpc.")
     found = find_model(home, **choice)
-    model = task_model_of(found)
-    if not (found["defines_inputs"] and model.network.trees and found.get("schema")):
+    if not (found["architecture"].partition("/")[0] in kinds and found.get("schema")):
+        wanted = " or ".join(f'"{kind}"' for kind in kinds)
         raise CommandError(
-            f'feature importance needs architecture = "trees", and task {printable(found["task_name"])} has '
-            f"{printable(model.label)}: choose another with --task"
+            f"{purpose} needs architecture = {wanted}, and task {printable(found['task_name'])} has "
+            f"{printable(task_model_of(found).label)}: choose another with --task"
         )
+    return found
+
+
+def _inspected(found: "Model", inspect: "Callable[[Tensors, Schema], _Result]") -> _Result:
+    from bflnode.node.data._table_model import read_table_model
+
     try:
-        names = [column.name for column in Schema.from_bytes(complete_description(found, ()).schema.encode()).columns]
-        ranked = importances(parse(Path(path_of(found)).read_bytes(), model.table), names)
+        return inspect(*read_table_model(found))
     except (OSError, ValueError) as error:
         raise CommandError(f"cannot read the {found['origin']}: {error}") from error
-    announce_model(found, as_json)
-    columns = [{"name": one.column, "gain": one.gain, "splits": one.splits} for one in ranked]
-    emit({"id": found["id"], "task": found["task"], "origin": found["origin"], "columns": columns}, as_json, _render)
+
+
+def _render_terms(answer: dict[str, Any]) -> None:
+    from bflnode.fl.serving.predictions import rounded_text
+    from bflnode.node.reports._gam_figures import term_name
+
+    terms = answer["terms"]
+    rows = [(printable(term_name(one)), f"{one['importance']:.1%}", rounded_text(one["spread"], 3)) for one in terms]
+    table(["term", "importance", "spread"], rows)
+    click.echo(f"\n`bflnode model curves --task {answer['task'][:12]}` draws them. They include privacy noise.")
 
 
 def _render(answer: dict[str, Any]) -> None:

@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from bflnode.fl.serving.predictions import Predictions
     from bflnode.fl.serving.unlabelled import Unlabelled
     from bflnode.fl.tables.schemas.schema import Schema
+    from bflnode.fl.tensors.weights import Tensors
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
     from bflnode.node.operations.predictor import Predictor
@@ -171,6 +172,7 @@ def model_predict(
     A table needs no target column, and is read with the column mapping of this node's dataset, or of the --model file.
     Each prediction lists the features that support it most: "pain 4 (x3.1)" means that the odds of the class are 3.1
     times what they would be if pain were a missing value. For a numeric target, "(+3.1)" is added to the value.
+    A gam model compares with the average row instead, and --json has all of its contributions.
     """
     from bflnode.fl.data.manifest import SEVERAL_INPUTS
     from bflnode.fl.scoring.decision_rule import Threshold
@@ -218,7 +220,7 @@ def model_predict(
             _write_outputs(output, predictor, samples, outputs, found, as_json)
             return
         function = inputs.function if outputs is None else lambda _: outputs
-        predictions = _predictions(function, samples, schema, names, keep=keep, rule=rule)
+        predictions = _predictions(function, samples, schema, names, keep=keep, rule=rule, gam=_gam_of(predictor))
         if output is not None:
             parts = (predictions.samples, predictions.prediction, predictions.class_names, predictions.kept)
             PredictionFile(*parts, model=found).write(output)
@@ -270,7 +272,7 @@ def _predict_with_export(
     shape = model.input_shape if consumer.reads_images or schema else None
     samples, outputs = _samples(source, inputs, shape, schema, model.column_mapping, model.text_column)
     function = inputs.function if outputs is None else lambda _: outputs
-    predictions = _predictions(function, samples, schema, names, keep=source.keep, rule=rule)
+    predictions = _predictions(function, samples, schema, names, keep=source.keep, rule=rule, gam=model._gam)
     identity = {
         "id": model.id,
         "origin": model.origin or f"model {model.id}",
@@ -437,13 +439,27 @@ def _predictions(
     *,
     keep: tuple[str, ...],
     rule: "Threshold | None",
+    gam: "Tensors | None",
 ) -> "Predictions":
     from bflnode.fl.scoring.decision_rule import prediction_of
+    from bflnode.fl.serving._gam_reasons import with_contributions
     from bflnode.fl.serving.predictions import Predictions
 
     kept = [samples.rows.table.column(name) for name in keep] if samples.rows is not None else []
     parts = schema.parts if samples.rows is not None and schema is not None else ()
-    return Predictions(samples, prediction_of(function, samples.inputs, parts, rule), names, kept)
+    prediction = prediction_of(function, samples.inputs, parts if gam is None else (), rule)
+    if gam is not None and parts:
+        prediction = with_contributions(prediction, gam, samples.inputs, len(parts))
+    return Predictions(samples, prediction, names, kept)
+
+
+def _gam_of(predictor: "Predictor") -> "Tensors | None":
+    """The tensors that predict, if they are those of a `gam` model."""
+    from bflnode.fl.models._gam import GAM
+    from bflnode.fl.tensors.weights import parse
+
+    model = predictor.model
+    return parse(predictor.personalised_weights(), model.table) if model.id.startswith(f"{GAM}/") else None
 
 
 def _schema(home: "Home", found: "learning_types.Model", shard: "Shard | None") -> "Schema | None":

@@ -3,6 +3,7 @@
 import shlex
 import sys
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -14,8 +15,8 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import schema_text
 from bflnode.fl.tables.views.roles import offered
 from bflnode.node.commands.console.options import CommandError
-from bflnode.node.commands.console.output import notify, printable
-from bflnode.node.config.home import Home
+from bflnode.node.commands.console.output import notify, paragraph, printable
+from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place
 from bflnode.node.founding.initialisation import NewHome
 from bflnode.node.testnets._trial_task import Trial, read_trial
@@ -58,6 +59,22 @@ def review_dictionary(dictionary: Schema, origin: str, notes: Iterable[str], tab
     )
     if sys.stdin.isatty() and not yes:  # without a terminal, the founder can still review it before inviting
         click.confirm("Found the network with this dictionary?", default=True, abort=True, err=True)
+
+
+def show_network_commands(folder: Path) -> None:
+    """End a trial's report with the commands that run its task on a real network."""
+    with suppress(HomeError):  # the report does not need network.toml, and `found` says what is wrong with it
+        trial = read_trial(folder)
+        assert trial is not None, "a folder is a trial or an error"
+        data = [] if trial.table.get("text") else ["--data", "DATA"]
+        validation = ["--set", "validation=PATH"] * (trial.table.get("pay") == "shapley")
+        commands = (
+            ["found", "--name", "NAME", "--address", "HOST", "--schema", str(folder), *data, "--start"],
+            ["task", "publish", str(folder), *validation, "--approve"],
+        )
+        paragraph("For a real network, found it, then `bflnode invite` and admit the sites, and publish this task:")
+        for words in commands:
+            click.echo(f"  {printable(shlex.join(['bflnode', *words]))}")
 
 
 def _reading_options(trial: Trial, kind: str, path: Path | None) -> dict[str, Any]:

@@ -165,11 +165,13 @@ def _show(home: "Home", answer: dict[str, Any]) -> None:
 def _show_next_steps(home: "Home", given: Mapping[str, Any]) -> None:
     option = f" --home {shlex.quote(str(home.root))}" if given["home"] else ""
     invite = f"`bflnode invite NAME{option}`, or a validator with `bflnode invite NAME --validator{option}`"
+    is_trial = given["schema"] is not None and given["schema"].is_dir()
+    publish = f"{shlex.quote(str(given['schema']))} --approve{option}" if is_trial else "--help"
     click.echo("later:")
     facts(
         [
             *([] if given["start"] else [("  invite a member", f"with {invite}")]),
-            ("  publish a task", "bflnode task publish --help"),
+            ("  publish a task", f"bflnode task publish {publish}"),
             ("  approve tasks", f"bflnode task pending{option}"),
             ("  stop the node", f"bflnode stop{option}"),
         ]

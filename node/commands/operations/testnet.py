@@ -613,6 +613,10 @@ def _show_run(report: dict[str, Any], keep: Path | None, *, as_json: bool, is_fu
             f"kept in {keep}: inspect it with "
             f"`bflnode rounds --home {shlex.quote(str(keep / report['balances'][0]['node']))}`"
         )
+    if keep is not None and not as_json and (report["options"]["data"] or report["options"]["sites"]):
+        from ._trial_home import show_network_commands
+
+        show_network_commands(keep)
     _exit_by(report)
 
 

@@ -146,11 +146,7 @@ def _announcement(choice: ModelChoice, facts: DataFacts, stated: Mapping[str, An
     if unused := [name for name in facts.text_columns if name != settings.get("text")]:
         names, option = ", ".join(map(repr, unused)), shlex.join(["--text", unused[0]])
         lines.append(f"The free text in {names} is not used: {option} learns from that column alone.")
-    if not choice.settings:
-        return [*lines, "A real network gets this model without a further setting."]
-    inputs = "schema" if is_table else "target and classes" if settings.get("text") else "classes"
-    own = {key: settings[key] for key in (*choice.settings, *choice.overridden)}
-    return [*lines, f"On a real network, set {_spelled(own)}, with the {inputs} in this trial's {NETWORK_FILE}."]
+    return lines
 
 
 def _spelled(settings: Mapping[str, Any]) -> str:

@@ -1,0 +1,160 @@
+"""The commands of the founding page, typed by five or six parties, each with its own folder and network namespace.
+
+Only invitations and join codes pass between the parties. `test_trial_to_network` runs this module in a namespace, with
+the folder, "once" or "retrain", and further options for the trial.
+"""
+
+import csv
+import random
+import re
+import shutil
+import sys
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+from bflnode import load_model
+from tests.partitions.consortium import Party
+from tests.partitions.namespaces import Switch, is_inside
+
+PAGE = (Path(__file__).parents[2] / "docs/how-to/founding.md").read_text()
+
+SITES = {
+    "north": (900, ",", ("medical", "surgical", "emergency")),
+    "south": (500, ";", ("medical", "surgical", "emergency", "cardiac")),
+    "east": (300, "\t", ("medical", "surgical")),
+    "west": (200, ",", ("medical", "emergency", "geriatric")),
+    "coast": (150, ";", ("surgical", "emergency", "day")),
+    "harbour": (250, ",", ("medical", "surgical", "emergency")),
+}
+"""Each site's rows, separator and wards."""
+
+
+def steps(section):
+    """The heading and the commands of each numbered step of a section."""
+    text = re.search(rf"(?ms)^## {section}\n(.*?)^## ", PAGE)[1]
+    parts = re.split(r"(?m)^### \d\. (.*)\n", text)[1:]
+    return [
+        (title, re.findall(r"(?m)^\$ bflnode (.*)", body)) for title, body in zip(parts[::2], parts[1::2], strict=True)
+    ]
+
+
+def write_table(path, name, rows, seed=""):
+    """A site's export; a larger one with the same seed starts with the same rows. Returns the diagnoses."""
+    _, separator, wards = SITES[name]
+    generator, columns = random.Random(name + seed), ["patient_id", "age", "weight", "ward", "diagnosis"]
+    generator.shuffle(columns)
+    diagnoses = []
+    with path.open("w", newline="") as file:
+        writer = csv.DictWriter(file, columns, delimiter=separator)
+        writer.writeheader()
+        for number in range(rows):
+            age, weight = round(generator.gauss(60, 12), 1), round(generator.gauss(80, 12), 1)
+            diagnoses.append("ill" if age > generator.gauss(60, 5) else "healthy")
+            row = {"age": age, "weight": weight, "ward": generator.choice(wards), "diagnosis": diagnoses[-1]}
+            writer.writerow({"patient_id": f"{name}-{seed}{number}", **row})
+    return diagnoses
+
+
+class Consortium:
+    """Types the page's commands, and counts them. The test's own questions to the nodes do not count."""
+
+    def __init__(self, parties):
+        self.founder, *self.sites = parties
+        self.codes, self.counts, self.outputs = [], Counter(), {}
+
+    def type(self, party, line):
+        line = re.sub(r"\w+\.example\.org", party.address, line).replace("south.invitation", f"{party.name}.invitation")
+        line = line.replace("3a47 90be c2d1 77f0", " ".join(self.codes))
+        if "--join" in line:
+            shutil.move(self.founder.folder / f"{party.name}.invitation", party.folder)
+        if line.startswith("task approve"):
+            party.wait("status", lambda status: status["pending_tasks"])
+        shown = " ".join(party.type(line, keys="y\n" * 5).split())
+        self.codes += re.findall(r"read the code (\w{4})", shown)
+        self.counts[party.name] += 1
+        self.outputs[party.name, " ".join(line.split()[:2])] = shown
+
+    def follow(self, section):
+        for title, lines in steps(section):
+            parties = [self.founder] * title.startswith("North") + self.sites * ("each site" in title.lower())
+            for line in lines:
+                is_approval = line.startswith("task approve")
+                with ThreadPoolExecutor() as pool:
+                    list(pool.map(self.type, parties[:-1] if is_approval else parties, [line] * len(parties)))
+                if is_approval:
+                    self.check_wait(parties[-1])
+                    self.type(parties[-1], line)
+
+    def check_wait(self, late):
+        """More than two thirds have approved, and the task still waits for the last site."""
+        number = self.founder.ask("task list")[-1]["number"]
+        self.founder.wait(f"task show {number}", lambda task: task["clients"] == len(self.sites))
+        shown = " ".join(self.founder.run(f"task show {number}").split())
+        assert "status registration" in shown, shown
+        assert f"not registered yet {late.name} " in shown, shown
+        assert "after 7.0 days" in shown, shown
+
+    def check_models(self, number):
+        task = self.founder.ask(f"task show {number}")
+        assert (task["status"], task["clients"]) == ("done", 1 + len(self.sites)), task
+        assert task["attendance"]["absent"] == []
+        names = ", ".join(sorted(site.name for site in self.sites))
+        assert f"waiting for {names}: each runs" in self.outputs["north", "task publish"]
+        for party in (self.founder, *self.sites):
+            assert f"({task['id'][:12]})" in self.outputs[party.name, "model export"]
+            truth = write_table(party.folder / "new.csv", party.name, 100, "new")
+            predicted = load_model(party.folder / "patients.safetensors").predict_labels(party.folder / "new.csv")
+            right = sum(one == other for one, other in zip(predicted, truth, strict=True))
+            assert right >= 70, (party.name, right)  # the best possible model has about 87, and guessing 50
+
+
+def retrain(consortium, newcomer):
+    north, south, *others = members = [consortium.founder, *consortium.sites]
+    south.type("model use 0")
+    north.type("invite harbour -o harbour.invitation")
+    consortium.type(newcomer, "start --join south.invitation --data patients.csv --unit patient_id --background")
+    code = consortium.codes[-1]
+    for member in members[:4]:
+        member.wait("decision list", lambda chain: any(one["code"].startswith(code) for one in chain["pending"]))
+        member.type(f"decision approve {code}")
+    north.wait("decision list", lambda chain: not chain["pending"])
+    consortium.sites.append(newcomer)
+    for party in (*members, newcomer):
+        write_table(party.folder / "patients.csv", party.name, SITES[party.name][0] + 100)
+    consortium.counts.clear()
+
+    consortium.follow("Retraining")
+
+    assert set(consortium.counts.values()) == {3}
+    consortium.check_models(1)
+    assert "task 1 has a newer one" in " ".join(south.type("model predict new.csv").split())
+    assert others[0].ask("model use")["model"]["task"] == north.ask("task show 1")["id"]
+
+
+def main(root, mode, *options):
+    assert is_inside(), "this must not change the machine's own network"
+    names = list(SITES)[: 5 + (mode == "retrain")]
+    with Switch(len(names)) as switch, ExitStack() as stack:
+        parties = [Party(name, machine, root) for name, machine in zip(names, switch.machines, strict=True)]
+        for party in parties:
+            stack.callback(party.stop)
+            write_table(party.folder / "patients.csv", party.name, SITES[party.name][0])
+        trial = re.search(r"\$ bflnode (testnet run .*)", PAGE)[1]
+        if mode != "retrain":  # the folder is the same before the trial's own training
+            trial = trial.replace("run", "init -o patients-trial")
+        parties[0].type(" ".join([trial, *options]))
+        consortium = Consortium(parties[:5])
+
+        consortium.follow("From a trial to five sites")
+
+        assert consortium.counts == {"north": 5, "south": 3, "east": 3, "west": 3, "coast": 3}
+        assert 'Count them as "other"?' in consortium.outputs["west", "start --join"]
+        consortium.check_models(0)
+        if mode == "retrain":
+            retrain(consortium, parties[-1])
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), *sys.argv[2:])

@@ -20,6 +20,7 @@ KINDS: Mapping[str, Mapping[str, Any]] = {
     "masked gradient steps": {"architecture": "mlp/1x8x8/10", "secure_aggregation": True},
     "Newton's method": {"schema": _SCHEMA, "solver": "newton"},
     "class means": {"encoder": "minilm", "epsilon": 2, "solver": "class-means"},
+    "gam": {"schema": _SCHEMA, "architecture": "gam"},
     "trees": {"schema": _SCHEMA, "architecture": "trees"},
 }
 """The columns of the feature matrix, each with the settings of a typical task."""

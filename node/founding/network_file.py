@@ -123,6 +123,7 @@ reward = {DEFAULTS.reward:g}  # tokens per round, for all participants together
 """
 
 _TABLE_SETTINGS = """\
+# architecture = "linear"  # "gam" is usually more accurate, with the same privacy guarantee
 # shared_noise = false  # true: sites share the noise under secure aggregation, which gives a better model
 
 # Tables are fitted by Newton's method. Setting initial, a robust combination, election = "cacc" or anything

@@ -19,14 +19,17 @@ NO_DATASET = (
 )
 
 REMEDIES = {
-    "splines": 'Set architecture = "splines", which closes that gap on this dataset.',
+    "splines": 'Set architecture = "gam", which learns a curve for each column and keeps differential privacy.',
     "trees": 'Consider architecture = "trees" without epsilon: it has no differential privacy, so owners must consent.',
     "shared_noise": "Set shared_noise = true, and ask the sites to allow it.",
 }
 
 
-def outlook_notes(home: Home, order: Draft, dataset: str = "") -> Iterator[str]:
-    """A warning if a linear or spline task is unlikely to beat training alone, judged by the requester's dataset."""
+def outlook_notes(home: Home, order: Draft, dataset: str = "", *, has_gam: bool = True) -> Iterator[str]:
+    """A warning if a linear or spline task is unlikely to beat training alone, judged by the requester's dataset.
+
+    `has_gam` says whether the chain's consensus rules allow the advice to name that model.
+    """
     specification, terms = order.body.specification, order.body.terms
     kind = specification.architecture.partition("/")[0]
     if not (order.schema and profile_of(order.body).has_model and kind in ("linear", SPLINES)):
@@ -42,7 +45,8 @@ def outlook_notes(home: Home, order: Draft, dataset: str = "") -> Iterator[str]:
     task = Proposal(kind == SPLINES, specification.clients_start, terms.epsilon_milli / MILLI, shares_noise)
     if doubt := doubt_about(task, schema, train, boosting_leads(schema, train)):
         chance = "is unlikely to" if doubt.cause == "boosting" else "may well not"
-        yield f"Warning: this task {chance} beat training alone: {_reason(doubt, task, name)} {_advice(doubt)}"
+        advice = _advice(doubt, may_use_gam=has_gam)
+        yield f"Warning: this task {chance} beat training alone: {_reason(doubt, task, name)} {advice}"
 
 
 def _reason(doubt: Doubt, task: Proposal, dataset: str) -> str:
@@ -55,7 +59,15 @@ def _reason(doubt: Doubt, task: Proposal, dataset: str) -> str:
     )
 
 
-def _advice(doubt: Doubt) -> str:
+def _advice(doubt: Doubt, *, may_use_gam: bool) -> str:
+    """Where a spline model matches boosting, curves are enough. Otherwise the table has interactions."""
+    if doubt.cause == "boosting" and not may_use_gam:
+        return REMEDIES["trees"]
+    if doubt.remedy == "trees":
+        return (
+            'Set architecture = "gam", which learns curves and pairwise interactions and keeps differential privacy. '
+            'If that is not enough, architecture = "trees" has no differential privacy, so owners must consent.'
+        )
     if doubt.remedy != "epsilon":
         return REMEDIES[doubt.remedy]
     if doubt.value * MILLI > MAX_EPSILON_MILLI:

@@ -15,8 +15,10 @@ from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.store.tables import PARTICIPANTS, current_rules
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.models import forest
+from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.architectures import CONVNET, architecture
 from bflnode.fl.scoring.verdict import NEGLIGIBLE
+from bflnode.fl.sums._gam import budget as gam_budget
 from bflnode.fl.sums.ring import size_bytes
 from bflnode.fl.sums.trees.engine import MAX_VECTOR_BYTES
 from bflnode.fl.sums.trees.layout import Layout
@@ -41,6 +43,9 @@ SIMPLER_NETWORKS = ("linear", "mlp", "cnn")
 
 MIN_FURTHER_ROUNDS = 10
 """The advice doubles the rounds, but a very short task needs more than that."""
+
+_GAM_EPSILON = 2
+"""The default for tables, which replaces a finished task's epsilon of 0."""
 
 _BOOSTING_LEADS = "At this site, local gradient boosting is significantly better than the task's model"
 
@@ -125,6 +130,8 @@ def _next_step(result: Verdict, finished: FinishedTask, site: SiteModels) -> Nex
         limit = ", but only this site's own classes are tested" if site.get("untested_classes") else ""
         return _no_step(f"Training alone already gets every test sample right{limit}.")
     prefers_trees = site.get("prefers_boosting") and finished.network != forest.TREES
+    if prefers_trees and (step := _gam(finished)):
+        return step
     obstacle = _trees_obstacle(finished) if prefers_trees else ""
     if prefers_trees and not obstacle:
         return _trees(finished)
@@ -139,6 +146,22 @@ def _next_step(result: Verdict, finished: FinishedTask, site: SiteModels) -> Nex
 
 def _no_step(reason: str) -> NextStep:
     return NextStep(kind="none", settings={}, reason=reason, caution="")
+
+
+def _gam(finished: FinishedTask) -> NextStep | None:
+    """It comes before trees, because it keeps differential privacy. The settings override those that it refuses."""
+    schema = finished.schema
+    if finished.network == GAM or not finished.rules.has_gam or schema is None:
+        return None
+    settings: dict[str, int | str | bool] = {"architecture": GAM, "rounds": gam_budget.DEFAULT_ROUNDS}
+    if not finished.is_private:
+        settings["epsilon"] = _GAM_EPSILON
+    privacy = "the same privacy guarantee" if finished.is_private else "differential privacy"
+    reason = f"{_BOOSTING_LEADS}. gam learns curves and interactions, with {privacy}."
+    caution = "Leave out any solver, training and aggregation settings."
+    if not _trees_obstacle(finished):
+        caution += " If gam is not enough, try boosted trees, which have no differential privacy."
+    return NextStep(kind="architecture", settings=settings, reason=reason, caution=caution)
 
 
 def _trees_obstacle(finished: FinishedTask) -> str:

@@ -10,6 +10,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
+from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.transaction import TaskPublish, Transaction
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import TOKEN
@@ -29,6 +30,7 @@ from bflnode.node.privacy.disclosure.on_chain import chain_notice
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.state.unconfirmed import IsAttempt
 from bflnode.node.task_profile import profile_of
+from bflnode.node.tasks._default_model import default_model_note
 from bflnode.node.tasks._input_records import record_notes
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.recipe_task import RecipeSite
@@ -181,7 +183,8 @@ class Request:
         for note in own.notes:
             self.report(note)
         record = own.recording(self.home, repetition.record_attempt)
-        shown = (*order.warnings, *record_notes(order.model.manifest, order.body.terms))
+        default_model = default_model_note(order.settings, rules_of(reader.edition()["edition"]))
+        shown = (*order.warnings, *record_notes(order.model.manifest, order.body.terms), default_model)
         for note in plan["notes"]:
             if note.startswith("Warning") or note in shown:
                 self.report(note)

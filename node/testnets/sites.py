@@ -48,6 +48,7 @@ from bflnode.node.operations.training_review import equal_clusters_warning
 from bflnode.node.operations.waiting import Notify
 from bflnode.node.privacy.outputs.repeated_rows import mark_repeats_across
 from bflnode.node.privacy.owner.setup import give_named_consents
+from bflnode.node.tasks._default_model import default_model_note
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import OrderError, with_default_participants
 from bflnode.node.tasks.conditions import refuse
@@ -205,6 +206,9 @@ def found_testnet(
         _log.warning("%s", warning)
     make_faulty(homes, options.faulty)
     log_notes(homes[0])
+    note = default_model_note(agreement.task.settings, rules_of(LATEST_EDITION), flag_spelling)
+    if note and not options.is_auto:  # `auto` has said why it passed over gam
+        _log.warning("%s", note)
     if warning := equal_clusters_warning(agreement.task):
         _log.warning("%s", warning)
     for note in allowance_notes(homes[0]) if validation else ():

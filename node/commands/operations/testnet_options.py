@@ -255,8 +255,8 @@ def _architecture_option() -> click.Option:
     return _setting(
         "architecture",
         f"Model: {', '.join(ALL_NAMES)}, or an id such as mlp/1x8x8/10. {AUTO}, for your own data: trees without "
-        "differential privacy for a large table, a downloaded encoder for photographs or texts. Default: linear for "
-        "tables, else a small network.",
+        "differential privacy for a large table, gam for other tables, a downloaded encoder for photographs or texts. "
+        "Default: linear for tables, where gam is usually more accurate; else a small network.",
     )
 
 
@@ -344,7 +344,7 @@ def _masking_options() -> list[click.Option]:
         _setting("secure_aggregation", "Mask the updates, so that members see only their sum. Needs three nodes."),
         _setting(
             "shared_noise",
-            "With Newton's method, class means or a private analysis, each site adds only its share of the noise. "
+            "With Newton's method, gam, class means or a private analysis, each site adds only its share of the noise. "
             "Implies secure aggregation.",
         ),
         _setting("colluders", "Number of colluding nodes that masks and shared noise withstand. Default: 1."),

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.forest import TREES
 from bflnode.node.api.comparison_text import is_withheld
 from bflnode.node.api.site_model_types import NextStep
@@ -12,7 +13,7 @@ from bflnode.node.api.site_scores import common_next_step, commonest_step
 from bflnode.node.config.home import HomeError, expanded
 from bflnode.node.formatting import listed
 from bflnode.node.founding.sites import NETWORK_FILE, Wish, stated_settings
-from bflnode.node.state.next_step import has_levelled_off
+from bflnode.node.state.next_step import MIN_TREE_SITES, has_levelled_off
 from bflnode.node.tasks.task_file import AUTO, flatten, nest
 from bflnode.node.testnets._advised_model import advised_verdicts
 from bflnode.node.testnets.demo_summary import Json
@@ -52,7 +53,10 @@ def trial_advice(report: Json) -> Advice:
     if encoder := untried.get("encoder"):
         cause = "The network learnt from scratch, and a pretrained encoder usually does better on photographs."
         return _advice(report, f"{cause} {download_text(encoder)}", untried, as_auto=True)
+    if step is not None and step["settings"].get("architecture") == GAM:
+        return _with_gam(report, names)
     if step is not None and step["kind"] == "trees":
+        untried = untried if untried.get("architecture") == TREES else {}
         cause = f"The kind of model limits this result: {_do_better(names)} with gradient boosting. {TREES_PRICE}"
         depth = {key: value for key, value in step["settings"].items() if key == "depth"}
         return _advice(report, cause, untried or {"architecture": TREES, **depth}, as_auto=bool(untried))
@@ -61,6 +65,9 @@ def trial_advice(report: Json) -> Advice:
     if options.data:  # the user exports the global model, which can lose where the personalised ones do not
         names = [name for name, found in advised_verdicts(report).items() if found["outcome"] == "worse"] or names
     losers = [name for name in names if not sites[name].get("prefers_boosting")]
+    is_limited_by_model = options.data and names and not losers
+    if is_limited_by_model and _is_table(report) and report["chain"].get("method") not in (GAM, TREES) and step is None:
+        return _with_gam(report, names)
     return _without_noise(report, losers) if losers and report["chain"]["epsilon"] else Advice(common_next_step(sites))
 
 
@@ -93,6 +100,15 @@ def _cause(names: list[str], step: NextStep) -> str:
     return f"The network limits this result: {_do_better(names)}. Try convnet. {step['reason']}"
 
 
+def _with_gam(report: Json, names: list[str]) -> Advice:
+    privacy = "the same privacy guarantee" if report["chain"]["epsilon"] else "differential privacy"
+    cause = (
+        f"The kind of model limits this result: {_do_better(names)} with gradient boosting. gam learns curves and "
+        f"interactions with {privacy}; if it is not enough, try trees, which have none."
+    )
+    return _advice(report, cause, {"architecture": GAM})
+
+
 def _is_table(report: Json) -> bool:
     return bool(report["comparison"]) and not report["options"]["agreed"].get("encoder")
 
@@ -100,6 +116,11 @@ def _is_table(report: Json) -> bool:
 def _without_noise(report: Json, losers: list[str]) -> Advice:
     """`epsilon = 0` alone would replace Newton's method by gradient steps, which fit another model."""
     cause = f"Privacy noise may limit this result: {_do_better(losers)}, without noise."
+    if report["chain"].get("method") == GAM:  # it has no form without noise
+        if report["options"]["agreed"].get("shared_noise") or report["chain"]["nodes"] < MIN_TREE_SITES:
+            return Advice(f"{cause} More rows, fewer columns or a larger epsilon would lower its effect.")
+        price = "Shared noise is weaker, but its guarantee needs the other sites to add their share."
+        return _advice(report, f"{cause} {price}", {"shared_noise": True})
     if _is_table(report) and not report["chain"]["trains_locally"]:
         price = "The same fit without noise has no differential privacy, and its sums can show single rows."
         return _advice(report, f"{cause} {price}", {"epsilon": 0, "solver": "newton"})

@@ -91,11 +91,22 @@ def step_of(scores, finished):
     ],
 )
 def test_trees_are_advised_with_their_cost_where_boosting_won(finish, draft, settings, overrides):
-    step = step_of(BEHIND_ON_A_TABLE, finish(settings, table_curve()))
+    step = step_of(BEHIND_ON_A_TABLE, finish(settings, table_curve(), edition=10))
 
     assert (step["kind"], step["settings"]) == ("trees", {"architecture": "trees", "rounds": 50, **overrides})
     assert "no differential privacy" in next_step_text(step)
     assert draft({"rounds": 3, **settings, **step["settings"]}).body.specification.architecture.endswith("/49x6")
+
+
+@pytest.mark.parametrize("settings", [{}, {"epsilon": 3, "shared_noise": True}, {"epsilon": 0}])
+def test_gam_is_advised_before_trees(finish, draft, settings):
+    step = step_of(BEHIND_ON_A_TABLE, finish(settings, table_curve()))
+    advised = {"rounds": 3, **settings, **step["settings"]}
+
+    assert draft(advised).body.specification.architecture.startswith("gam/")
+    assert draft(advised).body.terms.epsilon_milli == 1000 * (settings.get("epsilon") or 2)
+    assert "If gam is not enough, try boosted trees" in next_step_text(step)
+    assert step_of(BEHIND_ON_A_TABLE, finish(advised, table_curve()))["kind"] == "trees"
 
 
 def test_a_lead_that_may_be_chance_gives_no_advice_but_says_what_could_have_shown(finish):
@@ -139,7 +150,7 @@ def test_a_label_finding_comes_before_any_other_step(finish, alone):
 def test_a_wide_table_gets_the_depth_that_fits(finish, draft):
     columns = {f"x{number}": {"centre": 0, "scale": 1} for number in range(60)}
     wide = {"schema": {"target": "y", "classes": {f"c{n}": [n] for n in range(20)}, "columns": columns}}
-    step = step_of(BEHIND_ON_A_TABLE, finish(wide, table_curve()))
+    step = step_of(BEHIND_ON_A_TABLE, finish(wide, table_curve(), edition=10))
 
     assert draft(wide | step["settings"]).body.specification.architecture.endswith(f"x{step['settings']['depth']}")
     with pytest.raises(Exception, match="histograms take"):
@@ -149,7 +160,7 @@ def test_a_wide_table_gets_the_depth_that_fits(finish, draft):
 @pytest.mark.parametrize(
     ("model", "network", "reason"),
     [
-        ("boosting", {"sites": 2}, "at least 3 sites"),
+        ("boosting", {"sites": 2, "edition": 10}, "at least 3 sites"),
         ("boosting", {"edition": 3}, "a later edition"),
         ("linear", {}, "privacy noise"),
     ],

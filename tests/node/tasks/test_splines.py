@@ -87,7 +87,8 @@ def test_the_dry_run_warns_until_its_advice_is_followed(tmp_path):
     schema = Schema.from_bytes(load_shard(home.shard).schema).to_document()
     warning = forecast(home, tmp_path, {"schema": schema})
     assert "unlikely to beat training alone" in warning
-    assert 'Set architecture = "splines"' in warning
+    assert 'Set architecture = "gam"' in warning
+    assert forecast(home, tmp_path, {"schema": schema, "architecture": "gam"}) == ""
     assert forecast(home, tmp_path, {"schema": schema, **SPLINES}) == ""
     noisy = forecast(home, tmp_path, {"schema": schema, **SPLINES, "epsilon": 0.1})
     epsilon = float(re.search(r"set epsilon = (\d+)", noisy)[1])

@@ -42,6 +42,22 @@ def test_the_command_for_trees_drops_only_the_options_that_conflict():
     assert "noise" not in advice.text
 
 
+def test_the_commands_for_gam_and_then_for_less_noise_keep_differential_privacy():
+    first = created(
+        "net", *write_table("parts.csv", 150), "-v", 3, "--epsilon", 3, "--epochs", 2, "--rounds", 3
+    ).options
+    advice = trial_advice(report_of(first, "architecture", {"architecture": "gam", "rounds": 10}))
+    second = created_by(advice.command)
+
+    assert (task_of(second).terms.sums.method, task_of(second).terms.epsilon_milli) == (Method.GAM, 3000)
+    assert advice.text.index("gam") < advice.text.index("trees")
+    report = report_of(second.options, "none")
+    report["chain"]["method"] = "gam"
+    Path("next").rename("second")
+    sums = task_of(created_by(trial_advice(report).command)).terms.sums
+    assert (sums.method, sums.shares_noise) == (Method.GAM, True)
+
+
 def test_the_command_for_trees_drops_faulty_nodes_and_says_so():
     first = created("net", *write_table("parts.csv", 150), "--epsilon", 0, "--faulty", 1).options
     advice = trial_advice(report_of(first, "trees"))

@@ -84,10 +84,10 @@ class Party:
         with (self.folder.parent / "transcript.log").open("a") as file:
             file.write(f"{time.strftime('%X')} {self.name}$ {line}\n{output}\n")
 
-    def type(self, line: str, *, may_fail: bool = False, keys: str = "y\n") -> str:
+    def type(self, line: str, *, may_fail: bool = False) -> str:
         """Run a command at a terminal, agree if it asks, and return all that it prints."""
-        with keyboard(keys) as typed:
-            streams = {"stdin": typed, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        with keyboard("y\n") as keys:
+            streams = {"stdin": keys, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
             done = subprocess.run(
                 self._command(line), text=True, check=False, timeout=PATIENCE_S, **streams, **self._place
             )

@@ -5,17 +5,21 @@ the folder, "once" or "retrain", and further options for the trial.
 """
 
 import csv
+import os
 import random
 import re
+import select
 import shutil
+import subprocess
 import sys
+import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
 from bflnode import load_model
-from tests.partitions.consortium import Party
+from tests.partitions.consortium import PATIENCE_S, Party
 from tests.partitions.namespaces import Switch, is_inside
 
 PAGE = (Path(__file__).parents[2] / "docs/how-to/founding.md").read_text()
@@ -57,6 +61,31 @@ def write_table(path, name, rows, seed=""):
     return diagnoses
 
 
+class Site(Party):
+    def converse(self, line):
+        """Run a command with all its streams at a terminal, agree to each question, and return the screen."""
+        screen, terminal = os.openpty()
+        streams = dict.fromkeys(("stdin", "stdout", "stderr"), terminal)
+        process = subprocess.Popen(self._command(line), **streams, **self._place)
+        shown, deadline = b"", time.monotonic() + PATIENCE_S
+        try:
+            while (has_output := select.select([screen], [], [], 0.2)[0]) or process.poll() is None:
+                assert time.monotonic() < deadline, f"{self.name}: {line} does not end"
+                shown += os.read(screen, 4096) if has_output else b""
+                if has_output and shown.lower().endswith(b"[y/n]: "):
+                    os.write(screen, b"y\n")
+            while select.select([screen], [], [], 0)[0]:
+                shown += os.read(screen, 4096)
+        finally:
+            process.kill()
+            os.close(screen)
+            os.close(terminal)
+            text = re.sub(r"\x1b\[[0-9;?]*\w|\r", "", shown.decode())
+            self._record(line, text)
+        assert process.wait() == 0, f"{self.name}: {line}: {text}"
+        return text
+
+
 class Consortium:
     """Types the page's commands, and counts them. The test's own questions to the nodes do not count."""
 
@@ -71,7 +100,7 @@ class Consortium:
             shutil.move(self.founder.folder / f"{party.name}.invitation", party.folder)
         if line.startswith("task approve"):
             party.wait("status", lambda status: status["pending_tasks"])
-        shown = " ".join(party.type(line, keys="y\n" * 5).split())
+        shown = " ".join(party.converse(line).split())
         self.codes += re.findall(r"read the code (\w{4})", shown)
         self.counts[party.name] += 1
         self.outputs[party.name, " ".join(line.split()[:2])] = shown
@@ -137,7 +166,7 @@ def main(root, mode, *options):
     assert is_inside(), "this must not change the machine's own network"
     names = list(SITES)[: 5 + (mode == "retrain")]
     with Switch(len(names)) as switch, ExitStack() as stack:
-        parties = [Party(name, machine, root) for name, machine in zip(names, switch.machines, strict=True)]
+        parties = [Site(name, machine, root) for name, machine in zip(names, switch.machines, strict=True)]
         for party in parties:
             stack.callback(party.stop)
             write_table(party.folder / "patients.csv", party.name, SITES[party.name][0])

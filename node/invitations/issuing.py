@@ -64,6 +64,8 @@ def offered_role(reader: Questions, home: Home, name: str, *, is_validator: bool
             "a testnet's validators all belong to its owner: leave out --validator, or found a consortium with "
             "`bflnode found`"
         )
+    if is_guest and namesakes(name, ["treasury"]):
+        raise HomeError("the account that pays for the testnet's task is named treasury: choose another name")
     names = member_names(home, chain)
     if taken := namesakes(name, names):
         member = next(one for one in chain["members"] if one["account"] == names[taken[0]])

@@ -35,10 +35,13 @@ RANDOM_WORDS = re.compile(
 )
 """Sample lines whose words depend on the moment or on noise."""
 
+SECOND_MACHINE = "## 7. Invite a second machine"
+"""The heading from which the testnet's tutorial needs two machines. `tests.partitions.guests` runs that part."""
+
 
 def blocks(page):
-    """The language and the text of each code block."""
-    tokens = MarkdownIt().parse((ROOT / page).read_text(encoding="utf-8"))
+    """The language and the text of each code block that runs on one machine."""
+    tokens = MarkdownIt().parse((ROOT / page).read_text(encoding="utf-8").partition(SECOND_MACHINE)[0])
     return [(token.info, token.content) for token in tokens if token.type in ("fence", "code_block")]
 
 

@@ -70,6 +70,9 @@ def announce_address(testnet: "Testnet") -> None:
         "this machine."
     )
     paragraph("You hold all validators' keys, so this is not a consortium: `bflnode found` creates one.")
+    if not testnet.options.repeats:
+        publish = f"bflnode task publish --home {quoted_folder(testnet.directory)}"
+        paragraph(f"Its task may end before a guest arrives. `{publish}` adds a task, which guests then approve.")
     for warning in host_warnings(testnet):
         notify(printable(f"warning: {warning}."))
 

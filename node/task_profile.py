@@ -157,8 +157,8 @@ class TaskProfile:
     """A site adds the rounding error of a compressed update to its next update, as tasks did before edition 8."""
     chooses_group: bool = False
     """A site may publish which group's model has the lowest exact loss on its data. No epsilon covers that choice."""
-    imitates_faults: bool = True
-    """The setting `training.update_scale` multiplies a site's update, as a testnet's `--faulty` needs."""
+    scales_sums: bool = False
+    """A testnet's `--faulty` works without local training, because `training.update_scale` multiplies the sums."""
 
     @property
     def omits_class_rates(self) -> bool:
@@ -237,7 +237,7 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         takes_imported_data=not has_recipe or training is RecipeTraining.MODULE_ON_IMPORTS,
         has_error_feedback=compresses(terms) and not is_second_version,
         chooses_group=has_group_models(terms) and not (is_private or is_masked),
-        imitates_faults=method in (Method.MEAN, Method.GAM),
+        scales_sums=method is Method.GAM,
     )
 
 

@@ -333,7 +333,7 @@ class ClientWork(Work):
             profile = task_profile(duty.specification, duty.terms)
             if not profile.has_model and current.task.version > 1 and not current.task.is_private:
                 rules = await self._site_rules(duty, plan, current.state_path)
-            scale = tools.update_scale if profile.imitates_faults else 1.0
+            scale = tools.update_scale if profile.scales_sums else 1.0
             if scale != 1:
                 _log.warning("training.update_scale multiplies this node's sums by %g", scale)
             result = await tools.trainer.run(StatisticJob(current, str(plan.path), str(path), rules, scale))

@@ -58,8 +58,8 @@ def make_faulty(homes: Sequence[Home], count: int) -> None:
     """
     if not count:
         return
-    task = homes[0].load_genesis().tasks[0]
-    if not profile_of(task).imitates_faults:
+    profile = profile_of(homes[0].load_genesis().tasks[0])
+    if not (profile.trains_locally or profile.scales_sums):
         raise HomeError(
             "--faulty changes model updates, but this task's sites send sums: leave it out, or train a linear "
             "classifier with --solver gradient"
@@ -67,7 +67,7 @@ def make_faulty(homes: Sequence[Home], count: int) -> None:
     most = (len(homes) - 1) // 2
     if count > most:
         raise HomeError(f"most nodes must be honest: with {len(homes)} nodes, lower --faulty to {most}")
-    if not profile_of(task).trains_locally:
+    if profile.scales_sums:
         _log.warning(
             "Warning: sums are not screened, so this trial shows the damage that faulty nodes do. To see update "
             "screening, train a linear classifier with --solver gradient."

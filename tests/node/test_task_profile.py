@@ -29,6 +29,7 @@ GRADIENT = {
     "publishes_class_counts": True,
     "colluders": None,
     "offers_shared_noise": False,
+    "scales_sums": False,
     "pins_cohort": False,
     "pins_data": False,
     "needs_current_chain": False,

@@ -68,7 +68,7 @@ def quality_text(report: Json, metric: str) -> str:
     if not advised.is_common:
         scores = {site: score for site, score in scores.items() if site == advised.site}
         name += f" of {advised.site}"
-    trailing = _trailing_text(report, advised.site, metric) if advised.is_common else ""
+    trailing = _trailing_text(report, advised.site, metric)
     if not (classes := _classes_text(list(scores.values()))):
         return f"{name} {trailing}" if trailing else ""
     return f"{name} {classes}" + f" It {trailing}" * bool(trailing)
@@ -94,36 +94,49 @@ def _classes_text(scores: list[ModelScore]) -> str:
     return f"{text} Its worst recall is {recall}: it finds {correct[worst]} of {samples[worst]} in class {worst}."
 
 
-def _trailing_text(report: Json, exporter: str, metric: str) -> str:
-    """Compares with the local-only model first. Empty if the global model's mean trails no kind of own model."""
-    if metric not in _HIGHER_IS_BETTER or not advised_verdicts(report):  # no baseline, or untrustworthy test rows
+def trailed_kind(report: Json, metric: str) -> str:
+    """The kind of own model whose mean beats the advised global model's, local-only first; empty if there is none."""
+    if metric not in _HIGHER_IS_BETTER or not advises_global_model(report):
         return ""
-    models = scores_by_kind(report)
-    sign, common = 1 if _HIGHER_IS_BETTER[metric] else -1, models.get(GLOBAL, {})
+    if not advised_verdicts(report):  # no baseline, or untrustworthy test rows
+        return ""
     for kind in (LOCAL_ONLY, PERSONALISED):
-        own = {site: score for site, score in models.get(kind, {}).items() if metric in score["metrics"]}
-        sites = [site for site in own if site in common and metric in common[site]["metrics"]]
-        ours, theirs = (mean_metric((scores[site] for site in sites), metric) for scores in (common, own))
-        if ours is None or theirs is None or sign * (theirs - ours) <= 0:
+        pairs = _paired_scores(report, kind, metric)
+        ours, theirs = (mean_metric((pair[side] for pair in pairs), metric) for side in (0, 1))
+        if ours is None or theirs is None or format_metric(metric, ours) == format_metric(metric, theirs):
             continue
-        if format_metric(metric, ours) == format_metric(metric, theirs):
-            continue
-        leads = {site: sign * (own[site]["metrics"][metric] - common[site]["metrics"][metric]) for site in sites}
-        privacy = ", without differential privacy" * bool(report["chain"]["epsilon"])
-        return (
-            f"trails the {kind} model at {sum(lead > 0 for lead in leads.values())} of {len(sites)} sites (mean "
-            f"{METRICS.get(metric, metric)} {format_metric(metric, ours)} against {format_metric(metric, theirs)}); "
-            f"--which {kind} exports that of {exporter}{privacy}."
-        )
+        if _is_better(metric, theirs, ours):
+            return kind
     return ""
+
+
+def _paired_scores(report: Json, kind: str, metric: str) -> list[tuple[ModelScore, ModelScore]]:
+    """The scores of the global model and of another kind, at each site that has the metric for both."""
+    models = scores_by_kind(report)
+    common = models.get(GLOBAL, {})
+    pairs = ((common[site], own) for site, own in models.get(kind, {}).items() if site in common)
+    return [pair for pair in pairs if all(metric in score["metrics"] for score in pair)]
+
+
+def _is_better(metric: str, value: float, other: float) -> bool:
+    return value > other if _HIGHER_IS_BETTER[metric] else value < other
+
+
+def _trailing_text(report: Json, exporter: str, metric: str) -> str:
+    """The report's table has the means."""
+    if not (kind := trailed_kind(report, metric)):
+        return ""
+    pairs = _paired_scores(report, kind, metric)
+    behind = sum(_is_better(metric, own["metrics"][metric], common["metrics"][metric]) for common, own in pairs)
+    privacy = ", without differential privacy" * bool(report["chain"]["epsilon"])
+    return (
+        f"trails the {kind} model in {METRICS.get(metric, metric)} at {behind} of {len(pairs)} sites; "
+        f"--which {kind} exports that of {exporter}{privacy}."
+    )
 
 
 def baseline_size_text(report: Json) -> str:
     """The caution that a trial's baseline has less data than its user; empty without a baseline."""
-    sizes = [train for train, _ in report["samples"]["sites"].values()]
-    if len(sizes) < 2 or LOCAL_ONLY not in scores_by_kind(report):
+    if len(report["samples"]["sites"]) < 2 or LOCAL_ONLY not in scores_by_kind(report):
         return ""
-    return (
-        f'Local-only, or "alone", means one part of your data (about {sum(sizes) // len(sizes):,} of {sum(sizes):,} '
-        "training samples), so less than you have today."
-    )
+    return 'Local-only, or "alone", uses one part of your data: less than you have today.'

@@ -26,14 +26,19 @@ def is_trial(report: Json) -> bool:
     return bool(report["options"].get("data") and report["rounds"] and scored_metrics(report["models"]))
 
 
-def counts_text(samples: SampleCounts, options: Json) -> str:
-    """Where the samples went, for `TestnetOptions` as a dictionary."""
+def counts_text(samples: SampleCounts, options: Json, *, is_brief: bool = False) -> str:
+    """Where the samples went, for `TestnetOptions` as a dictionary. A brief text leaves the counts to `site_table`."""
     sites, spares = samples["sites"].values(), samples["spares"]
     train, test = sum(site[0] for site in sites), sum(site[1] for site in sites)
     if source := options.get("data"):
         parts = f"parts of this one dataset, with label skew (alpha {options['alpha']:g})"
         parts = parts if options["alpha"] else "random parts of this one dataset, so more alike than real sites"
         held = samples["held_out"]
+        if is_brief:
+            parts = f"parts with label skew (alpha {options['alpha']:g})"
+            parts = parts if options["alpha"] else "random parts, more alike than real sites"
+            rest = f", and {held:,} for validation" * bool(held)
+            return f"{Path(source).name}: {train + test:,} samples in {len(sites)} {parts}{rest}."
         uses = f"{train:,} for training" + f", {held:,} for validation" * bool(held) + f" and {test:,} for testing"
         return f"{Path(source).name}: {train + held + test:,} samples, {uses}. The {len(sites)} sites are {parts}."
     total = train + test + sum(spares) + samples["held_out"]
@@ -100,9 +105,8 @@ def table_title(report: Json) -> str:
     """The line above `site_table`."""
     metric, model = main_metric(report), report["chain"]["model"].partition("/")[0]
     judged = next((found["metric"] for found in advised_verdicts(report).values()), "")
-    title = f"Test {METRICS.get(metric, metric)} of each site's models ({model}, {len(report['rounds'])} rounds)"
-    subject = "the global" if advises_global_model(report) else "its federated"
-    return title + f", and a paired test of {subject} model's {judged} against local-only" * bool(judged) + ":"
+    title = f"Test {METRICS.get(metric, metric)} ({model}, {len(report['rounds'])} rounds)"
+    return title + f", and a paired test of {judged} against local-only" * bool(judged) + ":"
 
 
 def site_table(report: Json) -> Table:
@@ -141,23 +145,21 @@ def few_samples_text(report: Json) -> str:
     test = sum(site[1] for site in report["samples"]["sites"].values())
     if test >= FEW_TESTS:
         return ""
-    margin = f" (an accuracy by up to {50 * CONFIDENT / sqrt(max(test, 1)):.0f} points)" * (
-        main_metric(report) != "rmse"
-    )
-    return f"Few samples: {test} test samples leave the mean uncertain{margin}."
+    if main_metric(report) == "rmse":
+        return f"Few samples: {test} test samples leave the mean uncertain."
+    points = 50 * CONFIDENT / sqrt(max(test, 1))
+    return f"Few samples: {test} test samples leave an accuracy uncertain by up to {points:.0f} points."
 
 
-def local_only_text(report: Json) -> str:
+def local_only_text(report: Json, *, names_export: bool = True) -> str:
     """The caution if no site serves a federated model."""
     if any(site["served"] != LOCAL_ONLY for site in report["models"].values() if site["scores"]):
         return ""
     if any(is_withheld(site.get("verdict")) for site in report["models"].values()):
         return ""
     noise = ", without privacy noise" * bool(report["chain"]["epsilon"])
-    return (
-        f"Every site serves its local-only model, which has seen only that site's samples{noise}. To export it "
-        f"instead of the federated model, give --which {LOCAL_ONLY}."
-    )
+    export = f" To export it, give --which {LOCAL_ONLY}." * names_export
+    return f"Every site serves its local-only model{noise}.{export}"
 
 
 def export_command(report: Json, folder: Path) -> str:

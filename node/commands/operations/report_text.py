@@ -12,6 +12,7 @@ from bflnode.consensus.codec.types import TOKEN
 from bflnode.node.api.comparison_text import METRICS, main_metrics, metric_text
 from bflnode.node.api.named_metrics import has_baseline_metrics, metric_names, stage_values
 from bflnode.node.api.selection_types import selection_facts
+from bflnode.node.api.site_model_types import LOCAL_ONLY
 from bflnode.node.api.site_scores import common_next_step, site_warnings, steps_cautions
 from bflnode.node.commands.console.analysis_text import show_analysis
 from bflnode.node.commands.console.comparison import print_sites
@@ -65,9 +66,10 @@ def print_summary(report: dict[str, Any]) -> None:
 
 def _print_trial(report: dict[str, Any]) -> None:
     from bflnode.node.testnets import trial_summary as trial
+    from bflnode.node.testnets._advised_model import trailed_kind
 
     options, chain = report["options"], report["chain"]
-    paragraph(trial.counts_text(report["samples"], options))
+    paragraph(trial.counts_text(report["samples"], options, is_brief=True))
     warnings = trial.warning_lines(report["samples"], options["data"])
     if not all(map(trial.is_class_count, warnings)) and "timings" in report and _has_one_stream():
         warnings = ["Read the notes on the data above, from before training: they may affect these scores."]
@@ -83,7 +85,9 @@ def _print_trial(report: dict[str, Any]) -> None:
     _print_advised_model(report)
     absences = trial.absence_lines(report)
     steps = steps_cautions(report["models"])[:1]  # the full report has every site's
-    limits = *steps, trial.noise_text(report), trial.few_samples_text(report), trial.local_only_text(report)
+    has_named_export = trailed_kind(report, trial.main_metric(report)) == LOCAL_ONLY
+    serving = trial.local_only_text(report, names_export=not has_named_export)
+    limits = *steps, trial.noise_text(report), trial.few_samples_text(report), serving
     screening = (_screening_text(line, options) for line in report["screening"])
     for text in filter(None, (*absences, *limits, *screening, *chain["remarks"], *site_warnings(report["models"]))):
         paragraph(text)

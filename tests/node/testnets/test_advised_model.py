@@ -53,15 +53,15 @@ def test_a_global_model_that_trails_is_judged_and_advised_on_although_the_person
     assert verdicts(report) == ["global is", "worse", "cannot tell"]
     assert quality_text(report, "auc") == (
         "The global model has accuracy 70.0 %; the majority class, sound, is 60.0 % of the test samples. Its worst "
-        "recall is 40.0 %: it finds 16 of 40 in class defective. It trails the local-only model at 1 of 2 sites (mean "
-        "AUC 0.7100 against 0.8000); --which local-only exports that of node0, without differential privacy."
+        "recall is 40.0 %: it finds 16 of 40 in class defective. It trails the local-only model in AUC at 1 of 2 "
+        "sites; --which local-only exports that of node0, without differential privacy."
     )
     assert trial_advice(report).command.endswith("--epsilon 0 --solver newton")
-    assert "one part of your data (about 200 of 400 training samples)" in baseline_size_text(report)
+    assert "one part of your data: less than you have today" in baseline_size_text(report)
 
 
 def test_only_a_model_that_trails_is_said_to():
-    assert "trails the personalised model at 2 of 2" in quality_text(report_of(*[site(0.82, "better")] * 2), "auc")
+    assert "personalised model in AUC at 2 of 2" in quality_text(report_of(*[site(0.82, "better")] * 2), "auc")
     assert "trails" not in quality_text(report_of(*[site(0.9, "better")] * 2), "auc")
 
 

@@ -283,7 +283,7 @@ def test_the_export_command_names_a_new_file_and_a_federated_model():
     assert trial_summary.export_command(report, Path("my data-trial")) == (
         "bflnode model export --home 'my data-trial/node0' -o 'my data-2.safetensors' --which global"
     )
-    assert "only that site's samples, without privacy noise" in trial_summary.local_only_text(report)
+    assert "its local-only model, without privacy noise" in trial_summary.local_only_text(report)
     report["models"]["node1"] = site() | {"has_group_model": True}
     assert trial_summary.local_only_text(report) == ""
     assert trial_summary.export_command(report, Path("net")).endswith("net/node1 -o net.safetensors")

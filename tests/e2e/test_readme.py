@@ -61,13 +61,13 @@ def test_an_own_table_gives_a_report_on_one_screen_and_a_model_that_predicts(fol
     model = load_model(folder / "patients.safetensors")
     (folder / "new.csv").write_text("age;dose\n22;1,5\n78;1,5\n")
 
-    assert summary.splitlines()[-4] == f"  {EXPORT}"
-    assert summary.splitlines()[-1] == "  bflnode task publish patients-trial --approve"
+    assert summary.splitlines()[-1] == f"  {EXPORT}"
+    assert "\n  bflnode task publish patients-trial --approve\n" in summary
     for text in ("patients.csv: 600 samples", "random parts", "left out: 1 without diagnosis", "epsilon 2", "Few sam"):
         assert text in summary
     assert model.predict_labels(folder / "new.csv").tolist() == ["healthy", "ill"]
     shown = on_terminal("testnet", "report", "patients-trial")
-    assert_fits(re.sub(r"(?m)^  bflnode .*\n", "", shown), lines=36)  # a command is never wrapped
+    assert_fits(re.sub(r"(?m)^  bflnode .*\n", "", shown), lines=30)  # a command is never wrapped
 
 
 def test_the_method_of_bfln_finds_two_clusters(folder):

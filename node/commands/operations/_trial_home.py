@@ -62,7 +62,7 @@ def review_dictionary(dictionary: Schema, origin: str, notes: Iterable[str], tab
 
 
 def show_network_commands(folder: Path) -> None:
-    """End a trial's report with the commands that run its task on a real network."""
+    """Print the commands that run a trial's task on a real network."""
     with suppress(HomeError):  # the report does not need network.toml, and `found` says what is wrong with it
         trial = read_trial(folder)
         assert trial is not None, "a folder is a trial or an error"
@@ -72,7 +72,7 @@ def show_network_commands(folder: Path) -> None:
             ["found", "--name", "NAME", "--address", "HOST", "--schema", str(folder), *data, "--start"],
             ["task", "publish", str(folder), *validation, "--approve"],
         )
-        paragraph("For a real network, found it, then `bflnode invite` and admit the sites, and publish this task:")
+        paragraph("For a real network: found it, invite and admit the sites, and publish the task:")
         for words in commands:
             click.echo(f"  {printable(shlex.join(['bflnode', *words]))}")
 

@@ -608,15 +608,15 @@ def _show_run(report: dict[str, Any], keep: Path | None, *, as_json: bool, is_fu
         paragraph(remark)
     if not as_json and (cache := embedding_cache_text(report)):
         paragraph(cache)
+    if keep is not None and not as_json and (report["options"]["data"] or report["options"]["sites"]):
+        from ._trial_home import show_network_commands
+
+        show_network_commands(keep)
     if keep is not None and not as_json and not _show_export(report, keep):
         paragraph(
             f"kept in {keep}: inspect it with "
             f"`bflnode rounds --home {shlex.quote(str(keep / report['balances'][0]['node']))}`"
         )
-    if keep is not None and not as_json and (report["options"]["data"] or report["options"]["sites"]):
-        from ._trial_home import show_network_commands
-
-        show_network_commands(keep)
     _exit_by(report)
 
 
@@ -631,7 +631,7 @@ def _show_export(report: dict[str, Any], folder: Path) -> bool:
     if command and (advised := advised_model(report)):
         details = f"`bflnode testnet report {shlex.quote(str(folder))} --full` shows all details"
         export = f"Export the {advised.kind} model:"
-        paragraph(f"{folder} keeps the nodes' homes, with a copy of the data; {details}. {export}")
+        paragraph(f"{folder} keeps a copy of the data; {details}. {export}")
         click.echo(f"  {printable(command)}")
     return bool(command)
 

@@ -1,4 +1,4 @@
-"""Contribution evaluation for Newton's method: each site's own step takes the place of its model update."""
+"""Contribution evaluation for Newton's method and `gam`: each site's own step takes the place of its model update."""
 
 from collections.abc import Sequence
 
@@ -6,9 +6,11 @@ import numpy as np
 
 from bflnode.fl.aggregate.coalitions import Coalitions
 from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.models._gam import GAM, gam_outputs
 from bflnode.fl.scoring.evaluation import MICRONATS
 from bflnode.fl.tensors.weights import Tensors
 
+from ._gam.engine import gam_engine
 from .engine import RoundStart
 from .newton import newton_engine
 from .ring import SpoiltSumError, total
@@ -26,7 +28,7 @@ def newton_coalitions(task: SumTask, start: RoundStart, vectors: Sequence[bytes]
     Steps are measured from the model that a zero gradient gives. The rest of the round's change, such as round 1's move
     to the base rate, counts for nobody: it would pay a site that sends zeros nearly as much as the others.
     """
-    engine = newton_engine(task)
+    engine = gam_engine(task) if task.method == GAM else newton_engine(task)
     try:
         own = [total([vector], engine.length).values for vector in vectors]
         summed = total(vectors, engine.length)
@@ -39,7 +41,7 @@ def newton_coalitions(task: SumTask, start: RoundStart, vectors: Sequence[bytes]
 
 def validation_loss(model: Tensors, data: LabelledData) -> int:
     """The mean bounded loss in micro-nats: log loss, or half the squared error in the targets' standard deviations."""
-    outputs = linear_outputs(model, data.inputs)
+    outputs = (gam_outputs if "curves" in model else linear_outputs)(model, data.inputs)
     if data.targets is None:
         losses = np.logaddexp.reduce(outputs, axis=1) - outputs[np.arange(len(outputs)), data.labels]
     else:

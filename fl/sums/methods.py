@@ -4,6 +4,7 @@ from functools import lru_cache
 
 from bflnode.fl.models.task_model import task_model
 
+from ._gam import budget as _gam_budget
 from .engine import Engine, Reducer
 from .mean import MeanOfUpdates
 from .ring import size_bytes
@@ -32,6 +33,10 @@ def engine_for(task: SumTask) -> Engine:
         from .trees.engine import trees_engine
 
         return trees_engine(task)
+    if task.method == _gam_budget.METHOD:
+        from ._gam.engine import gam_engine
+
+        return gam_engine(task)
     if task.is_private:
         from .private.engine import PrivateEngine
 

@@ -19,7 +19,7 @@ class SumTask:
     """A task whose vectors are summed. All of it comes from the requester.
 
     Attributes:
-        method: `MEAN`, `NEWTON`, `CLASS_MEANS`, or one of `ANALYSES`.
+        method: `MEAN`, `NEWTON`, `TREES`, `CLASS_MEANS`, "gam", or one of `ANALYSES`.
         architecture_id: with `manifest`, the task's model; see `fl.models.task_model`.
         schema: canonical bytes; empty if the data is not a table.
         rounds: how many the task has at most.

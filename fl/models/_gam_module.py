@@ -36,7 +36,7 @@ class GamCode(nn.Module):
         self.is_number = nn.Buffer(torch.tensor([int(not one.levels) for one in gam.columns]))
         self.first_inputs = nn.Buffer(torch.tensor([part.start for part in parts]))
         self.first_cells = nn.Buffer(torch.tensor([span.start for span in cells]))
-        self.edges = nn.Buffer(torch.tensor(np.append(EDGES, EDGES[-1])))
+        self.edges = nn.Buffer(torch.tensor(EDGES))
         self.curves = nn.Buffer(torch.tensor(np.concatenate(gam.curves), dtype=torch.float32))
         self.pair_count = len(gam.pairs)
         if gam.pairs:
@@ -50,7 +50,7 @@ class GamCode(nn.Module):
         """Look up all columns and pairs at once."""
         if torch.compiler.is_exporting():
             return self._code(inputs.flatten(1))
-        rows = max(1, _BLOCK_VALUES // (len(self.steps) * self.curves.shape[1] + self.pair_count * FUNCTIONS**2))
+        rows = max(1, _BLOCK_VALUES // (len(self.steps) + len(self.start) * CELLS + self.pair_count * FUNCTIONS**2))
         return torch.cat([self._code(block) for block in torch.split(inputs.flatten(1), rows)])
 
     def _code(self, rows: torch.Tensor) -> torch.Tensor:
@@ -62,12 +62,9 @@ class GamCode(nn.Module):
         return torch.cat([rows, scores], dim=1)
 
     def _cells(self, rows: torch.Tensor) -> torch.Tensor:
-        values = rows[:, self.first_inputs]
-        reached = torch.zeros_like(values, dtype=torch.int64)
-        for power in reversed(range(CELLS.bit_length())):  # binary search
-            reached = reached + 2**power * (values >= self.edges[reached + (2**power - 1)]).long()
+        reached = (rows[:, self.first_inputs, None] >= self.edges).float().sum(dim=2).long()
         moved = (torch.cat([rows > 0, rows < 0], dim=1).to(self.steps.dtype) @ self.steps).long()
-        cells = self.start + moved + self.is_number * reached.clamp(max=CELLS - 1)
+        cells = self.start + moved + self.is_number * reached
         return torch.minimum(cells.clamp(min=0), self.last)
 
 

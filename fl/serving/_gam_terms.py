@@ -18,6 +18,10 @@ from bflnode.fl.tensors.weights import Tensors
 TAIL = 0.01
 """The share of the rows that a figure leaves out at each end of a number, where the curve is mostly noise."""
 
+NOISE_SHARE = 0.004
+"""Noise gives empty cells about this share, which would stretch an axis far beyond the real values. Without it, the
+ranges on the Adult and California housing tables are near their 1st and 99th percentiles."""
+
 SHOWN_LEVELS = 20
 """The most frequent levels of a category that a figure has room for."""
 
@@ -199,7 +203,9 @@ def _grid(column: SchemaColumn, shares: Array, clip: float) -> _Grid:
     first, last = EDGES.searchsorted(inputs[:, 0], side="right")
     inner = _in_units(column, EDGES[first:last].astype(np.float64)).clip(*ends)
     reached = np.arange(first, last + 1)
-    below = np.cumsum(shares[reached]) / shares[reached].sum()
+    found = shares[reached] / shares[reached].sum()
+    excess = np.maximum(found - min(NOISE_SHARE, 2 * float(np.median(found))), 0)
+    below = np.cumsum(excess) / excess.sum()
     shown = np.arange(below.searchsorted(TAIL), below.searchsorted(1 - TAIL) + 1)
     return _Grid(reached, [float(ends[0]), *inner.tolist(), float(ends[1])], shown)
 

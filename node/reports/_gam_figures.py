@@ -83,7 +83,7 @@ class Figures:
         return [
             f"A curve is a column's contribution to {meaning}, relative to the average row. A pair adds to the curves "
             "of its two columns, and is drawn without missing values. Percentages are shares of the importance.",
-            "A number's axis spans the middle 98 % of the model's noisy counts, and can reach beyond real values.",
+            "A number's axis spans its usual values, as estimated from noisy counts. It can reach beyond real ones.",
         ]
 
     def panel(self, term: "Curve | Surface") -> str:

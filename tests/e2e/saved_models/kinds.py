@@ -116,6 +116,7 @@ KINDS = {
     "folder-own-loop": untransformed(str, LOOP),
     "table-linear": table({"model": "linear", **TABLE, **STEPS}, plain.linear),
     "table-trees": table({"model": "trees", **TABLE, "depth": 2, "rounds": 3}, plain.trees, sites=(*SITES, "east")),
+    "table-gam": table({"model": "gam", "schema": "schema.toml", "epsilon": 8}, plain.gam),
     "table-classifier": table({**CNN, "model": code.two_columns}, plain.module(code.two_columns)),
     "text-encoder": Kind(
         save_texts,

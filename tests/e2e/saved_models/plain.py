@@ -77,6 +77,20 @@ def trees(weights, inputs):
     return linear(weights, torch.tensor(scores))
 
 
+def gam(weights, inputs):
+    """Adds the terms that docs/reference/model-files.md describes. Each column is one input, and a number."""
+    rows = inputs.flatten(1)
+    squeezed = (2 * torch.arange(1, 63).double() / 63 - 1) / 1.4
+    cells = (rows[:, :, None] >= (2 * squeezed / (1 - squeezed.abs())).float()).sum(2)
+    scores = weights["curves"][64 * torch.arange(rows.shape[1]) + cells].sum(1)
+    for columns, starts, core in zip(
+        *(weights[f"pairs.{name}"] for name in ("columns", "start", "cores")), strict=True
+    ):
+        first, second = weights["pairs.bases"][starts + cells[:, columns]].unbind(1)
+        scores += torch.einsum("ra,rb,abs->rs", first, second, core)
+    return linear(weights, torch.cat([rows, scores], 1))
+
+
 def module(build):
     def logits(weights, inputs):
         model = build().eval()

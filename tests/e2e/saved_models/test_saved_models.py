@@ -27,6 +27,7 @@ folder-own-loss         right    -        right    right    right    refuses  st
 folder-own-loop         right    -        right    right    right    refuses  states  save
 table-linear            right    refuses  right    right    right    right    right   save predict eval result
 table-trees             right    refuses  right    right    right    right    right
+table-gam               right    refuses  right    right    right    right    right
 table-classifier        right    refuses  right    right    right    right    right   save predict
 text-encoder            right    -        -        right    right    right    right   save predict result
 floats-built-in         right    right    refuses  right    right    right    states  save eval pt2

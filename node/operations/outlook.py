@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from bflnode.consensus.chain.terms import MAX_EPSILON_MILLI
 from bflnode.fl.models.architectures import SPLINES
 from bflnode.fl.serving.outlook import Doubt, Proposal, boosting_leads, doubt_about
+from bflnode.fl.sums._gam.budget import size_error
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import Home
 from bflnode.node.task_profile import profile_of
@@ -45,7 +46,7 @@ def outlook_notes(home: Home, order: Draft, dataset: str = "", *, has_gam: bool 
     task = Proposal(kind == SPLINES, specification.clients_start, terms.epsilon_milli / MILLI, shares_noise)
     if doubt := doubt_about(task, schema, train, boosting_leads(schema, train)):
         chance = "is unlikely to" if doubt.cause == "boosting" else "may well not"
-        advice = _advice(doubt, may_use_gam=has_gam)
+        advice = _advice(doubt, may_use_gam=has_gam and not size_error(schema))
         yield f"Warning: this task {chance} beat training alone: {_reason(doubt, task, name)} {advice}"
 
 

@@ -2,16 +2,17 @@
 
 from bflnode.consensus.chain.edition import Rules
 from bflnode.fl.models._gam import GAM
+from bflnode.fl.sums._gam.budget import size_error
 
 from .builder import Spelling, toml_spelling
 from .task_file import TaskSettings
 
-DEFAULT_MODEL_NOTE = "The default model is linear. {gam} is usually more accurate, with the same privacy guarantee."
+DEFAULT_MODEL_NOTE = "{gam} is usually more accurate, with the same privacy guarantee."
 
 
 def default_model_note(settings: TaskSettings | None, rules: Rules, spell: Spelling = toml_spelling) -> str:
     """Empty if the user has chosen a model, or if `gam` could not run with this table, privacy and chain."""
     if settings is None or settings.columns is None or settings.is_given("architecture") or settings.initial:
         return ""
-    is_possible = settings.has_model and settings.epsilon and rules.has_gam
+    is_possible = settings.has_model and settings.epsilon and rules.has_gam and not size_error(settings.columns)
     return DEFAULT_MODEL_NOTE.format(gam=spell("architecture", GAM)) if is_possible else ""

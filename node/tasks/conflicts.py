@@ -310,6 +310,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "<architecture=trees>, which has no noise",
         ),
         Conflict((_GAM,), (_INITIAL,), "it builds its basis functions from this task's own first round", _LEAVE_OTHER),
+        Conflict((_GAM,), (_SELECT,), "only its last round's model is calibrated", _LEAVE_OTHER),
         Conflict(
             (_GAM,),
             (*given("solver"), *_GRADIENT_SETTINGS[1:]),

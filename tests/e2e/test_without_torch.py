@@ -6,6 +6,7 @@ import pytest
 
 from bflnode.consensus.codec.keys import account_text
 from tests.e2e.network import make_network
+from tests.e2e.test_gam import trial
 from tests.installation import install_wheel, validator_requirements
 from tests.waiting import eventually
 
@@ -49,6 +50,24 @@ def test_a_validator_without_torch_aggregates_and_attests(light, short_path):
     assert [[one["fault"] for one in votes if one["account"] == account] for votes in attestations] == [["none"]] * 2
     assert f"training {NO_TORCH}" in home.log_file.read_text(), "it has data, but does not register as a client"
     assert "Traceback" not in (home.run / "trainer.log").read_text()
+
+
+@pytest.mark.release
+def test_nodes_without_torch_train_score_and_export_gam(light, short_path, monkeypatch):
+    monkeypatch.chdir(short_path)
+    report = trial(
+        "--architecture",
+        "gam",
+        "--no-control",
+        program=lambda *words: light.run("bflnode", *words, cwd=short_path).stdout,
+    )
+
+    assert (report["chain"]["method"], len(report["rounds"])) == ("gam", 10)
+    assert all(site["scores"] for site in report["models"].values())
+    light.run("bflnode", "model", "export", "--home", "net/node0", "--which", "global", "-o", "gam", cwd=short_path)
+    assert (
+        "yes" in light.run("bflnode", "model", "predict", "patients.csv", "--home", "net/node0", cwd=short_path).stdout
+    )
 
 
 def test_work_that_needs_torch_is_refused_with_the_next_step(light, short_path):

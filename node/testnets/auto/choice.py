@@ -7,7 +7,9 @@ from typing import Any
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.images.folder import MODEL_SIDE
+from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.forest import TREES
+from bflnode.fl.sums._gam.budget import size_error
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.founding.sites import model_settings
@@ -70,7 +72,7 @@ class ModelChoice:
 
 
 def choose_model(facts: DataFacts, stated: Mapping[str, Any]) -> ModelChoice:
-    """Trees for a large table, an encoder for photographs or texts, and otherwise the default.
+    """Trees for a large table, `gam` for other tables, an encoder for photographs or texts, and otherwise the default.
 
     Args:
         facts: the properties of the data.
@@ -99,7 +101,7 @@ def settings_conflict(settings: Mapping[str, Any], sites: int, faulty: int = 0) 
         resolved = resolve_settings(parsed, TRIAL, rules_of(LATEST_EDITION), flag_spelling)
     except HomeError as error:
         return str(error)
-    if faulty and not resolved.trains_locally:
+    if faulty and not (resolved.trains_locally or resolved._fits_gam):
         remedy = "leave it out" if resolved.grows_trees else "leave it out, or give --solver gradient"
         return f"--faulty changes model updates, but the sites would send sums: {remedy}"
     return ""
@@ -115,6 +117,16 @@ def _text_column(facts: DataFacts, given: Mapping[str, Any]) -> str:
 
 
 def _for_table(facts: DataFacts, schema: Schema, given: Mapping[str, Any]) -> ModelChoice:
+    trees = _trees(facts, schema, given)
+    if trees.settings:
+        return trees
+    if error := size_error(schema):
+        return ModelChoice(f"{trees.reason}, and it passed over {GAM}: {error}")
+    gam = _if_allowed(GAM, trees.reason, {"architecture": GAM}, facts, {"schema": schema, **given})
+    return gam if gam.settings else ModelChoice(f"{trees.reason}, and {gam.reason}")
+
+
+def _trees(facts: DataFacts, schema: Schema, given: Mapping[str, Any]) -> ModelChoice:
     is_large = facts.rows >= MIN_TREE_ROWS
     if not is_large and "depth" not in given:
         return ModelChoice(

@@ -10,7 +10,9 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.encoders import BUILT_IN, EncoderError, load_encoder
 from bflnode.fl.encoders.checkpoint import require_packages
 from bflnode.fl.images.folder import MODEL_SIDE
+from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.architectures import MAX_SIDE
+from bflnode.fl.models.forest import TREES
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.schemas.schema_text import schema_beside, toml_value
 from bflnode.node.config.home import HomeError, expanded
@@ -60,7 +62,7 @@ def with_chosen_model(options: TestnetOptions, progress: Progress) -> TestnetOpt
         stated = {key: stated[key] for key in stated if key not in TABLE_KEYS}
     choice = choose_model(replace(facts, faulty=options.faulty), stated)
     if not is_auto:
-        if choice.settings:
+        if choice.settings and choice.settings.get("architecture") != GAM:  # the trial's own notes name gam
             _log.warning("%s", printable(_hint(choice, facts, stated)))
         return replace(options, auto_settings=choice.settings)
     if facts.text_columns and facts.schema is None and not (choice.settings or stated.get("encoder")):
@@ -114,6 +116,8 @@ def _facts(options: TestnetOptions, stated: Mapping[str, Any], progress: Progres
 
 def _model_text(choice: ModelChoice, stated: Mapping[str, Any]) -> str:
     """The model, the reason for it, and its price."""
+    if choice.settings.get("architecture") == GAM:
+        return f"gam, an additive model with pairwise interactions, because {choice.reason}."
     if "architecture" in choice.settings:
         return f"boosted trees, because {choice.reason}. {TREES_PRICE}"
     encoder = choice.settings.get("encoder")
@@ -137,7 +141,9 @@ def _announcement(choice: ModelChoice, facts: DataFacts, stated: Mapping[str, An
     is_table = facts.schema is not None and not settings.get("encoder")
     default = f"the default {'linear model' if is_table else 'model'}, because {choice.reason}."
     lines = [f"--architecture auto chose {_model_text(choice, stated) if choice.settings else default}"]
-    if "architecture" not in choice.settings:
+    if choice.settings.get("architecture") == TREES:
+        lines[0] += " The private alternative is --architecture gam."
+    else:
         epsilon = settings.get("epsilon", FOR_TABLES["epsilon"] if is_table else 0)
         privacy = f"differential privacy with epsilon {epsilon}" if epsilon else "no differential privacy"
         lines[0] += f" The task has {privacy}."

@@ -50,6 +50,7 @@ KINDS = {
     "optimiser": Kind(f'{IMAGES}server_optimiser = "adam"\ncompression = "int8"', "--data points"),
     "recipe": Kind(f'recipe = "softmax"\nrounds = 3\n{SELECT}', METRICS),
     "newton": Kind(f'{TABLE}rounds = 3\nepsilon = 2\nselect = "loss"', "--data shard --share-metrics"),
+    "gam": Kind(f'{TABLE}architecture = "gam"\nrounds = 7', "--data shard"),
     "class-means": Kind(f'{TEXTS}epsilon = 2\nsolver = "class-means"', "--data tickets"),
     "trees": Kind(
         f'{TABLE}architecture = "trees"\ndepth = 2\nrounds = 4',

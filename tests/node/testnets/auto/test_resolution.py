@@ -45,6 +45,7 @@ def test_a_large_table_gets_trees_with_the_given_rounds(caplog):
 
     assert re.fullmatch(rf"trees/.*/8x{choice.MAX_TREE_DEPTH}", task.specification.architecture)
     assert "5,000 rows with an outcome. Trees have no differential privacy" in caplog.text
+    assert "The private alternative is --architecture gam." in caplog.text
     assert f"Your settings replace its `rounds = {choice.TREE_ROUNDS}`" in caplog.text
 
 
@@ -111,7 +112,7 @@ def test_text_is_chosen_where_no_other_column_is_usable(monkeypatch, caplog):
     write_table("notes.csv", 60, ("id", "title", "the report", "heat"))
     options = Options(data="notes.csv", target="has failed", agreed={"architecture": "auto"})
 
-    assert resolution.with_chosen_model(options, lambda *_: None).agreed == {}
+    assert resolution.with_chosen_model(options, lambda *_: None).agreed == {"architecture": "gam"}
     assert "is not used: --text 'the report' learns from that column alone" in caplog.text
     chosen = resolution.with_chosen_model(replace(options, drafting={"exclude": ["heat"]}), lambda *_: None)
     assert (chosen.agreed, chosen.drafting) == ({"encoder": "minilm", "text": "the report"}, {})
@@ -139,6 +140,6 @@ def test_rows_without_an_outcome_and_nearly_empty_texts_do_not_count(caplog):
     Path("parts.csv").write_text("\n".join(["heat,failed,", *rows]))
     options = Options(data="parts.csv", target="failed", agreed={"architecture": "auto"})
 
-    assert resolution.with_chosen_model(options, lambda *_: None).agreed == {}
-    assert "the data has 4,000 with an outcome" in caplog.text
+    assert resolution.with_chosen_model(options, lambda *_: None).agreed == {"architecture": "gam"}
+    assert "the data has 4,000 with an outcome. The task has differential privacy with epsilon 2" in caplog.text
     assert "--text" not in caplog.text

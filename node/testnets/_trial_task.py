@@ -10,22 +10,20 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.roles import dictionary_of
 from bflnode.node.config.home import HomeError, expanded
-from bflnode.node.config.toml_file import parse_table, read_bytes
+from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
 from bflnode.node.data._examples import split_source
 from bflnode.node.founding.network_file import NetworkFile, TrialFile
 from bflnode.node.founding.sites import NETWORK_FILE
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.publish import with_absolute_paths
-from bflnode.node.tasks.schema_file import with_inline_schema
-from bflnode.node.tasks.task_file import TaskSettings, flatten, merge_settings, nest, require_valid_values
-from bflnode.node.tasks.venues import FOUNDING
+from bflnode.node.tasks.schema_file import with_schema_content
+from bflnode.node.tasks.task_file import TaskSettings, flatten, merge_settings, nest
 
 from .folder import TestnetOptions, load_testnet
 from .sites import INITIAL_FILE
@@ -53,23 +51,20 @@ class Trial:
 
     Attributes:
         file: its network.toml.
-        table: the task settings in that file, with an inline schema.
+        network: that file's settings, with the trial's defaults.
+        table: the task settings that it states, with an inline schema.
         options: those of its command; None for a network file outside a trial's folder.
     """
 
     file: Path
+    network: TrialFile
     table: Mapping[str, Any]
     options: TestnetOptions | None
 
     @property
-    def schema(self) -> Schema | None:
-        """None unless the task is on tables."""
-        return Schema.from_document(self.table["schema"]) if "schema" in self.table else None
-
-    @property
     def dictionary(self) -> Schema | None:
-        """The data dictionary that reads the sites' raw tables, and from which `schema` can be derived."""
-        if (schema := self.schema) is None or not schema.classes:
+        """The data dictionary that reads the sites' raw tables, and gives the task's schema; None without one."""
+        if (schema := self.network.columns) is None or not schema.classes:
             return schema and dictionary_of(schema)
         plain = dictionary_of(schema)
         columns = (_outcome_column(schema) if one.name == schema.target else one for one in plain.columns)
@@ -82,8 +77,8 @@ class Trial:
 
     def with_defaults(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         """The result of `settings` with the wait, and with the rounds that the trial had by default."""
-        is_plain_network = not any(self.table.get(key) for key in ("schema", "encoder", "recipe"))
-        rounds = {"rounds": FOUNDING.defaults["rounds"]} if is_plain_network else {}
+        has_founding_rounds = self.network.is_given("rounds") or "rounds" not in self.network.model_fields_set
+        rounds = {"rounds": self.network.rounds} if has_founding_rounds else {}  # other defaults follow from the model
         return merge_settings({**rounds, "times": {"registration": REGISTRATION_S}}, settings)
 
     def settings(self, assigned: Mapping[str, Any]) -> dict[str, Any]:
@@ -93,7 +88,7 @@ class Trial:
             OrderError: the task needs a file that `assigned` does not name, or the recipe has changed.
         """
         flat = {key: value for key, value in flatten(self.table).items() if key not in _ATTENDANCE_KEYS}
-        if flat.get("recipe"):
+        if self.network.needs_code_approval:
             flat = self._with_recipe(flat, assigned)
         if flat.get("evaluate") and flat.get("initial") == flat["evaluate"]:
             del flat["initial"]
@@ -106,9 +101,10 @@ class Trial:
         if flat.get("initial") == INITIAL_FILE:
             flat = {key: value for key, value in flat.items() if key != "initial"}
             flat |= {"initial": stated["initial"]} if stated.get("initial") else {}
-        if "recipe" in assigned:
+        named, folder = assigned.get("recipe"), str(stated.get("recipe", ""))
+        if named is not None:
             return flat
-        if not (folder := stated.get("recipe")):
+        if not folder:
             raise OrderError(f"{self.file} has only the hash of its recipe: add --set recipe=FOLDER")
         try:
             is_same = recipe_digest(Path(folder)) == flat["recipe"]
@@ -160,20 +156,16 @@ def read_trial(place: Path) -> Trial | None:
         )
     if not file.is_file() or file.suffix != ".toml":
         return None
-    table = parse_table(read_bytes(file, "task"), file, "task")
-    if "founders" not in table and not place.is_dir():
+    content = read_bytes(file, "task")
+    if not place.is_dir() and "founders" not in parse_table(content, file, "task"):
         return None
-    table = {key: value for key, value in with_inline_schema(table, file.parent).items() if key not in _NETWORK_KEYS}
+    content = with_schema_content(content, file, "network")
+    network, stated = parse_toml(TrialFile, content, file, "network"), parse_table(content, file, "network")
+    table = {key: value for key, value in stated.items() if key not in _NETWORK_KEYS}
     if isinstance(table.get("times"), list):
-        table.setdefault("report_times", table.pop("times"))
-    require_valid_values(TrialFile, table, file)
+        table["report_times"] = table.pop("times")
     is_in_trial = file.name == NETWORK_FILE and file.with_name("testnet.json").is_file()
-    trial = Trial(file, table, load_testnet(file.parent).options if is_in_trial else None)
-    try:
-        trial.dictionary  # noqa: B018 - checks the schema once, for all later uses
-    except DatasetError as error:
-        raise HomeError(f"{file}: {error}") from error
-    return trial
+    return Trial(file, network, table, load_testnet(file.parent).options if is_in_trial else None)
 
 
 def _outcome_column(schema: Schema) -> SchemaColumn:

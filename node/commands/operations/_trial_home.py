@@ -66,8 +66,8 @@ def show_network_commands(folder: Path) -> None:
     with suppress(HomeError):  # the report does not need network.toml, and `found` says what is wrong with it
         trial = read_trial(folder)
         assert trial is not None, "a folder is a trial or an error"
-        data = [] if trial.table.get("text") else ["--data", "DATA"]
-        validation = ["--set", "validation=PATH"] * (trial.table.get("pay") == "shapley")
+        data = [] if trial.network.text else ["--data", "DATA"]
+        validation = ["--set", "validation=PATH"] * (trial.network.pay == "shapley")
         commands = (
             ["found", "--name", "NAME", "--address", "HOST", "--schema", str(folder), *data, "--start"],
             ["task", "publish", str(folder), *validation, "--approve"],
@@ -91,7 +91,7 @@ def _reading_options(trial: Trial, kind: str, path: Path | None) -> dict[str, An
 def _mismatch_text(trial: Trial) -> str:
     if trial.dictionary is not None:
         return "the trial learnt from a table, but --data is none: give your table"
-    if trial.table.get("text"):
+    if trial.network.text:
         return (
             "the trial learnt from texts, which are imported for a published task: leave out --data, and after `task "
             "publish` run `bflnode data add NAME FILE --task TASK` at each site"

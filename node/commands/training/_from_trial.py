@@ -36,7 +36,7 @@ def task_source(
     content = trial.settings(assigned)
     if "participants" not in assigned:
         _require_other_members(home)
-    if trial.options is not None and content.get("recipe"):
+    if trial.options is not None and trial.network.needs_code_approval:
         options["python"] = options["python"] or trial.options.python
         options["node_config"] = {**trial.options.node_config, **(options["node_config"] or {})}
     return trial, content, trial.file

@@ -13,9 +13,6 @@ from bflnode.fl.sums.linalg import Array, dot, ordered_sum
 from .budget import MAX_COLUMNS
 from .design import WAVES, max_functions
 
-EVEN_RANKS = 0.1
-"""The weight of the grid's own order in a cell's rank, which lets a curve vary in the sparse tails too."""
-
 MIN_SPREAD = 0.3
 """In the schema's scales. A nearly constant column's straight line is not stretched to a variance of 1."""
 
@@ -23,7 +20,7 @@ LINE_PRIOR, WAVE_PRIOR = 0.8, 0.6
 """Relative prior variances of the straight line and, divided by k², of wave k. Smooth curves are more likely."""
 
 LEVEL_PRIOR = 1.5
-"""The same for the indicator of a level or of a missing value. It is doubled if one indicator is the whole column."""
+"""The same for the indicator of a level or of a missing value."""
 
 MIN_WAVE_VARIANCE, MIN_LEVEL_VARIANCE = 0.05, 0.0025
 """A function is dropped if no more of its variance remains after the earlier functions are projected out."""
@@ -54,8 +51,13 @@ def basis(column: Column, shares: Array) -> Basis:
 def _cached_basis(column: Column, data: bytes) -> Basis:
     shares = np.frombuffer(data)
     if column.levels:
-        return _orthonormalised(*_level_candidates(column, shares), shares, MIN_LEVEL_VARIANCE)
-    return _orthonormalised(*_number_candidates(column, shares), shares, MIN_WAVE_VARIANCE)
+        found = _orthonormalised(*_level_candidates(column, shares), shares, MIN_LEVEL_VARIANCE)
+    else:
+        found = _orthonormalised(*_number_candidates(column, shares), shares, MIN_WAVE_VARIANCE)
+    if not column.has_indicator:
+        # The schema expects no missing value. One that occurs counts as the average row, not as the rarest level.
+        found.functions[-1] = 0.0
+    return found
 
 
 def _level_candidates(column: Column, shares: Array) -> tuple[Array, list[float]]:
@@ -64,7 +66,7 @@ def _level_candidates(column: Column, shares: Array) -> tuple[Array, list[float]
     frequent = sorted(range(column.size), key=lambda cell: (-shares[cell], cell))[:count]
     indicators = np.zeros((column.size, count))
     indicators[frequent, range(count)] = 1.0
-    return indicators, [LEVEL_PRIOR if column.levels > 2 else 2 * LEVEL_PRIOR] * count
+    return indicators, [LEVEL_PRIOR] * count
 
 
 def _number_candidates(column: Column, shares: Array) -> tuple[Array, list[float]]:
@@ -86,8 +88,7 @@ def _number_candidates(column: Column, shares: Array) -> tuple[Array, list[float
 def _waves(known: Array) -> list[Array]:
     """Nearly sqrt(2) cos(k pi rank) for k from 0 to `WAVES`: Chebyshev polynomials of a cubic in place of a cosine."""
     ranks = np.array(list(accumulate(known.tolist()))) - known / 2
-    even = (np.arange(CELLS) + 0.5) / CELLS
-    position = 1 - 2 * ((1 - EVEN_RANKS) * ranks + EVEN_RANKS * even)
+    position = 1 - 2 * ranks
     cosine = position * (1.5 - 0.5 * position * position)
     waves = [np.full(CELLS, sqrt(2)), sqrt(2) * cosine]
     while len(waves) <= WAVES:

@@ -17,7 +17,7 @@ from .state import State
 MIN_REPEATS = 3.0
 """Standard errors by which the count of persons with several rows must exceed 0 before it is believed."""
 
-ROWS_FACTOR, ROWS_RANGE = 0.13, (2.0, 16.0)
+ROWS_FACTOR, ROWS_RANGE = 0.13, (3.0, 16.0)
 """A person counts for sqrt(this * information / noise) rows, within the range. More rows trade bias for noise."""
 
 SINGLE_VARIANCE, REPEATED_VARIANCE = 0.02, 0.1

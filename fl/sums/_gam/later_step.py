@@ -17,12 +17,14 @@ from .design import SCALARS, Design
 from .pairs import PAIRING_STEP, with_pairs
 from .scaling import Scaling
 from .state import MAX_HISTORY, POSITIVE_RANGE, Gradient, Scales, State
+from .terms import mean_squares
 
-DRIFT = 0.3
-"""The expected relative change of a scale between rounds, and also the least fraction of it that remains."""
+MIN_REMAINDER = 0.3
+"""A scale falls to no less than this fraction in one round. A curvature near 0 would inflate the slopes."""
 
 NUMERIC_SAMPLING, CLASS_SAMPLING = 1.5, 0.7
-"""A slope's sampling variance times the curvature; for a numeric target, in squared mean absolute residuals."""
+"""A slope's sampling variance times the curvature; for a numeric target, in squared mean absolute residuals.
+Without it the penalty would vanish with the noise, and small tables would overfit at a large epsilon."""
 
 RIDGE = 1.5
 """The penalty is this much stronger than an uncorrelated feature's posterior mean needs."""
@@ -32,9 +34,6 @@ MIXING_RIDGE = 1e-3
 
 PRIOR_WEIGHT = 4.0
 """In well-determined coefficients: the pull of a term's first variance on its estimate."""
-
-PRIOR_ITERATIONS = 2
-"""Empirical Bayes updates per round."""
 
 DAMPING, MAX_STEP = 0.7, 1.5
 """The factor on a step, and its largest L2 norm per score. Correlated columns would otherwise overshoot together."""
@@ -54,17 +53,14 @@ class Step:
 
 
 def gradient_values(design: Design, state: State, values: Array) -> Array:
-    """(features, scores), the scaled gradient in a vector. Those of several classes add up to 0, apart from noise."""
+    """(features, scores), the scaled gradient in a vector."""
     start = 2 * design.scores + SCALARS
-    gradient = values[start : start + state.point.size].reshape(state.point.shape)
-    return gradient - _score_mean(gradient)[:, None] if design.scores > 1 else gradient
+    return values[start : start + state.point.size].reshape(state.point.shape)
 
 
-def later_step(
-    design: Design, state: State, factors: Scaling, values: Array, noise: float, *, sites: int, task_noise: float
-) -> Step:
+def later_step(design: Design, state: State, factors: Scaling, values: Array, noise: float, task_noise: float) -> Step:
     """The step for the sum of the sites' `later_sums`; the arguments are as for `first_state`."""
-    scales = replace(_tracked_scales(design, state, factors, values, noise, sites), noise=task_noise)
+    scales = replace(_tracked_scales(design, state, factors, values, noise), noise=task_noise)
     units = 1 / (factors.gradient * scales.curvature)
     error = np.clip((noise * units) * (noise * units), *POSITIVE_RANGE)
     newest = Gradient(state.point, units[:, None] * gradient_values(design, state, values), error)
@@ -75,7 +71,7 @@ def later_step(
     pooled_error = 1 / ordered_sum(np.array([1 / gradient.error for gradient in history]))
     weights = _mixing_weights(history, _ridges(state, state.variances, pooled_error + sampling))
     mixed = _mixed(history, weights)
-    variances = _updated_variances(design, state, mixed, sampling)
+    variances = _updated_variances(state, mixed, sampling)
     ridges = _ridges(state, variances, mixed.error + sampling)
     rates = DAMPING / (1 + DAMPING * ridges)
     step = rates * (mixed.slope - ridges * mixed.point)
@@ -96,22 +92,16 @@ def later_step(
     return Step(with_pairs(after) if after.steps == PAIRING_STEP else after, gains)
 
 
-def _tracked_scales(design: Design, state: State, factors: Scaling, values: Array, noise: float, sites: int) -> Scales:
-    """The scales after a round. A site that came or left is first taken to have the average size."""
-    old, growth = state.scales, sites / state.scales.sites
-    curvature_sum, person_sum, size_sum = values[2 * design.scores :][:SCALARS].tolist()
-    curvature = _tracked(growth * old.curvature, curvature_sum, noise, factors.curvature)
-    persons, deviation = growth * old.persons, old.deviation
-    if design.classes == 1:
-        persons = _tracked(persons, person_sum, noise, factors.persons)
-        deviation = _tracked(deviation, size_sum, noise, factors.sizes * persons)
-    return replace(old, sites=sites, persons=persons, curvature=curvature, deviation=deviation)
-
-
-def _tracked(old: float, value: float, noise: float, factor: float) -> float:
-    """Move a positive scale towards its measurement `value / factor`, as far as the noise allows."""
-    ratio = noise / (factor * DRIFT * old)
-    return max(old + (value / factor - old) / (1 + ratio * ratio), DRIFT * old)
+def _tracked_scales(design: Design, state: State, factors: Scaling, values: Array, noise: float) -> Scales:
+    """The scales that a round measured. They follow the sites that come and leave."""
+    old = state.scales
+    curvature_sum, person_sum, size_sum = np.maximum(values[2 * design.scores :][:SCALARS], noise).tolist()
+    curvature = max(curvature_sum / factors.curvature, MIN_REMAINDER * old.curvature)
+    if design.classes > 1:
+        return replace(old, curvature=curvature)
+    persons = max(person_sum / factors.persons, MIN_REMAINDER * old.persons)
+    deviation = max(size_sum / factors.sizes / persons, MIN_REMAINDER * old.deviation)
+    return replace(old, persons=persons, curvature=curvature, deviation=deviation)
 
 
 def _extended(state: State, earlier: Gradient, newest: Gradient) -> Gradient:
@@ -165,20 +155,13 @@ def _shortened(history: Sequence[Gradient]) -> tuple[Gradient, ...]:
     return (_mixed(history[:2], precisions / ordered_sum(precisions)), *history[2:])
 
 
-def _updated_variances(design: Design, state: State, mixed: Gradient, sampling: float) -> Array:
-    """Empirical Bayes: each term's squared posterior means per degree of freedom (MacKay 1992)."""
-    terms, variances = state.terms, state.variances
-    unpenalised = mixed.point + mixed.slope
-    squares = _score_mean(unpenalised * unpenalised) / terms.feature_variances(np.ones(len(variances)))
-    # The scores of several classes are correlated, so they count as fewer observations than their number.
-    observations = sqrt(design.scores)
-    for _ in range(PRIOR_ITERATIONS):
-        priors = terms.feature_variances(variances)
-        signal = priors / (priors + mixed.error + sampling)
-        explained, freedom = observations * terms.term_sums(np.stack([signal * signal * squares, signal], axis=1)).T
-        variances = (PRIOR_WEIGHT * state.first_variances + explained) / (PRIOR_WEIGHT + freedom)
+def _updated_variances(state: State, mixed: Gradient, sampling: float) -> Array:
+    """One step of empirical Bayes: each term's squared posterior means per degree of freedom (MacKay 1992)."""
+    terms = state.terms
+    relative_priors = terms.feature_variances(np.ones(len(state.variances)))
+    priors = terms.feature_variances(state.variances)
+    signal = priors / (priors + mixed.error + sampling)
+    means = signal[:, None] * (mixed.point + mixed.slope)
+    explained = terms.term_sums(mean_squares(means) / relative_priors)
+    variances: Array = (PRIOR_WEIGHT * state.first_variances + explained) / (PRIOR_WEIGHT + terms.term_sums(signal))
     return variances
-
-
-def _score_mean(values: Array) -> Array:
-    return ordered_sum(values.T) / values.shape[1]

@@ -8,6 +8,7 @@ from bflnode.fl.models._gam import PAIRS
 from bflnode.fl.sums.linalg import Array, ordered_sum
 
 from .state import POSITIVE_RANGE, Gradient, State
+from .terms import mean_squares
 
 PAIRING_STEP = 3
 """The successful gradient rounds before the choice. By then the curves show which columns matter."""
@@ -24,17 +25,13 @@ def with_pairs(state: State) -> State:
     terms = state.terms
     if len(terms.columns) < 2 or terms.pairs:
         return state
-    squares = ordered_sum((state.point * state.point).T) / state.point.shape[1]
-    effects = terms.term_sums(squares)
+    effects = terms.term_sums(mean_squares(state.point))
     total = float(ordered_sum(effects)) + POSITIVE_RANGE[0]
-    # A nearly constant column has small priors, and too few rows in which it could interact.
-    spreads = np.array([min(1.0, 2 * float(ordered_sum(basis.priors))) for basis in terms.bases])
-    merits = (np.sqrt(effects / total + EVEN_EFFECT / len(effects)) * spreads).tolist()
+    merits = np.sqrt(effects / total + EVEN_EFFECT / len(effects)).tolist()
     ranking = sorted(
         (-merits[first] * merits[second], first, second) for first in range(len(merits)) for second in range(first)
     )[:PAIRS]
-    strengths = np.array([-negated for negated, _, _ in ranking])
-    variances = PAIR_VARIANCE * total * strengths / ordered_sum(strengths)
+    variances = np.full(len(ranking), PAIR_VARIANCE * total / len(ranking))
 
     paired = replace(terms, pairs=tuple((first, second) for _, first, second in ranking))
     history = (

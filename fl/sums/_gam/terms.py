@@ -87,3 +87,8 @@ class Terms:
             for pair in self.model(squares).pairs
         ]
         return Gam(self.columns, curves, pairs)
+
+
+def mean_squares(coefficients: Array) -> Array:
+    """(features,), the mean over the scores of the squares of (features, scores)."""
+    return ordered_sum((coefficients * coefficients).T) / coefficients.shape[1]

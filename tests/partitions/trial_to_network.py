@@ -1,7 +1,7 @@
 """The commands of the founding page, typed by five or six parties, each with its own folder and network namespace.
 
 Only invitations and join codes pass between the parties. `test_trial_to_network` runs this module in a namespace, with
-the folder, "once" or "retrain", and further options for the trial.
+the folder, "once", "retrain" or "reject", and further options for the trial.
 """
 
 import csv
@@ -85,6 +85,14 @@ class Site(Party):
         assert process.wait() == 0, f"{self.name}: {line}: {text}"
         return text
 
+    def first_line(self, line):
+        """The first notice of a command that waits."""
+        with subprocess.Popen(self._command(line), stderr=subprocess.PIPE, text=True, **self._place) as process:
+            try:
+                return process.stderr.readline()
+            finally:
+                process.kill()
+
 
 class Consortium:
     """Types the page's commands, and counts them. The test's own questions to the nodes do not count."""
@@ -105,8 +113,8 @@ class Consortium:
         self.counts[party.name] += 1
         self.outputs[party.name, " ".join(line.split()[:2])] = shown
 
-    def follow(self, section):
-        for title, lines in steps(section):
+    def follow(self, numbered):
+        for title, lines in numbered:
             parties = [self.founder] * title.startswith("North") + self.sites * ("each site" in title.lower())
             for line in lines:
                 is_approval = line.startswith("task approve")
@@ -114,7 +122,10 @@ class Consortium:
                     list(pool.map(self.type, parties[:-1] if is_approval else parties, [line] * len(parties)))
                 if is_approval:
                     self.check_wait(parties[-1])
-                    self.type(parties[-1], line)
+                    self.decide_last(parties[-1], line)
+
+    def decide_last(self, party, line):
+        self.type(party, line)
 
     def check_wait(self, late):
         """More than two thirds have approved, and the task still waits for the last site."""
@@ -124,19 +135,38 @@ class Consortium:
         assert "status registration" in shown, shown
         assert f"not registered yet {late.name} " in shown, shown
         assert "after 7.0 days" in shown, shown
+        assert f"`bflnode task cancel {number}`" in shown, shown
+        assert f"waiting for sites to register ({late.name})" in self.founder.first_line("model export --wait -o early")
 
     def check_models(self, number):
         task = self.founder.ask(f"task show {number}")
         assert (task["status"], task["clients"]) == ("done", 1 + len(self.sites)), task
-        assert task["attendance"]["absent"] == []
-        names = ", ".join(sorted(site.name for site in self.sites))
-        assert f"waiting for {names}: each runs" in self.outputs["north", "task publish"]
+        awaited = re.search(r"waiting for ([\w, ]+): each runs", self.outputs["north", "task publish"])[1]
+        assert set(awaited.split(", ")) >= {site.name for site in self.sites}
         for party in (self.founder, *self.sites):
             assert f"({task['id'][:12]})" in self.outputs[party.name, "model export"]
             truth = write_table(party.folder / "new.csv", party.name, 100, "new")
             predicted = load_model(party.folder / "patients.safetensors").predict_labels(party.folder / "new.csv")
             right = sum(one == other for one, other in zip(predicted, truth, strict=True))
             assert right >= 70, (party.name, right)  # the best possible model has about 87, and guessing 50
+
+
+class Rejected(Consortium):
+    """The last site rejects the task, and the founder follows the advice to start without it."""
+
+    def decide_last(self, party, line):
+        shown = " ".join(party.converse(line.replace("approve", "reject")).split())
+        assert "A rejection does not end the task's wait" in shown, shown
+        self.check_wait(party)
+        self.sites.remove(party)
+        cancel, option = re.search(
+            r"`bflnode (task cancel \d)`, and publishes it again with (\S+ \S+)\.", shown
+        ).groups()
+        self.type(self.founder, cancel)
+        self.type(self.founder, f"task publish patients-trial --approve {option}")
+        for site in self.sites:
+            site.wait("task list", lambda tasks: tasks[-1]["number"] == 1)
+            self.type(site, line)
 
 
 def retrain(consortium, newcomer):
@@ -154,7 +184,7 @@ def retrain(consortium, newcomer):
         write_table(party.folder / "patients.csv", party.name, SITES[party.name][0] + 100)
     consortium.counts.clear()
 
-    consortium.follow("Retraining")
+    consortium.follow(steps("Retraining"))
 
     assert set(consortium.counts.values()) == {3}
     consortium.check_models(1)
@@ -174,10 +204,13 @@ def main(root, mode, *options):
         if mode != "retrain":  # the folder is the same before the trial's own training
             trial = trial.replace("run", "init -o patients-trial")
         parties[0].type(" ".join([trial, *options]))
-        consortium = Consortium(parties[:5])
+        consortium = (Rejected if mode == "reject" else Consortium)(parties[:5])
 
-        consortium.follow("From a trial to five sites")
+        consortium.follow(steps("From a trial to five sites"))
 
+        if mode == "reject":
+            consortium.check_models(1)
+            return
         assert consortium.counts == {"north": 5, "south": 3, "east": 3, "west": 3, "coast": 3}
         assert 'Count them as "other"?' in consortium.outputs["west", "start --join"]
         consortium.check_models(0)

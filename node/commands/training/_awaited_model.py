@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from bflnode.node.commands.console.options import NOT_READY, CommandError, reading
+from bflnode.node.commands.console.options import CommandError, reading
 from bflnode.node.commands.console.output import notify
 from bflnode.node.wait_notices import FIRST_LINE_S
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def wait_for_model(home: "Home", reference: str, which: str) -> str:
-    """Wait until a task has ended and the site has its models; returns the task's id.
+    """Wait until a task has ended and the site has its models; returns the reference with which to export them.
 
     Without a reference, this is the newest training task that the owner has published or approved.
     """
@@ -31,23 +31,20 @@ def wait_for_model(home: "Home", reference: str, which: str) -> str:
             for kind in (PERSONALISATION,) if which == GLOBAL else (PERSONALISATION, BASELINE, FINAL_SCORES):
                 wait_at_home(home, task, kind, notify, FIRST_LINE_S)
     with reading(home) as reader:
-        found = reader.task(reference=task)
-    if found["status"] == "cancelled":
-        raise CommandError(
-            f"task {found['number']} was cancelled: `bflnode task pending` lists any task that replaces it. For the "
-            "last model that there is, leave out --wait"
-        )
-    return task
+        if (found := reader.task(reference=task))["status"] == "cancelled":
+            raise CommandError(
+                f"task {found['number']} was cancelled: `bflnode task pending` lists any task that replaces it. For "
+                "the last model that there is, leave out --wait"
+            )
+        # Only a request without a task is told of a newer model.
+        return "" if not reference and reader.model()["task"] == task else task
 
 
 def _newest_own_task(reader: "Reader", home: "Home") -> str:
+    """Without such a task, the served one, such as a founding task."""
     from bflnode.node.state.privacy_ledger import approved_tasks
 
     own, approved = reader.account()["account"], approved_tasks(home)
     tasks = [line for line in reader.tasks() if line["has_model"]]
-    if trusted := [line["id"] for line in tasks if line["requester"] == own or line["id"] in approved]:
-        return trusted[-1]
-    raise CommandError(
-        "you have published or approved no training task: see `bflnode task pending`, or name one with --task",
-        NOT_READY,
-    )
+    trusted = [line["id"] for line in tasks if line["requester"] == own or line["id"] in approved]
+    return trusted[-1] if trusted else reader.model()["task"]

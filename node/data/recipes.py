@@ -44,6 +44,7 @@ from bflnode.node.keys.private_files import make_private_folder
 from bflnode.storage.durable import sync_folder, sync_tree, write_durably
 from bflnode.storage.errors import disk_errors
 
+from ._recipe_errors import UnapprovedRecipeError
 from .datasets import SUFFIX, recipe_input, summary
 from .recipe_sandbox import ModelBuildError, home_sandbox
 
@@ -183,7 +184,7 @@ class RecipeStore:
                         if name:
                             counts[name] = samples or self._count(installation, name)
                 approval = Approval(
-                    name=recipe_name(folder),
+                    name=earlier.name if folder.resolve().is_relative_to(self._root.resolve()) else recipe_name(folder),
                     digest=digest,
                     python=python,
                     datasets={**earlier.datasets, **counts},
@@ -274,7 +275,8 @@ class RecipeStore:
             raise _not_approved(architecture_id, option, f" for {use}")
         if requester is not None and approval.requesters and account_text(requester) not in approval.requesters:
             accounts = ",".join((*approval.requesters, account_text(requester)))
-            raise _not_approved(architecture_id, f"{option} --requesters {accounts}", " for the requester")
+            refusal = _not_approved(architecture_id, f"{option} --requesters {accounts}", " for the requester")
+            raise DatasetError(str(refusal))  # the owner's restriction, which no approval of a task lifts
         place, run = self.place(architecture_id), task_id.hex()[:32] + (f"-{dataset}" if dataset else ".validation")
         try:
             resolve_settings(place / "code", settings)
@@ -369,6 +371,15 @@ class RecipeStore:
             raise DatasetError(f"there is no dataset {name!r}: register it with `bflnode data add`, and give its name")
         return path
 
+    def _restore(self, architecture_id: str, approval: Approval | None) -> None:
+        """Undo `add`, given the approval that the same files had before."""
+        path = self.place(architecture_id) / _APPROVAL
+        if approval is not None:
+            with disk_errors(path, "restoring a recipe's approval"):
+                write_durably(path, approval.model_dump_json(indent=2).encode(), mode=0o600)
+        elif path.exists():
+            self.remove(architecture_id)
+
     def _earlier(self, name: str, digest: str) -> Approval:
         """The approval of these files, or else one without uses that has the restrictions for new code.
 
@@ -448,7 +459,7 @@ def _with_sandbox(approval: Approval, sandbox: bool | None, readable: Sequence[P
 
 def _not_approved(architecture_id: str, option: str, use: str) -> DatasetError:
     digits = architecture_id.removeprefix(RECIPE_PREFIX)
-    return DatasetError(
+    return UnapprovedRecipeError(
         f"recipe {digits[:12]} is not approved{use}: review its folder, then run "
         f"`bflnode recipe add FOLDER {option} --hash {digits[:32]}`"
     )

@@ -19,7 +19,6 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.formatting import listed, printable, short
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.disclosure.risks import METRICS_CONSENTS
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner._binding import (
     DatasetChoice,
@@ -38,6 +37,7 @@ from bflnode.node.state.unconfirmed import IsAttempt, unconfirmed_payments
 from bflnode.node.tasks.publish import Draft
 from bflnode.storage.blob_store import BlobStore
 
+from ._approval import needed_embedding
 from .datasets import open_gate
 from .errors import OperationError
 from .quote import Plan
@@ -54,14 +54,15 @@ class DataRequest:
     Attributes:
         dataset: the dataset that the owner names.
         is_approving: whether an approval follows the publication.
-        accepted: the names of the risks that this approval accepts; None if it follows `recipe add`, and accepts all.
+        asks_owner: whether a person gives that approval's consents. A program's approval accepts every risk, follows
+            `recipe add`, and never lifts a table's default privacy.
         is_optional: a refusal of `dataset` is only a warning, because it was named for its dictionary.
         ask: lets the owner choose among several datasets; None in a script.
     """
 
     dataset: str = ""
     is_approving: bool = False
-    accepted: frozenset[str] | None = frozenset()
+    asks_owner: bool = False
     is_optional: bool = False
     ask: Callable[[Sequence[str]], str] | None = None
 
@@ -144,17 +145,13 @@ def review_dataset(
     status = reader.status()
     if "approval" not in status:  # a node of version 0.2, which has no approvals
         return OwnDataset()
-    gate, context = open_gate(home, reader, is_writing=False)
+    gate, context, task, attempts = draft_context(reader, home, order, is_attempt)
     if not context.is_client:
         return OwnDataset()
-    sent = unconfirmed_payments(home, status["chain_id"])
-    attempts = tuple(one.id.hex() for one in sent if (is_attempt or partial(publishes_draft, order))(one))
-    task = next(filter(None, map(context.task, attempts)), None)
-    if task is None:
-        task = _draft_view(reader, home, order)
-        context = replace(context, tasks=(*context.tasks, task))
-    elif bound_dataset(home, task.key) or not task.is_open:
+    if task.id != DRAFT_ID and (bound_dataset(home, task.key) or not task.is_open):
         return OwnDataset(warning=other_binding_text(home, task.key, request.dataset))
+    if request.asks_owner and needed_embedding(gate, context, task, request.dataset):
+        return OwnDataset()  # the approval makes the dataset
     own = replace(_reviewed(gate, context, task, request), attempts=attempts)
     own = replace(own, classes_warning=_classes_warning(gate.store, task, order, own.dataset))
     if context.is_automatic and own.facts and status["version"] != version("bflnode"):
@@ -163,6 +160,23 @@ def review_dataset(
             stale = f"the running node has version {status['version']}, and may not use dataset {own.dataset}"
             return replace(own, obstacle=f"{stale}: restart it")
     return own
+
+
+def draft_context(
+    reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt | None = None
+) -> tuple[Gate, Context, TaskView, tuple[str, ...]]:
+    """The gate, a context with the draft's task, that task, and the ids of this request's unconfirmed transactions.
+
+    The task is the one that such a transaction has published, or else has `DRAFT_ID`.
+    """
+    gate, context = open_gate(home, reader, is_writing=False)
+    sent = unconfirmed_payments(home, reader.status()["chain_id"])
+    attempts = tuple(one.id.hex() for one in sent if (is_attempt or partial(publishes_draft, order))(one))
+    task = next(filter(None, map(context.task, attempts)), None)
+    if task is None:
+        task = _draft_view(reader, home, order)
+        context = replace(context, tasks=(*context.tasks, task))
+    return gate, context, task, attempts
 
 
 def other_binding_text(home: Home, task: str, dataset: str) -> str:
@@ -176,18 +190,19 @@ def _reviewed(gate: Gate, context: Context, task: TaskView, request: DataRequest
     choice = choose_dataset(gate, context, task, request.dataset)
     joins_unasked = context.is_automatic and bool(choice.dataset) and not choice.refusal
     if request.is_approving and not (choice.is_fixed or joins_unasked):
-        choice = choose_dataset(gate, context, task, found=candidates_with_all_consents(gate, context, task))
+        found = candidates_with_all_consents(gate, context, task, asks_owner=request.asks_owner)
+        choice = choose_dataset(gate, context, task, found=found)
     if not (choice.is_fixed or joins_unasked or request.is_approving):
         # A later approval chooses. Only a refusal that keeps an automatic node out is news.
         is_blocked = context.is_automatic and choice.reason == TASK_NAME and _refusal(gate, context, task, choice)
         return OwnDataset(warning=_warning(choice.dataset, is_blocked) if is_blocked else "")
     if choice.options and request.ask is not None:
         choice = choose_dataset(gate, context, task, request.ask(choice.options))
-    elif choice.options and not joins_unasked and request.accepted is not None:
+    elif choice.options and not joins_unasked and request.asks_owner:
         return OwnDataset(obstacle=str(SeveralDatasetsError(choice.options)))
     if not choice.dataset:
         return OwnDataset()
-    refusal = _refusal(gate, context, task, choice, request.accepted if request.is_approving else None)
+    refusal = _refusal(gate, context, task, choice, asks_owner=request.asks_owner)
     own = OwnDataset(choice, is_settled=choice.is_fixed or (request.is_approving and not refusal))
     if not refusal:
         return own
@@ -219,27 +234,18 @@ def _warning(dataset: str, refusal: str) -> str:
     return f"this site cannot take part with dataset {dataset}, and uses no other unless you name it: {refusal}"
 
 
-def _refusal(
-    gate: Gate, context: Context, task: TaskView, choice: DatasetChoice, accepted: frozenset[str] | None = None
-) -> str:
-    """Why an approval with these risks would fail; with None, why no approval of the task or its code could succeed."""
+def _refusal(gate: Gate, context: Context, task: TaskView, choice: DatasetChoice, *, asks_owner: bool = False) -> str:
+    """Why no approval of the task or its code could succeed."""
     name = choice.dataset
     try:
         if misfit := gate.store.misfit(name, task.specification, task.terms, is_named=True):
             return printable(f"it {misfit}")
-        if task.profile.needs_code_approval and accepted is None:
+        if task.profile.needs_code_approval and not asks_owner:
             gate.check_code_access(context, name, task.requester)
             return ""
-        risks = task_risks(gate, context, task, name)
+        task_risks(gate, context, task, name, asks_owner=asks_owner)
     except (PolicyError, DatasetError) as error:
         return printable(str(error).replace(short(DRAFT_ID.hex()), "TASK"))
-    if accepted is not None and (lacking := [one for one in risks if one.is_required and one.name not in accepted]):
-        texts = "; ".join(text for one in lacking for text in (one.text, *one.details))
-        step = "add " + " ".join(one.option for one in lacking)
-        if any(one.name in METRICS_CONSENTS for one in lacking):  # `task publish` has no option for these
-            options = " ".join(one.option for one in risks if one.is_required)
-            step = f"publish without --approve, and then run `bflnode task approve TASK {options}`"
-        return printable(f"{texts}. To accept that, {step}".replace(short(DRAFT_ID.hex()), "TASK"))
     return ""
 
 

@@ -9,8 +9,10 @@ from types import MappingProxyType
 
 from bflnode.consensus.chain.terms import selection_of
 from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.data.manifest import RECIPE_PREFIX
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.forest import TREES
+from bflnode.node.data._recipe_errors import UnapprovedRecipeError
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
@@ -19,6 +21,7 @@ from .datasets.input_shapes import shape_refusal
 from .datasets.rebuilt_home import ON_HOLD, is_on_hold
 from .datasets.store import DatasetStore
 from .datasets.withdrawal_checks import check_withdrawals
+from .disclosure._task_consents import CODE, TaskConsentError, can_lift_default, check_default_lifted
 from .disclosure.cohort_rules import check_cohort_policy, check_empty_columns, check_site_totals
 from .disclosure.consent import check_consent, check_metrics_consent, check_training_filters
 from .disclosure.exact import check_history, has_row_sets, other_analyses
@@ -119,6 +122,9 @@ def _privacy_unit(release: Release) -> None:
 def _optional_privacy(release: Release) -> None:
     if not release.requires_privacy():
         return
+    if can_lift_default(release.store, release.task, release.entry):
+        check_default_lifted(release.store, release.task, release.entry)
+        return
     name, action = release.entry.dataset, "trains without noise"
     if release.entry.event is Event.PROBE:
         action = "publishes raw samples"
@@ -142,6 +148,13 @@ def _approved_code(release: Release) -> None:
     settings = () if model is None else model.manifest.recipe_settings  # training needs the manifest, and checks again
     try:
         RecipeStore(home).installation(task.specification.architecture, task.id, requester, name, settings)
+    except UnapprovedRecipeError as error:
+        if release.entry.event is Event.APPROVED and CODE in release.entry.consents:
+            return  # the approval installs the code before it is recorded, and every release needs it installed
+        recipe = task.specification.architecture.removeprefix(RECIPE_PREFIX)[:12]
+        text = f"recipe {recipe} is not approved so far, and its code will run on dataset {name}"
+        both = f"`bflnode task approve {task.key[:12]} --recipe FOLDER` approves both the code and the task"
+        raise TaskConsentError(CODE, text, f"{error}. {both}") from error
     except DatasetError as error:
         raise PolicyError(str(error)) from error
 

@@ -51,7 +51,7 @@ _BOOSTING_LEADS = "At this site, local gradient boosting is significantly better
 
 TREES_COST = (
     "Trees have no differential privacy: members can read single rows in their histograms. Each site must agree with "
-    "`bflnode data policy DATASET --privacy optional` and `bflnode task approve TASK --exact --allow histograms`."
+    "`bflnode task approve TASK --exact --allow no-privacy --allow histograms`."
 )
 
 

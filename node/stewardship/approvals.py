@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 from bflnode.consensus.chain._dropped import is_dropped
 from bflnode.consensus.chain.terms import THIRD_TRAINING_VERSION, training_version
@@ -23,13 +24,27 @@ from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.input_shapes import shape_warning
 from bflnode.node.privacy.datasets.new_splits import split_warning
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.disclosure._task_consents import CODE, TASK_CONSENTS
 from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, abstain_command
 from bflnode.node.privacy.disclosure.cohorts import names_text, released_cohort
 from bflnode.node.privacy.disclosure.differencing import EmptyCellsError
 from bflnode.node.privacy.disclosure.exact import other_analyses
-from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS, OTHER_SITES, RISKS, SMALL_FILTER
+from bflnode.node.privacy.disclosure.risks import (
+    DIFFERENCING_RISKS,
+    OTHER_SITES,
+    RISKS,
+    SITE_TOTALS,
+    SMALL_FILTER,
+    with_consents,
+)
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.owner._binding import DatasetChoice, SeveralDatasetsError, choose_dataset, require_usable
+from bflnode.node.privacy.owner._binding import (
+    DatasetChoice,
+    SeveralDatasetsError,
+    candidates_with_all_consents,
+    choose_dataset,
+    require_usable,
+)
 from bflnode.node.privacy.owner.enrolment import (
     Consent,
     approval_entry,
@@ -48,6 +63,7 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.privacy_ledger import Entry, bound_dataset
 
+from ._missing_consents import MissingConsentsError
 from .descriptions import ABSTAINED, MAX_REASON, NEXT_ROUND
 from .model_origins import model_origins, split_sources
 
@@ -72,6 +88,13 @@ class Choices:
         """The names of all risks that these choices accept."""
         names = frozenset(self.named) | ({EXACT} if self.consent else set())
         return names | DIFFERENCING_RISKS if self.consent is Consent.DIFFERENCING else names
+
+    def _options(self, recipe: str = "--recipe FOLDER") -> str:
+        """The options of `task approve` that give these consents; `recipe` is the one for the task's code."""
+        options = ["--exact"] * bool(self.consent) + ["--allow-differencing"] * (self.consent is Consent.DIFFERENCING)
+        return " ".join(
+            (*options, *(recipe if one == CODE else with_consents("", [one]).strip() for one in self.named))
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +123,8 @@ class PreparedApproval:
     def record(self, reviewed: Entry | None = None) -> None:
         """Approve the task, unless its data or the overridden analyses are no longer those of the reviewed entry."""
         consent, named, reviewed = self.choices.consent, self.choices.named, reviewed or self.entry
+        if CODE in named:  # the gate has only assumed that the code is installed
+            _require_code(self.gate, self.context, self.task, self.entry)
         if has_unbuilt_model(self.gate, self.task):
             self.check()
             require_built(self.gate, self.task, self.entry.dataset)
@@ -156,7 +181,7 @@ def prepare_approval(gate: Gate, context: Context, task: TaskView, choices: Choi
     choice = _chosen_dataset(gate, context, task, choices)
     name = choice.dataset
     try:
-        risks = task_risks(gate, context, task, name)
+        risks = task_risks(gate, context, task, name, asks_owner=True)
     except PolicyError:
         risks = []  # `check` and `record` give the reason
     else:
@@ -184,12 +209,12 @@ def task_warnings(gate: Gate, context: Context, task: TaskView, name: str) -> li
     return list(filter(None, (*about_data, *_recipe_warnings(gate.store.home, task))))
 
 
-def _recipe_warnings(home: Home, task: TaskView) -> Iterator[str]:
-    """Read from the site's own copy of the recipe, and so not from anything that the requester declares."""
+def _recipe_warnings(home: Home, task: TaskView, folder: Path | None = None) -> Iterator[str]:
+    """Read from the site's own copy of the recipe, or the `folder` that becomes it, and never from the requester."""
     if not task.profile.needs_code_approval:
         return
     with suppress(DatasetError):  # the gate refuses a malformed id
-        code = RecipeStore(home).place(task.specification.architecture) / "code"
+        code = folder or RecipeStore(home).place(task.specification.architecture) / "code"
         if entries := declared_names(code / "recipe.py"):
             yield consent_text(entries)
         if "get_weights" in defined_names(code) and training_version(task.terms) < THIRD_TRAINING_VERSION:
@@ -292,40 +317,55 @@ def _chosen_dataset(gate: Gate, context: Context, task: TaskView, choices: Choic
     if task.takes_part and not choice.is_fixed and len(gate.store.names()) > 1:
         known = ", ".join(gate.store.names())
         raise PolicyError(f"this node is registered for the task: give its dataset with --data NAME, one of {known}")
-    if choice.refusal and choice.dataset in found and (len(found) == 1 or choice.reason == TASK_NAME):
-        _refuse_with_risks(gate, context, task, replace(choices, dataset=choice.dataset))
+    if choice.refusal and choice.dataset in found:
+        _refuse_choice(gate, context, task, choices, choice)
     if choice.options:
         raise SeveralDatasetsError(choice.options)
     return require_usable(gate, context, task, choice, choices.consent, named=choices.named)
 
 
-def _refuse_with_risks(gate: Gate, context: Context, task: TaskView, choices: Choices) -> None:
-    """The gate stops at the first risk. Raise with all that the choices lack, and one command that accepts them."""
-    try:
-        risks = task_risks(gate, context, task, choices.dataset)
-    except PolicyError:
-        return
+def _refuse_choice(gate: Gate, context: Context, task: TaskView, choices: Choices, choice: DatasetChoice) -> None:
+    """No dataset is usable under these choices, or the one with the task's name is not. Raise with all that lacks."""
+    found = candidates_with_all_consents(gate, context, task, asks_owner=True)
+    best = choose_dataset(gate, context, task, found=found)
+    if not best.refusal:
+        _refuse_with_risks(gate, context, task, replace(choices, dataset=best.dataset), best.options)
+    elif choice.reason == TASK_NAME:
+        raise PolicyError(best.refusal)
+    else:
+        raise PolicyError("; ".join(dict.fromkeys(found.values())))
+
+
+def _refuse_with_risks(
+    gate: Gate, context: Context, task: TaskView, choices: Choices, datasets: Sequence[str] = ()
+) -> None:
+    """The gate stops at the first refusal. Raise one that no consent ends, or else all that the choices lack."""
+    risks = task_risks(gate, context, task, choices.dataset, asks_owner=True)
     _require_known(choices, risks)
-    lacking = [risk for risk in risks if risk.is_required and risk.name not in choices.accepted]
-    if not any(risk.details for risk in lacking):
-        return  # the gate's own advice is complete
-    options = [risk.option for risk in risks if risk.is_required or risk.name in choices.accepted]
-    if len(gate.store.names()) > 1:
-        options.insert(0, f"--data {choices.dataset}")
-    reasons = ". Also, ".join(
-        "; ".join(risk.details if risk.name in RISKS else (risk.text, *risk.details)) for risk in lacking
-    )
-    raise PolicyError(
-        f"{reasons}. To accept {'these risks' if lacking[1:] else 'that risk'}, run "
-        f"`bflnode task approve {short(task.key)} {' '.join(options)}`"
-    )
+    if all(risk.name in choices.accepted for risk in risks if risk.is_required):
+        return
+    # A newcomer to a model's cohort is refused once an earlier site has registered, so it is asked now.
+    needed = [risk for risk in risks if risk.is_required or (risk.name == SITE_TOTALS and task.profile.has_model)]
+    lacking = [risk for risk in needed if risk.name not in choices.accepted]
+    listed = [risk.name for risk in risks if risk in lacking or risk.name in choices.named]
+    named = tuple(one for one in dict.fromkeys((*listed, *choices.named)) if one != EXACT)
+    consent = choices.consent or (Consent.EXACT if task.profile.needs_exact_consent else Consent.NONE)
+    complete = Choices(choices.dataset, consent, named)
+    data = f" --data {choices.dataset}" * (len(gate.store.names()) > 1)
+    command = f"bflnode task approve {short(task.key)}{data} {complete._options()}"
+    raise MissingConsentsError(lacking, complete, datasets, command)
+
+
+def _require_code(gate: Gate, context: Context, task: TaskView, entry: Entry) -> None:
+    """Check an approval without the gate's assumption that it installs the task's code."""
+    gate.check(context, task, replace(entry, consents=tuple(one for one in entry.consents if one != CODE)))
 
 
 def _require_known(choices: Choices, risks: Sequence[Risk]) -> None:
     """An optional risk can vanish as other sites register, so naming one that an exact task lacks is no error."""
     known = [risk.name for risk in risks if risk.name != EXACT]
     tolerated = RISKS.keys() if choices.consent else {SMALL_FILTER}
-    if unknown := [one for one in choices.named if one not in known and one not in tolerated]:
+    if unknown := [one for one in choices.named if one not in (*known, *tolerated, *TASK_CONSENTS)]:
         remedy = (
             f"its risks are {', '.join(known)}" if known else f"omit --allow, or choose from {', '.join(tolerated)}"
         )

@@ -8,6 +8,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api.chain_types import PendingTask
 from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.disclosure._task_consents import CODE
 from bflnode.node.privacy.disclosure.cohort_rules import absent_sites
 from bflnode.node.privacy.disclosure.consent import needed_consents
 from bflnode.node.privacy.disclosure.exact import other_analyses
@@ -67,7 +68,7 @@ def review_task(gate: Gate, context: Context, task: TaskView, dataset: str = "")
         review = replace(review, dataset=dataset, datasets=tuple(found))
         plain = prepare_approval(gate, context, task, Choices(dataset, consent, named))
         review = replace(review, offer=plain.offer)
-        every = [risk.name for risk in plain.risks if risk.name != EXACT] or named
+        every = [risk.name for risk in plain.risks if risk.name not in (EXACT, CODE)] or named  # no page runs code
         entry = approval_entry(gate, context, task, dataset, consent, named=every)
         gate.check(context, task, entry)
     except REFUSALS as error:

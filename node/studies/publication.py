@@ -132,7 +132,7 @@ class Request:
         is_approving = self.sites is not None and self.sites._approves_tasks
         if is_approving and not named:  # its sites choose and report when they approve
             return OwnDataset()
-        request = DataRequest(named or self._table, is_approving, accepted=None, is_optional=not named)
+        request = DataRequest(named or self._table, is_approving, is_optional=not named)
         return review_dataset(reader, self.home, order, request, is_attempt)
 
     def _repetition(self, order: Draft) -> Repetition:

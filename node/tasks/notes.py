@@ -69,9 +69,8 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
         )
     if terms.sums is not None and terms.sums.method is Method.TREES:
         yield (
-            "Members can read single rows in the histograms of deep tree nodes. So each site must allow training "
-            "without noise (`bflnode data policy NAME --privacy optional`), and consent to this task with `bflnode "
-            "task approve TASK --exact --allow histograms`."
+            "Members can read single rows in the histograms of deep tree nodes. So each site must consent with "
+            "`bflnode task approve TASK`; in a script, with --exact --allow no-privacy --allow histograms."
         )
     if terms.selection is not None:
         options = "--share-metrics" + (" --allow few-test-samples" if terms.selection.min_test_samples else "")

@@ -1,16 +1,22 @@
 """The commands by which the owner decides on tasks: `task pending`, `task approve` and `task reject`."""
 
-from collections.abc import Iterator
+import shlex
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from bflnode.node.api._dataset_choice import choice_text
+from bflnode.node.commands.console._waiting_text import missing_text, rejection_text
 from bflnode.node.commands.console.advice import with_home
+from bflnode.node.commands.console.members import labels_of
 from bflnode.node.commands.console.options import (
     CommandError,
+    OwnPath,
     command_errors,
     examples,
     local_options,
@@ -18,14 +24,13 @@ from bflnode.node.commands.console.options import (
     reading_options,
     rpc_url,
 )
-from bflnode.node.commands.console.output import emit, facts, notify, printable
+from bflnode.node.commands.console.output import emit, facts, notify, printable, reading_bar
 from bflnode.node.commands.console.spellings import dataset_name
 from bflnode.node.formatting import short
 from bflnode.node.stewardship.descriptions import ENDED, MAX_REASON
 from bflnode.node.stewardship.descriptions import NEXT_ROUND as NEXT_ROUND
 from bflnode.node.stewardship.descriptions import next_step as next_step
 from bflnode.node.stewardship.query_report import queries_of, query_facts, risk_facts
-from bflnode.node.wait_notices import long_step
 
 from ._dataset_question import ask_dataset
 from .data_inheritance import has_terminal
@@ -36,9 +41,11 @@ if TYPE_CHECKING:
     from bflnode.node.api.learning_types import Task
     from bflnode.node.api.query_types import Query
     from bflnode.node.config.home import Home
+    from bflnode.node.operations._approval import ApprovalPlan, ApprovalRequest
     from bflnode.node.privacy.context import Context, TaskView
     from bflnode.node.privacy.gate import Gate
     from bflnode.node.queries.reader import Reader
+    from bflnode.node.stewardship.approvals import Choices, PreparedApproval
 
 approval_option = click.option(
     "--approval",
@@ -79,7 +86,9 @@ def task_pending(home: "Home", as_json: bool) -> None:
         "bflnode task approve 3",
         "bflnode task approve study --data consented",
         "bflnode task approve odds --exact",
-        "bflnode task approve forest --exact --allow per-site",
+        "bflnode task approve forest --exact --allow no-privacy --allow histograms",
+        "bflnode task approve photos --allow download --allow embedding",
+        "bflnode task approve scans --recipe my-recipe --sandbox",
         "bflnode task approve digits --share-metrics",
     ),
 )
@@ -108,7 +117,8 @@ def task_pending(home: "Home", as_json: bool) -> None:
     "--allow",
     multiple=True,
     metavar="RISK",
-    help="Accept one risk that `task show` names, such as per-site, changed-data or small-filter. Repeatable.",
+    help="Give one named consent, such as histograms, per-site, changed-data, download or embedding. no-privacy lifts "
+    "a table's default differential privacy for this task, until the data changes. Repeatable.",
 )
 @click.option(
     "--share-metrics",
@@ -116,7 +126,14 @@ def task_pending(home: "Home", as_json: bool) -> None:
     help="Consent to reporting this site's test count and the task's metric for every round. They are "
     "published permanently: the site's own figures, or with secure aggregation only their sum over the sites.",
 )
-@click.option("--yes", is_flag=True, help="Skip the confirmation prompt that follows warnings at a terminal.")
+@click.option(
+    "--recipe",
+    type=OwnPath(exists=True, file_okay=False),
+    metavar="FOLDER",
+    help="Your reviewed copy of the task's code. Approves it for the dataset, as `recipe add` does, and runs it.",
+)
+@click.option("--sandbox", is_flag=True, help="Run that code without the network, the keys or other datasets.")
+@click.option("--yes", is_flag=True, help="Ask nothing at a terminal. This gives no consent.")
 @local_options
 def task_approve(
     reference: str,
@@ -129,75 +146,141 @@ def task_approve(
     allow: tuple[str, ...] = (),
     yes: bool = False,
     share_metrics: bool = False,
+    recipe: Path | None = None,
+    sandbox: bool = False,
 ) -> None:
-    """Let a task use one dataset, and reserve its privacy cost.
+    """Let a task use one dataset, and do everything that it needs at this site.
 
-    The node registers as soon as it runs and the task is open. Approval never overrides a dataset's policy or budget.
-    `task show` shows the query and the risks of a task on tables beforehand. A recipe with frozen weights runs once,
-    and must build the same ones as the requester's.
+    A terminal lists the consents and steps, and asks once: privacy, exact sums, named risks, the task's code, an
+    encoder's download, and embedding the images that this home has imported. Otherwise, one refusal prints the command
+    with all missing options. Nothing is downloaded, run or embedded before that.
+
+    Approval never overrides `--privacy required`, a budget, or a dataset's other restrictions. It reserves the privacy
+    cost, and the node registers as soon as it runs and the task is open. A recipe with frozen weights runs once, and
+    must build the same ones as the requester's.
     """
-    from bflnode.node.privacy.disclosure.consent import FEW_TEST_SAMPLES, METRICS_CONSENTS, needed_consents
-    from bflnode.node.privacy.disclosure.on_chain import chain_facts
-    from bflnode.node.privacy.disclosure.risks import CHANGED_DATA, REPEATED_QUERY, SMALL_FILTER
-    from bflnode.node.privacy.owner._binding import SeveralDatasetsError
-    from bflnode.node.privacy.owner.enrolment import Consent, check_base_model
-    from bflnode.node.privacy.owner.query import risk_json
-    from bflnode.node.privacy.preparation import manifest_model
-    from bflnode.node.stewardship.approvals import Choices, prepare_approval
-    from bflnode.node.stewardship.descriptions import few_rounds_warning
+    from bflnode.node.operations._approval import ApprovalRequest
+    from bflnode.node.privacy.disclosure._task_consents import CODE
 
-    risks_of_sums = set(allow) - {CHANGED_DATA, FEW_TEST_SAMPLES, REPEATED_QUERY, SMALL_FILTER}
-    if (allow_differencing or risks_of_sums) and not exact:
-        raise click.UsageError(f"{'--allow-differencing' if allow_differencing else '--allow'} needs --exact.")
-    consent = Consent.DIFFERENCING if allow_differencing else Consent.EXACT if exact else Consent.NONE
+    flags = {"exact": exact, "allow_differencing": allow_differencing, "share_metrics": share_metrics}
     with reading(home) as reader:
         gate, context = open_gate(home, reader)
         task = _open_task(reader, context, reference)
-        lateness = few_rounds_warning(reader.task(reference=task.key), task)
     if exact and not task.profile.needs_exact_consent:
         raise CommandError(f"task {printable(task.specification.name)} publishes no exact sums: omit --exact")
+    choices = _owners_choices(gate, task, name, {**flags, "allow": (*allow, *[CODE] * (recipe is not None))})
+    _approve(gate, context, task, ApprovalRequest(choices, recipe, sandbox), as_json=as_json, yes=yes)
+
+
+def _owners_choices(gate: "Gate", task: "TaskView", name: str, flags: Mapping[str, Any]) -> "Choices":
+    """The choices that the options --exact, --allow-differencing, --allow and --share-metrics stand for."""
+    from bflnode.node.privacy.disclosure.consent import METRICS_CONSENTS, needed_consents
+    from bflnode.node.privacy.owner.enrolment import Consent
+    from bflnode.node.stewardship.approvals import Choices
+
+    if flags["allow_differencing"] and not flags["exact"]:
+        raise click.UsageError("--allow-differencing needs --exact.")
+    if _has_risks_of_sums(flags["allow"]) and not task.profile.needs_exact_consent:
+        raise click.UsageError("this --allow needs --exact, and the task publishes no exact sums: omit it.")
     shared: list[str] = []
-    if share_metrics:
+    if flags["share_metrics"]:
         shared = [one for one in needed_consents(gate.store, task) if one in METRICS_CONSENTS]
         if not shared:
             raise CommandError(f"task {printable(task.specification.name)} pools no metrics: omit --share-metrics")
-        allow = tuple(dict.fromkeys((*allow, *shared)))
-    with refusals(f"cannot approve task {task.specification.name}"):
-        try:
-            prepared = prepare_approval(gate, context, task, Choices(dataset_name(home, name), consent, allow))
-        except SeveralDatasetsError as several:
-            if yes or as_json or not has_terminal():
-                raise
-            prepared = prepare_approval(gate, context, task, Choices(ask_dataset(several.names), consent, allow))
-        answer = prepared.offer
-        if task.profile.needs_code_approval and not task.takes_part and manifest_model(home, task) is not None:
-            prepared.check()
-            with long_step(notify, "building the model to compare its frozen weights with the task's"):
-                check_base_model(gate, task, prepared.entry.dataset)
-        query, kept = answer.get("query"), chain_facts(answer.get("on_chain"))
-        warnings = [("warning", one) for one in answer.get("warnings", ())]
-        if (warnings or (query and query["warnings"])) and has_terminal() and not (yes or as_json):
-            prepared.check()
-            facts([*(query_facts(query) if query else ()), *warnings, *kept])
-            click.confirm("Approve the task despite these warnings?", abort=True)
-            query, warnings, kept = None, [], []
-        if lateness and task.is_private and has_terminal() and not (yes or as_json):
-            click.confirm(f"Warning: {lateness}. Approve the task?", abort=True)
-        prepared.record()
-    with reading(home) as reader:  # rounds may have passed during the review
-        when = next_step(reader.task(reference=task.key), task, has_account=reader.account()["exists"])
-        offer = f"task {short(task.key)} {answer['name']!r}" if when == ENDED else offer_text(home, answer)
-        when = prepared.next_step(when) if reader.is_running else f"the node is stopped: {home.how_to_start}"
-    risks = list(map(risk_json, prepared.risks))
-    lines = [
-        ("approved", offer),
-        *_choice_facts(answer),
-        *(query_facts({**query, "risks": [], "consents": {}}) if query else ()),
-        *warnings,
-        *kept,
-        *risk_facts(risks, prepared.choices.accepted),
-        ("next", when),
+    consent = Consent.DIFFERENCING if flags["allow_differencing"] else Consent.EXACT if flags["exact"] else Consent.NONE
+    return Choices(dataset_name(gate.store.home, name), consent, tuple(dict.fromkeys((*flags["allow"], *shared))))
+
+
+def _has_risks_of_sums(named: tuple[str, ...]) -> bool:
+    from bflnode.node.operations._approval import STEPS
+    from bflnode.node.privacy.disclosure._task_consents import TASK_CONSENTS
+    from bflnode.node.privacy.disclosure.consent import FEW_TEST_SAMPLES, METRICS_CONSENTS
+    from bflnode.node.privacy.disclosure.risks import CHANGED_DATA, REPEATED_QUERY, SMALL_FILTER
+
+    others = {CHANGED_DATA, FEW_TEST_SAMPLES, REPEATED_QUERY, SMALL_FILTER, *TASK_CONSENTS, *STEPS}
+    return bool(set(named) - others - set(METRICS_CONSENTS))
+
+
+@command_errors()
+def _approve(
+    gate: "Gate",
+    context: "Context",
+    task: "TaskView",
+    request: "ApprovalRequest",
+    *,
+    as_json: bool,
+    yes: bool,
+    agreed: "ApprovalPlan | None" = None,
+) -> None:
+    """Plan an approval, ask or refuse once, and carry it out. `agreed` is the plan for the draft of an own task."""
+    from bflnode.node.operations._approval import carry_out, plan_approval
+    from bflnode.node.privacy.disclosure._task_consents import CODE
+    from bflnode.node.privacy.disclosure.on_chain import chain_facts
+    from bflnode.node.stewardship.descriptions import few_rounds_warning
+
+    from ._approval_text import consent_clause, plan_facts, refusal
+
+    home, action = gate.store.home, f"cannot approve task {task.specification.name}"
+    may_ask, given = has_terminal() and not (yes or as_json), request.choices
+    with reading(home) as reader:
+        lateness = few_rounds_warning(reader.task(reference=task.key), task) if task.is_private else ""
+    with refusals(action):
+        plan = plan_approval(gate, context, task, request, ask_dataset if may_ask else None)
+        if may_ask and plan.has(CODE) and plan.request.recipe is None:
+            folder = click.prompt("Folder with your reviewed copy of the task's code", type=OwnPath(), err=True)
+            choices = replace(given, dataset=plan.request.choices.dataset)
+            plan = plan_approval(gate, context, task, replace(request, choices=choices, recipe=folder))
+        if plan.lacking and not may_ask:
+            command = _complete_command(plan, yes=yes, as_json=as_json)
+            raise refusal(plan, action, command, is_exact_usage=_has_risks_of_sums(given.named))
+        if plan.has(CODE) and plan.request.recipe is None:
+            raise CommandError(printable(f"{action}: run `{_complete_command(plan, yes=yes, as_json=as_json)}`"))
+        has_news = set(plan.warnings) - set(agreed.warnings if agreed else ()) or (plan.has(CODE) and not agreed)
+        is_asked = may_ask and bool(plan.lacking or has_news or lateness)
+        if is_asked:
+            offer, late = plan.prepared.offer, [("warning", lateness)] * bool(lateness)
+            facts([("task", offer_text(home, offer)), *chain_facts(offer.get("on_chain")), *late, *plan_facts(plan)])
+            click.confirm(f"Approve the task{consent_clause(plan)}?", abort=True)
+        with reading_bar() as progress:
+            reviewed = agreed.prepared.entry if agreed and not is_asked else None
+            approved = carry_out(plan, reviewed=reviewed, notify=notify, progress=progress)
+    _report_approval(plan, approved, as_json=as_json, is_shown=is_asked, is_requester=agreed is not None)
+
+
+def _complete_command(plan: "ApprovalPlan", *, yes: bool, as_json: bool) -> str:
+    request = plan.request
+    options = [
+        f"--data {request.choices.dataset}" * bool(request.choices.dataset),
+        request.choices._options(recipe=f"--recipe {shlex.quote(str(request.recipe or 'FOLDER'))}"),
+        *("--sandbox" * request.sandbox, "--yes" * yes, "--json" * as_json),
     ]
+    return " ".join(filter(None, (f"bflnode task approve {short(plan.prepared.task.key)}", *options)))
+
+
+def _report_approval(
+    plan: "ApprovalPlan", approved: "PreparedApproval", *, as_json: bool, is_shown: bool, is_requester: bool
+) -> None:
+    """`is_shown` leaves out the lines that the question had."""
+    from bflnode.node.privacy.disclosure.on_chain import chain_facts
+    from bflnode.node.privacy.owner.query import risk_json
+
+    home, task, answer = approved.gate.store.home, approved.task, approved.offer
+    with reading(home) as reader:  # rounds may have passed during the review
+        found, account = reader.task(reference=task.key), reader.account()
+        when = next_step(found, task, has_account=account["exists"])
+        offer = f"task {short(task.key)} {answer['name']!r}" if when == ENDED else offer_text(home, answer)
+        when = approved.next_step(when) if reader.is_running else f"the node is stopped: {home.how_to_start}"
+        is_waiting = "attendance" in found and found["attendance"]["start"] and not is_requester
+        is_short = is_waiting and found["clients"] + 1 < found["specification"]["clients_start"]
+        missing = missing_text(found, labels_of(reader, home), account["account"]) if is_short else ""
+    risks = list(map(risk_json, plan.risks))
+    lines: list[tuple[str, object]] = [("approved", offer), *_choice_facts(answer)]
+    if not is_shown:
+        if query := answer.get("query"):
+            lines += query_facts({**query, "risks": [], "consents": {}, "warnings": []})
+        lines += [*(("warning", one) for one in plan.warnings), *chain_facts(answer.get("on_chain"))]
+        lines += risk_facts(risks, plan.request.choices.accepted)
+    lines += [("next", when), *[("waits for", missing)] * bool(missing)]
     emit({**answer, "risks": risks, "next": when}, as_json, lambda _: facts(lines))
 
 
@@ -231,11 +314,12 @@ def task_reject(reference: str, reason: str, home: "Home", as_json: bool, *, all
     with reading(home) as reader:
         gate, context = open_gate(home, reader)
         task = _open_task(reader, context, reference)
+        wait = rejection_text(reader.task(reference=task.key))
     name = printable(task.specification.name)
     note = reject_task(gate, context, task, printable(reason), partial(_send, home) if allow_differencing else None)
     answer = {"task": task.key, "name": task.specification.name, "reason": reason, "note": note}
     text = f"rejected task {name} ({short(task.key)}): it gets none of your data"
-    emit(answer, as_json, lambda _: click.echo(f"{text}\n{with_home(note)}" if note else text))
+    emit(answer, as_json, lambda _: click.echo("\n".join((text, *map(with_home, filter(None, (note, wait)))))))
 
 
 def local_queries(home: "Home", reader: "Reader", datasets: dict[str, str]) -> "dict[str, Query]":
@@ -288,10 +372,16 @@ def refusals(action: str) -> Iterator[None]:
     """Turn a refusal by a policy or an unsuitable dataset into a command's error."""
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.models.architectures import UnknownArchitecture
+    from bflnode.fl.recipes.installation import RecipeError
     from bflnode.node.privacy.policy import PolicyError
 
     try:
         yield
+    except RecipeError as error:
+        from .recipe import _show_output  # which imports this module
+
+        _show_output(error.output)
+        raise CommandError(printable(f"{action}: {error}")) from error
     except (PolicyError, DatasetError, UnknownArchitecture) as error:
         raise CommandError(printable(f"{action}: {error}")) from error
 

@@ -6,11 +6,9 @@ from typing import Any
 from bflnode.node.commands.datasets._dataset_question import ask_dataset
 from bflnode.node.commands.datasets.data_inheritance import has_terminal
 from bflnode.node.operations._own_dataset import DataRequest
-from bflnode.node.privacy.owner.risk_list import EXACT
 
 
 def data_request(approval: Mapping[str, Any], *, is_approving: bool, may_ask: bool) -> DataRequest:
     """`approval` has the arguments for `task approve`."""
-    accepted = frozenset((*approval["allow"], *[EXACT] * approval["exact"]))
     ask = ask_dataset if may_ask and has_terminal() else None
-    return DataRequest(approval["name"], is_approving, accepted, ask=ask)
+    return DataRequest(approval["name"], is_approving, asks_owner=is_approving, ask=ask)

@@ -2,6 +2,7 @@
 
 import json
 from contextlib import nullcontext, redirect_stdout, suppress
+from dataclasses import replace
 from functools import partial
 from io import StringIO
 from pathlib import Path
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
     from bflnode.consensus.codec.types import Hash
     from bflnode.node.api import chain_types, learning_types
     from bflnode.node.config.home import Home
+    from bflnode.node.operations._approval import ApprovalPlan
     from bflnode.node.operations._own_dataset import OwnDataset
     from bflnode.node.privacy.owner._binding import DatasetChoice
     from bflnode.node.queries.reader import Reader
@@ -195,14 +197,26 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
     metavar="KEY=VALUE",
     help="Any task-file setting, such as rounds=5 or settings.lr=0.1; repeatable. Overrides the file.",
 )
-@click.option("--approve", is_flag=True, help="Also approve the task for this node's data, as `task approve` does.")
+@click.option(
+    "--approve",
+    is_flag=True,
+    help="Also approve the task for this node's data, as `task approve` does. That is checked before anything is paid.",
+)
 @click.option(
     "--exact",
     is_flag=True,
     help="With --approve: consent to exact sums, without differential privacy. Members may compute this site's size, "
     "means and counts.",
 )
-@click.option("--allow", multiple=True, metavar="RISK", help="With --approve: accept a named risk. Repeatable.")
+@click.option(
+    "--allow",
+    multiple=True,
+    metavar="RISK",
+    help="With --approve: give one named consent, as in `task approve`; code approves the task's recipe. Repeatable.",
+)
+@click.option("--allow-differencing", is_flag=True, help="With --approve and --exact: accept all differencing risks.")
+@click.option("--share-metrics", is_flag=True, help="With --approve: consent to reporting this site's test metric.")
+@click.option("--sandbox", is_flag=True, help="With --approve: train with the task's recipe in the sandbox.")
 @click.option(
     "--data",
     "dataset",
@@ -232,6 +246,7 @@ def task_publish(
     If the file names a recipe's folder, this command runs that code to build the initial model, also with --dry-run.
     """
     from bflnode.node.commands.console.task_report import render_plan
+    from bflnode.node.config.home import expanded
     from bflnode.node.operations._own_dataset import review_dataset
     from bflnode.node.operations.publishing import require_publishable
     from bflnode.node.operations.quote import unprotected_text
@@ -239,6 +254,7 @@ def task_publish(
     from bflnode.node.privacy.disclosure.on_chain import chain_notice
     from bflnode.node.studies.repeats.matching import Repetition
 
+    from . import _own_approval
     from ._data_request import data_request
     from ._from_trial import review_trial, task_source
     from .publish_settings import publish_call, publish_settings
@@ -251,8 +267,6 @@ def task_publish(
     settings = publish_settings(home, file, options["assignments"], options["name"], approval["name"], content=full)
     order = draft_for_chain(settings, folder, home, dry_run, options)
     repetition = Repetition(home, publish_call(content, folder, options), order)
-    if options["approve"]:
-        _require_consent(order, approval)
     is_new = options.get("is_new", False)
     is_attempt = (lambda _: False) if is_new else repetition.is_attempt
     with reading(home) as reader:
@@ -262,18 +276,32 @@ def task_publish(
         request = data_request(approval, is_approving=options["approve"], may_ask=not (yes or dry_run or as_json))
         own = review_dataset(reader, home, order, request, is_attempt)
         own.amend(plan)
+        planned = agreed = None
+        if options["approve"]:
+            code = folder / expanded(settings.recipe)
+            recipe = code if settings.needs_code_approval and code.is_dir() else None
+            chosen = {**approval, "name": approval["name"] or own.dataset}
+            planned = _own_approval.plan_own_approval(reader, home, order, chosen, recipe, is_attempt)
         if dry_run:
+            from bflnode.consensus.chain.edition import rules_of
             from bflnode.node.operations.outlook import outlook_notes
             from bflnode.node.operations.plan_trial import trial_notes
 
-            plan["notes"] += [*outlook_notes(home, order, own.dataset), *trial_notes(home, order, own.dataset)]
+            plan["notes"] += outlook_notes(
+                home, order, own.dataset, has_gam=rules_of(reader.edition()["edition"]).has_gam
+            )
+            plan["notes"] += trial_notes(home, order, own.dataset)
+            if planned is not None:
+                _own_approval.amend(plan, planned)
             emit(plan, as_json, render_plan)
             return
         require_publishable(reader, home, order, plan, is_attempt)
+        if planned is not None:
+            agreed = _own_approval.require_approvable(planned, may_ask=request.ask is not None)
         if not yes:
             require_terminal("review the task with --dry-run, then give --yes")
             render_plan(plan)
-            click.confirm("Publish this task?", abort=True)
+            click.confirm(_own_approval.question(agreed) if agreed else "Publish this task?", abort=True)
         elif not as_json:
             unprotected = [unprotected_text(plan)] if plan["unprotected_files"] else []
             for line in (*unprotected, *chain_notice(plan["on_chain"]), *plan["notes"]):
@@ -286,8 +314,8 @@ def task_publish(
     answer |= {"start": plan["start"], "on_chain": plan["on_chain"]}
     answer |= {"notes": plan["notes"]} if plan["notes"] else {}
     answer |= {"dataset_choice": own.facts} if own.facts else {}
-    if options["approve"]:
-        _emit_and_approve(answer, home, as_json, yes=yes, **approval)
+    if agreed is not None:
+        _emit_and_approve(answer, home, agreed, approval["name"], as_json=as_json, yes=yes)
     else:
         emit(answer, as_json, _render_published)
 
@@ -331,8 +359,9 @@ def _approval_options(home: "Home", options: dict[str, Any], *, wait: bool) -> d
     """The arguments for `task approve`, checked before anything is paid."""
     from bflnode.node.privacy.datasets.store import DatasetStore
 
-    if (options["exact"] or options["allow"]) and not options["approve"]:
-        raise click.UsageError("--exact and --allow need --approve.")
+    flags = {key: options[key] for key in ("exact", "allow", "allow_differencing", "share_metrics", "sandbox")}
+    if any(flags.values()) and not options["approve"]:
+        raise click.UsageError("--exact, --allow, --allow-differencing, --share-metrics and --sandbox need --approve.")
     if options["approve"] and not wait:
         raise click.UsageError("--approve needs the task in a block: leave out --no-wait.")
     name = dataset_name(home, options["dataset"])
@@ -340,22 +369,14 @@ def _approval_options(home: "Home", options: dict[str, Any], *, wait: bool) -> d
         raise CommandError(f"there is no dataset {name!r}: `bflnode data list` shows them")
     if options["approve"] and not DatasetStore.of(home.require()).names():
         raise CommandError("this node has no dataset: leave out --approve, or import one with `bflnode data add`")
-    return {"name": name, "exact": options["exact"], "allow": options["allow"]}
+    return {"name": name, **flags}
 
 
-def _require_consent(order: "Draft", approval: dict[str, Any]) -> None:
-    from bflnode.node.task_profile import profile_of
-
-    is_needed = profile_of(order.body).needs_exact_consent
-    if is_needed and not (approval["exact"] or "exact" in approval["allow"]):
-        raise click.UsageError("this task publishes exact sums, without differential privacy: add --exact to consent.")
-    if approval["exact"] and not is_needed:
-        raise click.UsageError("this task publishes no exact sums: omit --exact.")
-
-
-def _emit_and_approve(answer: dict[str, Any], home: "Home", as_json: bool, **approval: Any) -> None:
+def _emit_and_approve(
+    answer: dict[str, Any], home: "Home", agreed: "ApprovalPlan", name: str, *, as_json: bool, yes: bool
+) -> None:
     """Report the published task, also if its approval fails. In JSON, the approval is the key `approval`."""
-    from bflnode.node.commands.datasets.approval import task_approve
+    from bflnode.node.commands.datasets.approval import _approve, _open_task, open_gate
     from bflnode.node.config.home import HomeError
 
     task_id, printed = answer["task"]["id"], StringIO()
@@ -363,7 +384,11 @@ def _emit_and_approve(answer: dict[str, Any], home: "Home", as_json: bool, **app
         emit(answer, as_json, partial(_render_published, is_approving=True))
     try:
         with redirect_stdout(printed) if as_json else nullcontext():
-            click.get_current_context().invoke(task_approve, reference=task_id, home=home, as_json=as_json, **approval)
+            with reading(home) as reader:
+                gate, context = open_gate(home, reader)
+                view = _open_task(reader, context, task_id)
+            request = replace(agreed.request, choices=replace(agreed.request.choices, dataset=name))
+            _approve(gate, context, view, request, as_json=as_json, yes=yes, agreed=agreed)
     except (click.ClickException, HomeError) as error:
         retry = f"do not publish it again, but use `bflnode task approve {short(task_id)}`"
         raise CommandError(f"{str(error).rstrip('.')}. The task is published: {retry}") from error

@@ -1,7 +1,6 @@
 """Chooses the dataset of a task, for commands, programs, the steward's pages and automatic approval."""
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 
 from bflnode.consensus.economy._successor import successor_id
@@ -133,13 +132,17 @@ def refusal_of(gate: Gate, context: Context, task: TaskView, choice: DatasetChoi
     return ""
 
 
-def candidates_with_all_consents(gate: Gate, context: Context, task: TaskView) -> dict[str, str]:
-    """As `candidates`, for an owner who accepts every risk of the task."""
+def candidates_with_all_consents(
+    gate: Gate, context: Context, task: TaskView, *, asks_owner: bool = False
+) -> dict[str, str]:
+    """As `candidates`, for an owner who accepts every risk of the task; `asks_owner` is as in `task_risks`."""
     found = candidates(gate, context, task)
     for name in [name for name, refusal in found.items() if refusal]:
-        with suppress(PolicyError, DatasetError):
-            task_risks(gate, context, task, name)
+        try:
+            task_risks(gate, context, task, name, asks_owner=asks_owner)
             found[name] = ""
+        except (PolicyError, DatasetError) as error:
+            found[name] = str(error)
     return found
 
 

@@ -154,7 +154,7 @@ def _add_verdict(
     """Add the risks and the warnings that involve other tasks, and raise the gate's refusal of a plain approval."""
     name, risks = query["dataset"], list[Risk]()
     with suppress(PolicyError):  # the check below gives the reason
-        risks = task_risks(gate, context, task, name)
+        risks = task_risks(gate, context, task, name, asks_owner=True)
     query["risks"] = list(map(risk_json, risks))
     is_bound = gate.ledger.binding(task.key) is not None
     if is_bound and not consent:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.disclosure._task_consents import CODE, NO_PRIVACY, TASK_CONSENTS, TaskConsentError
 from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, newcomer_warning
 from bflnode.node.privacy.disclosure.cohorts import names_text
 from bflnode.node.privacy.disclosure.consent import NAMED_CONSENTS, needed_consents
@@ -47,28 +48,36 @@ class Risk:
     @property
     def option(self) -> str:
         """The option of `task approve` that accepts it."""
-        return "--exact" if self.name == EXACT else with_consents("", [self.name]).strip()
+        return {EXACT: "--exact", CODE: "--recipe FOLDER"}.get(self.name) or with_consents("", [self.name]).strip()
 
 
-def task_risks(gate: Gate, context: Context, task: TaskView, name: str) -> list[Risk]:
-    """The risks of a task for a dataset, required ones first. Raises `PolicyError` if no consent allows the task."""
+def task_risks(gate: Gate, context: Context, task: TaskView, name: str, *, asks_owner: bool = False) -> list[Risk]:
+    """The risks of a task for a dataset, required ones first. Raises `PolicyError` if no consent allows the task.
+
+    With `asks_owner`, a person decides on each one. Only then does the list include lifting a table's default privacy
+    and approving code; otherwise these are refusals.
+    """
     origin = context.model_origins.get(task.key)
     scored = (f"the scored model: {origin}",) if origin else ()
     risks = {
         one: Risk(one, NAMED_CONSENTS[one].risk, details=scored * (one in METRICS_CONSENTS))
         for one in needed_consents(gate.store, task)
     }
-    for _ in range(len(RISKS) + 1):
+    for _ in range(len(RISKS) + len(TASK_CONSENTS) + 1):
         entry = approval_entry(gate, context, task, name, Consent.EXACT, named=list(risks))
         try:
             gate.check(context, task, entry)
             break
         except RiskError as refusal:
             risks[refusal.risk] = Risk(refusal.risk, RISKS[refusal.risk], details=(refusal.finding,))
+        except TaskConsentError as refusal:
+            if not asks_owner:
+                raise
+            risks[refusal.name] = Risk(refusal.name, refusal.text)
     for one, details in _optional_risks(gate, context, task, entry):
         risks.setdefault(one, Risk(one, RISKS[one], is_required=False, details=tuple(details)))
     exact = Risk(EXACT, f"exact sums over dataset {name} are released without differential privacy, and {SITE_FIGURES}")
-    return [exact] * task.profile.needs_exact_consent + list(risks.values())
+    return [exact] * task.profile.needs_exact_consent + sorted(risks.values(), key=lambda one: one.name != NO_PRIVACY)
 
 
 def absence_warnings(gate: Gate, context: Context, task: TaskView, name: str) -> list[str]:

@@ -105,8 +105,7 @@ async def test_one_command_publishes_and_approves():
     assert "other sites with manual approval must approve it" in printed.stdout
     assert "bflnode data add NAME rows.csv" in complaint(unregistered, 1)
     assert json.loads(approved.stdout)["approval"]["dataset"] == "shard", approved.output
-    assert (refused.exit_code, json.loads(refused.stdout)["approval"]) == (1, None)
-    assert "do not publish it again" in refused.stderr
+    assert "nothing is published, because this site cannot approve the task: it would take" in complaint(refused, 1)
 
 
 def test_a_network_with_a_fixed_outcome_is_the_default_schema_for_that_outcome_only():

@@ -1,0 +1,39 @@
+"""The question and the refusal of an approval, which `task approve` and `task publish --approve` share."""
+
+from collections.abc import Iterator
+
+import click
+
+from bflnode.node.commands.console.options import CommandError
+from bflnode.node.commands.console.output import printable
+from bflnode.node.operations._approval import ApprovalPlan
+from bflnode.node.privacy.owner.query import risk_json
+from bflnode.node.privacy.owner.risk_list import EXACT
+from bflnode.node.stewardship._missing_consents import refusal_text
+from bflnode.node.stewardship.query_report import query_facts, risk_facts
+
+
+def plan_facts(plan: ApprovalPlan) -> Iterator[tuple[str, object]]:
+    """The query, the warnings, and one named line for each consent that a yes gives or withholds."""
+    if query := plan.prepared.offer.get("query"):
+        yield from query_facts({**query, "risks": [], "consents": {}, "warnings": []})
+    yield from (("warning", one) for one in plan.warnings)
+    accepted = plan.request.choices.accepted
+    for risk in plan.risks:
+        if risk.is_required or risk.name in accepted:
+            yield risk.name, ". ".join((risk.text, *(one[0].upper() + one[1:] for one in risk.details)))
+        else:
+            yield from risk_facts([risk_json(risk)])
+
+
+def consent_clause(plan: ApprovalPlan) -> str:
+    """The end of the question, which names each consent; empty if there is none."""
+    names = [risk.name for risk in plan.risks if risk.is_required or risk.name in plan.request.choices.accepted]
+    return f", with consent to {', '.join(names)}" if names else ""
+
+
+def refusal(plan: ApprovalPlan, action: str, command: str, *, is_exact_usage: bool) -> click.ClickException:
+    """The error for missing consents. With `is_exact_usage`, a missing `--exact` is a usage error."""
+    text = printable(f"{action}: {refusal_text(plan.lacking, command, plan.other_datasets)}")
+    is_usage = is_exact_usage and any(risk.name == EXACT for risk in plan.lacking)
+    return CommandError(text, click.UsageError.exit_code) if is_usage else CommandError(text)

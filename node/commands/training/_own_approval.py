@@ -1,0 +1,102 @@
+"""The approval of `task publish --approve`: planned for the draft, before anything is paid."""
+
+import json
+import shlex
+import sys
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.recipes.installation import RecipeError
+from bflnode.node.commands.console.options import CommandError
+from bflnode.node.commands.console.output import facts, printable
+from bflnode.node.commands.datasets._approval_text import consent_clause, plan_facts, refusal
+from bflnode.node.commands.datasets.approval import _owners_choices
+from bflnode.node.config.home import Home
+from bflnode.node.formatting import short
+from bflnode.node.operations._approval import ApprovalPlan, ApprovalRequest, plan_approval
+from bflnode.node.operations._own_dataset import DRAFT_ID, draft_context
+from bflnode.node.operations.quote import Plan
+from bflnode.node.privacy.disclosure._task_consents import CODE
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.queries.reader import Reader
+from bflnode.node.state.unconfirmed import IsAttempt
+from bflnode.node.tasks.publish import Draft
+
+_CONSENT_OPTIONS = ("exact", "allow", "allow_differencing", "share_metrics")
+_ACTION = "nothing is published, because this site cannot approve the task"
+
+
+def plan_own_approval(
+    reader: Reader, home: Home, order: Draft, options: dict[str, Any], recipe: Path | None, is_attempt: IsAttempt
+) -> ApprovalPlan | str:
+    """The approval that will follow the publication, or the reason why no consent allows it."""
+    gate, context, task, _ = draft_context(reader, home, order, is_attempt)
+    if options["exact"] and not task.profile.needs_exact_consent:
+        raise click.UsageError("this task publishes no exact sums: omit --exact.")
+    choices = _owners_choices(gate, task, options["name"], {key: options[key] for key in _CONSENT_OPTIONS})
+    try:
+        plan = plan_approval(gate, context, task, ApprovalRequest(choices, recipe, options["sandbox"]))
+    except (PolicyError, DatasetError, RecipeError) as error:
+        return _for_draft(f"{_ACTION}: {error}")
+    if plan.has(CODE) and plan.request.recipe is None:
+        return f"{_ACTION}: its recipe is given by a hash. Name the recipe's folder, or leave out --approve"
+    risks = {one.name: replace(one, details=tuple(map(_for_draft, one.details))) for one in plan.risks}
+    return replace(plan, risks=tuple(risks.values()), lacking=tuple(risks[one.name] for one in plan.lacking))
+
+
+def amend(plan: Plan, approval: ApprovalPlan | str) -> None:
+    """Add the approval's obstacle or its missing options to the plan of a dry run."""
+    if isinstance(approval, str):
+        plan["obstacle"] = plan["obstacle"] or approval
+    elif approval.lacking:
+        plan["notes"].append(f"Without a terminal, --approve needs {_options(approval)}.")
+
+
+def require_approvable(approval: ApprovalPlan | str, *, may_ask: bool) -> ApprovalPlan:
+    """Refuse an approval that is impossible, or that lacks consents which nobody can be asked for."""
+    if isinstance(approval, str):
+        raise CommandError(approval)
+    if approval.lacking and not may_ask:
+        context = click.get_current_context()
+        words = [*_typed_words(context), *["--yes"] * (not context.params["yes"] and not sys.stdin.isatty())]
+        command = f"bflnode task publish {shlex.join(words)} {_options(approval)}"
+        raise refusal(approval, "nothing is published yet", command, is_exact_usage=True)
+    return approval
+
+
+def question(approval: ApprovalPlan) -> str:
+    """Print the approval's lines, and return the one question about publishing and approving."""
+    facts([("own dataset", approval.prepared.entry.dataset), *plan_facts(approval)])
+    return f"Publish this task, and approve it{consent_clause(approval)}?"
+
+
+def _options(approval: ApprovalPlan) -> str:
+    return approval.request.choices._options(recipe="--allow code")
+
+
+def _for_draft(text: str) -> str:
+    return printable(text.replace(short(DRAFT_ID.hex()), "TASK"))
+
+
+def _typed_words(context: click.Context) -> Iterator[str]:
+    """The arguments of the running command, without its consents."""
+    for parameter in context.command.params:
+        name = parameter.name or ""
+        if name in _CONSENT_OPTIONS or context.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
+            continue
+        value = context.params[name]
+        if not isinstance(parameter, click.Option):
+            yield str(value)
+        elif parameter.is_flag:
+            yield parameter.opts[0] if value or not parameter.secondary_opts else parameter.secondary_opts[0]
+        else:
+            if isinstance(value, dict):
+                value = tuple(f"{key}={json.dumps(one, ensure_ascii=False)}" for key, one in value.items())
+            for one in value if isinstance(value, tuple) else (value,):
+                yield from (parameter.opts[0], str(one.root if isinstance(one, Home) else one))

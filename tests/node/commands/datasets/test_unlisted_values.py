@@ -97,3 +97,37 @@ def test_prediction_notes_only_values_that_were_not_accepted(tmp_path, rest, fat
 
     assert rows.inputs[:, 0, 0].tolist() == [inputs] * 40
     assert rows.notes == dict.fromkeys(range(1, 40, 2), (f"dest 'MSP' counts as {fate}",))
+
+
+def founding(folder, dictionary):
+    return "found", "--name", "south", "--schema", dictionary, "--yes"
+
+
+def joining_by_genesis(folder, dictionary):
+    read("found", "--name", "north", "--schema", dictionary, "--home", folder / "north")
+    return "init", "--genesis", folder / "north/config/genesis.json"
+
+
+def founding_with_others(folder, dictionary):
+    task = 'name = "delays"\nfounders = ["south"]\ntarget = "hour"\n'
+    (folder / "network.toml").write_text(task + dictionary.read_text())
+    return "init", "--network", folder / "network.toml", "--name", "south"
+
+
+@pytest.mark.parametrize("command", [founding, joining_by_genesis, founding_with_others])
+@pytest.mark.parametrize("is_asked", [pytest.param(False, marks=pytest.mark.release), True])
+@pytest.mark.parametrize("dictionary", [""], indirect=True)
+def test_a_new_home_asks_and_keeps_the_answer(tmp_path, dictionary, monkeypatch, command, is_asked):
+    monkeypatch.setattr(_unlisted_values, "has_terminal", lambda: is_asked)
+    home = ("--home", tmp_path / "south")
+    making = (*command(tmp_path, dictionary), "--data", flights(tmp_path), *home)
+    refused = run(*making, typed="n\n")
+    assert (refused.exit_code, refused.stderr.strip().endswith("with --accept-unlisted")) == (1, True), refused.output
+
+    done = run(*making, typed="y\n") if is_asked else run(*making, "--accept-unlisted")
+
+    assert (done.exit_code, done.stderr.count("75 % of the rows")) == (0, 1), done.output
+    assert read("data", "mapping", "shard", *home)["lines"] == LINES
+    if command is not founding_with_others:  # such a home has no chain yet
+        read("data", "add", "shard", flights(tmp_path, "ORD RDU", "july"), "--force", *home)
+        assert read("data", "mapping", "shard", *home)["lines"] == LINES

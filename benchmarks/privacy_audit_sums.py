@@ -1,6 +1,6 @@
 """The empirical privacy audit of tasks on sums, from two neighbouring CSV files to the masked bytes that leave a site.
 
-    python -m benchmarks.privacy_audit_sums newton|describe|evaluate|views|heads [--fault quartered-noise]
+    python -m benchmarks.privacy_audit_sums newton|gam|describe|evaluate|views|heads [--fault quartered-noise]
 
 The files, the membership tests and the bounds are those of `benchmarks.privacy_audit`. Each patient has five rows. A
 trial registers through the gate, runs the worker's job, and masks and releases each round's vector. The attacker is all
@@ -8,6 +8,9 @@ other sites of the cohort, so it removes the masks. It also chooses the solver s
 
 `views` registers the table once under a data dictionary, and runs two Newton tasks with different targets and columns.
 The tests then use both tasks' releases together, and the promise is that of the site's one budget.
+
+`gam` runs seven rounds: the counts, the curves, the pairs and the calibration. Its solver states come from made-up
+patients, whose outcome follows their values in the direction that gives the canary the largest residual.
 
 `heads` runs the three rounds of class means. Its files hold embeddings, and the canary's are ten times too long.
 """
@@ -56,6 +59,7 @@ from bflnode.fl.dp.accounting import DELTA, cost_at, epsilon_at
 from bflnode.fl.encoders import resolve_encoder
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.sums._gam.budget import METHOD, MIN_ROUNDS
 from bflnode.fl.sums.engine import Statistic
 from bflnode.fl.sums.heads.sums import EMBEDDING_NORM
 from bflnode.fl.sums.methods import engine_for
@@ -99,6 +103,7 @@ ENCODER = "resnet18"
 
 SUBJECTS: dict[str, tuple[dict[str, Any] | None, Sequence[dict[str, Any]]]] = {
     "newton": (BINARY, [{"schema": BINARY, "solver": "newton", "rounds": 2}]),
+    "gam": (BINARY, [{"schema": BINARY, "architecture": "gam", "rounds": MIN_ROUNDS}]),
     "describe": (BINARY, [{"schema": BINARY, "analysis": "describe"}]),
     "evaluate": (BINARY, [{"schema": BINARY, "evaluate": "model.safetensors"}]),
     "views": (DICTIONARY, [{"schema": view, "solver": "newton", "rounds": 1} for view in VIEWS]),
@@ -185,13 +190,24 @@ def build_task(folder: Path, number: int, settings: dict[str, Any]) -> Task:
 
 
 def chosen_rounds(task: SumTask, base: Path) -> Iterator[SumRound]:
-    """The rounds of a task in which the attacker makes each sum 0."""
+    """The rounds of a task in which the attacker makes each sum 0, or for `gam` that of made-up patients."""
     engine, current = engine_for(task), SumRound(task, 1, str(base))
     yield current
     for number in range(2, task.rounds + 1):
         state = base.with_suffix(f".{number}.state")
-        state.write_bytes(engine.advance(round_start(current), Total(np.zeros(engine.length), 3, 1.0)).state)
+        start = round_start(current)
+        sums = engine.statistic(start, made_up_patients()).values if task.method == METHOD else np.zeros(engine.length)
+        state.write_bytes(engine.advance(start, Total(sums, 3, 1.0)).state)
         yield (current := SumRound(task, number, str(base), str(state)))
+
+
+def made_up_patients() -> Shard:
+    """Encoded rows on which a model learns to be confidently wrong about the canary, whose values are all high."""
+    generator, names = np.random.default_rng(0), tuple(BINARY["classes"])
+    inputs = generator.normal(size=(2000, 1, 1, len(COLUMNS))).astype(np.float32)
+    labels = (inputs.sum(axis=(1, 2, 3)) + generator.logistic(size=len(inputs)) < 0).astype(np.int64)
+    rows = LabelledData(inputs, labels, names)
+    return Shard(rows, rows)
 
 
 def read_neighbours(folder: Path, schema: Schema) -> list[Shard]:

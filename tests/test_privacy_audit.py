@@ -59,6 +59,7 @@ def test_a_task_on_sums_has_the_promised_noise_and_the_canary_stays_within_its_b
     ("subject", "fault", "test"),
     [
         ("newton", sums.Fault.REUSED_NOISE, "difference"),
+        pytest.param("gam", sums.Fault.QUARTERED_NOISE, "models", marks=pytest.mark.release),
         ("describe", sums.Fault.IGNORED_UNITS, "models"),
         ("evaluate", sums.Fault.QUARTERED_NOISE, "models"),
         ("views", sums.Fault.IGNORED_UNITS, "models"),

@@ -55,19 +55,16 @@ def test_a_validator_without_torch_aggregates_and_attests(light, short_path):
 @pytest.mark.release
 def test_nodes_without_torch_train_score_and_export_gam(light, short_path, monkeypatch):
     monkeypatch.chdir(short_path)
-    report = trial(
-        "--architecture",
-        "gam",
-        "--no-control",
-        program=lambda *words: light.run("bflnode", *words, cwd=short_path).stdout,
-    )
+
+    def program(*words):
+        return light.run("bflnode", *words, cwd=short_path).stdout
+
+    report = trial("--architecture", "gam", "--no-control", program=program)
 
     assert (report["chain"]["method"], len(report["rounds"])) == ("gam", 10)
     assert all(site["scores"] for site in report["models"].values())
-    light.run("bflnode", "model", "export", "--home", "net/node0", "--which", "global", "-o", "gam", cwd=short_path)
-    assert (
-        "yes" in light.run("bflnode", "model", "predict", "patients.csv", "--home", "net/node0", cwd=short_path).stdout
-    )
+    program("model", "export", "--home", "net/node0", "--which", "global", "-o", "model.safetensors")
+    assert "yes" in program("model", "predict", "patients.csv", "--home", "net/node0")
 
 
 def test_work_that_needs_torch_is_refused_with_the_next_step(light, short_path):

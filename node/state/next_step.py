@@ -151,7 +151,7 @@ def _no_step(reason: str) -> NextStep:
 def _gam(finished: FinishedTask) -> NextStep | None:
     """It comes before trees, because it keeps differential privacy. The settings override those that it refuses."""
     schema = finished.schema
-    if finished.network == GAM or not finished.rules.has_gam or schema is None:
+    if finished.network == GAM or not finished.rules.has_gam or schema is None or gam_budget.size_error(schema):
         return None
     settings: dict[str, int | str | bool] = {"architecture": GAM, "rounds": gam_budget.DEFAULT_ROUNDS}
     if not finished.is_private:

@@ -121,7 +121,7 @@ class Hospitals(Consortium):
     def finish(self, task):
         """The number of sites in each round of a task that ends with a good model."""
         assert self.wait_for_end(task)["status"] == "done"
-        do(WITNESS, f"task result {task} -o result.safetensors --force")
+        do(WITNESS, f"task result {task} -o result.safetensors --described --force")
         assert accuracy("result.safetensors") > 0.76
         with connect(WITNESS) as node:
             return [one["included"] for one in sorted(node.rounds(task), key=lambda one: one["number"])]
@@ -156,7 +156,7 @@ def evaluate(hospitals):
         task = hospitals.publish(name, f'evaluate = "first"\nparticipants = 4\n{settings}')
         hospitals.approve(task, SITES, options)
         assert hospitals.wait_for_end(task)["status"] == "done"
-        print(run("task", "result", task, "--json", "--home", WITNESS).output[:1500])
+        assert ask(WITNESS, f"task result {task}")["metrics"]["auc"] > 0.8
 
 
 def join_late_restart_and_withdraw(hospitals):

@@ -6,8 +6,9 @@ joins by invitation, also on this machine. `invitations._testnet_owner` approves
 
 import re
 import secrets
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import Any
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import NO_ADMISSION_KEY
@@ -31,6 +32,9 @@ from .folder import Testnet, TestnetOptions, save_testnet
 LOCAL_INVITATION_MS = 365 * 24 * 3_600_000
 """A node from `testnet add` uses its invitation at its first start, which may be much later."""
 
+GUEST_WAIT_S = 72 * 3_600
+"""How long the task of own data waits for the first guest: the default lifetime of an invitation."""
+
 _HOST_PART = re.compile(r"^/[^/]+/[^/]+")
 
 
@@ -50,6 +54,11 @@ def local_host(address: str) -> str:
     if is_loopback(address) and address != "localhost":
         return address
     return "::1" if ":" in address else PeerToPeer().host
+
+
+def awaiting_guest(agreed: Mapping[str, Any], nodes: int) -> dict[str, Any]:
+    """The settings of a single task, which would otherwise end before the owner has sent an invitation."""
+    return {"participants": nodes + 1, **agreed, "times": {"registration": GUEST_WAIT_S, **agreed.get("times", {})}}
 
 
 def without_admission_key(joinings: Sequence[Joining]) -> list[Joining]:

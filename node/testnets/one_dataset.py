@@ -34,6 +34,7 @@ from bflnode.node.operations.waiting import Notify
 from bflnode.node.tasks.inputs import drafted_intensity
 from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings
 
+from ._reachable import awaiting_guest
 from .folder import SampleCounts, Testnet, TestnetOptions, require_unused, save_testnet
 from .holdout.persons import read_with_persons, with_declared_units
 from .holdout.validation import hold_out, needs_hold_out
@@ -140,6 +141,7 @@ def make_of_dataset(directory: Path, options: TestnetOptions, progress: Progress
                 "name": stated.get("name", plain_name(path)),
                 "founders": names,
             }
+            agreed = awaiting_guest(agreed, len(names)) if options.address else agreed
             agreed |= drafted_intensity([] if site.read is None else [site.read])
             if kind != TABLE and settings.defines_inputs and not settings.encoder:
                 agreed.setdefault("rounds", DEFAULTS.rounds)  # a founding task has five times as many

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from bflnode.node.commands.console.options import UNREACHABLE, CommandError
 from bflnode.node.commands.console.output import notify, paragraph, printable
-from bflnode.node.formatting import listed
+from bflnode.node.formatting import duration, listed
 from bflnode.node.wait_notices import long_step
 
 from .new_home import JoinRequest, make_joined_home
@@ -70,9 +70,12 @@ def announce_address(testnet: "Testnet") -> None:
         "this machine."
     )
     paragraph("You hold all validators' keys, so this is not a consortium: `bflnode found` creates one.")
-    if not testnet.options.repeats:
-        publish = f"bflnode task publish --home {quoted_folder(testnet.directory)}"
-        paragraph(f"Its task may end before a guest arrives. `{publish}` adds a task, which guests then approve.")
+    task = testnet.homes[0].load_genesis().tasks[0].specification
+    if task.clients_start > testnet.options.nodes and not testnet.homes[0].chain.exists():
+        paragraph(
+            f"Its task starts once a guest with data has joined, or else after "
+            f"{duration(task.deadlines.registration_ms)}. Guests who come after its end take part in later tasks."
+        )
     for warning in host_warnings(testnet):
         notify(printable(f"warning: {warning}."))
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.store.membership import is_members_only, is_served
 from bflnode.consensus.store.tables import ACCOUNTS, PARTICIPANTS, all_tasks, participant_key
@@ -179,7 +180,7 @@ async def test_nodes_on_the_hosts_machine_join_by_its_folder_and_count_as_its_ow
     assert known_names(guest).keys() == {"treasury", "node0", "node1", "guest1"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_a_testnet_of_own_images_warns_its_owner_and_trains_with_a_guest(up):
     write_digits(Path("ours"), (0, 1, 2), count=60)
     write_digits(Path("theirs"), (1, 2))
@@ -189,12 +190,15 @@ async def test_a_testnet_of_own_images_warns_its_owner_and_trains_with_a_guest(u
     settings = load_configuration(testnet.homes[0])
     assert settings.tasks.automatic
     assert account_text(testnet.homes[0].load_account()) in settings.tasks.requesters
-    async with running(testnet.homes, **IDLE) as (host,):
+    assert "Its task starts once a guest with data has joined" in printed
+    async with running(testnet.homes) as (host,):
         assert is_members_only(host.chain.tree)
+        await until(host, lambda: takes_part(host, all_tasks(host.chain.tree)[0]))
         answer = await command(host, "invite", "alice")
         assert _testnet_guests.OWN_DATA_WARNING in answer["warnings"]
         request = JoinRequest(target=answer["invitation"], data="theirs", port=0, rpc_port=0, yes=True)
         await trio.to_thread.run_sync(join_by_invitation, home, request)
+        assert all_tasks(host.chain.tree)[0].status is TaskStatus.REGISTRATION
     async with running([*testnet.homes, home]) as (_, guest):
         granted = testnet.homes[0].load_genesis().parameters.admission_amount
         await until(guest, lambda: is_member(guest, home))
@@ -203,7 +207,7 @@ async def test_a_testnet_of_own_images_warns_its_owner_and_trains_with_a_guest(u
     assert (load_configuration(home).tasks.automatic, load_configuration(home).tasks.repetitions) == (False, False)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 async def test_a_local_testnet_names_the_new_one_and_its_advised_commands_take_its_first_node():
     testnet = small_testnet(validators=1, address="")
     async with running(testnet.homes, **IDLE) as (host,):

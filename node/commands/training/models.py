@@ -30,8 +30,8 @@ from bflnode.node.commands.console.output import emit, paragraph, printable, tab
 from bflnode.node.commands.console.spellings import round_selector
 from bflnode.node.formatting import short, task_label
 
-from ._awaited_model import wait_for_model
 from ._model_code import announce_code, carrying_code, model_code, no_code_option
+from ._task_wait import wait_for_model
 from .chosen_model import announce_model, choice_options, find_model, model_task_option, path_of, refuse_recipe
 from .class_rates import announce_rates, class_rates_option, export_command, rated_predictor, which_for_rates
 from .evaluation import model_eval

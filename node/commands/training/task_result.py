@@ -1,18 +1,15 @@
 """The command `task result`: fetch a task's result, with a proof."""
 
-import time
-from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.api.errors import NO_TASKS, QuestionError, UnreachableError
+from bflnode.node.api.errors import NO_TASKS, QuestionError
 from bflnode.node.api.learning_types import ENDED
 from bflnode.node.api.pending.work import BASELINE, PERSONALISATION
 from bflnode.node.api.selection_types import BEST, NO_REPORTS, Selection, selection_facts
-from bflnode.node.commands.console._waiting_text import missing_text
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import Labels, chosen_task, labels_of
 from bflnode.node.commands.console.options import (
@@ -32,6 +29,8 @@ from bflnode.node.commands.proofs.proof import ANCHOR_KEYS, show_check_command, 
 from bflnode.node.wait_notices import FIRST_LINE_S
 
 from ._model_code import no_code_option
+from ._task_wait import POLL_S as POLL_S
+from ._task_wait import wait_for_end, wait_through_restarts
 
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
@@ -39,8 +38,6 @@ if TYPE_CHECKING:
     from bflnode.node.queries.reader import Reader
 
     from .analysis_output import FileRequest
-
-POLL_S = 0.5
 
 PROOF_KEYS = (*ANCHOR_KEYS, "in_proof")
 
@@ -157,11 +154,11 @@ def task_result(
         if cluster is not None and (not has_model or (selection and not selection["trains"])):
             raise CommandError("only a task that trains a model has clusters: leave out --cluster")
         if wait and reader.is_running:
-            _wait_through_restarts(home, reference)
+            wait_through_restarts(home, reference)
             wait_at_home(home, reference, PERSONALISATION, notify, FIRST_LINE_S)
             reader = reopened.enter_context(open_reader(home))  # noqa: PLW2901 - a restart may change the node's port
         elif wait:
-            _wait_for_end(reader, reference)
+            wait_for_end(reader, reference)
         label, task = labels_of(reader, home), reader.task(reference=reference)
         selection = task.get("selection")
         if selection and not selection["trains"]:
@@ -311,51 +308,6 @@ def _latest_own(reader: "Reader") -> str:
         raise CommandError("you have published no task: name one, `bflnode task list` shows them")
     latest: str = mine[-1]["id"]
     return latest
-
-
-def _wait_through_restarts(home: "Home", reference: str) -> None:
-    from bflnode.node.operations.waiting import RECONNECT_S, Reconnection
-    from bflnode.node.queries.reader import open_reader
-
-    reconnection = Reconnection(home, notify)
-
-    def attempt() -> None:
-        with open_reader(home) as reader:
-            if not reader.is_running:
-                raise UnreachableError(f"no node runs on {home.root}: {home.how_to_start}")
-            _wait_for_end(reader, reference, reconnection.note_answer, labels_of(reader, home))
-
-    try:
-        reconnection.run(attempt, limit_s=RECONNECT_S)
-    except UnreachableError as error:
-        raise UnreachableError(f"{error}. The task goes on: once the node runs, repeat this command") from error
-
-
-def _wait_for_end(
-    reader: "Reader", reference: str, on_answer: Callable[[], None] = lambda: None, label: Labels | None = None
-) -> None:
-    """Follow a task through its learning rounds."""
-    from bflnode.node.operations.waiting import PhaseLines
-
-    said, has_warned, phases = "", False, PhaseLines(notify)
-    while (found := reader.task(reference=reference))["status"] not in ENDED:
-        if not reader.is_running:
-            raise CommandError(f"task {found['name']} is not over, and this node is stopped: start it")
-        on_answer()
-        selection = found.get("selection")
-        if selection and selection["best"] is None and not selection.get("is_pending") and not has_warned:
-            has_warned = True
-            remedy = f"`bflnode task cancel {found['number']}` refunds the remaining rounds"
-            click.echo(with_home(f"? So far the task has {NO_REPORTS}. {remedy}."), err=True)
-        text = found.get("status_reason") or f"learning round {found['round']} of {found['rounds']}"
-        if found["status"] == "registration":
-            missing = f" ({names})" if (names := missing_text(found, label or Labels({}))) else ""
-            text = f"waiting for sites to register{missing}: see `bflnode task show {found['number']}`"
-        if text != said:
-            said = text
-            notify(with_home(text))
-        phases.follow(found.get("progress"), text, reader=reader)
-        time.sleep(POLL_S)
 
 
 @command_errors()

@@ -10,7 +10,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.node import wait_notices
 from bflnode.node.api.wait_types import job_text
 from bflnode.node.commands.operations.progress import PlainView
-from bflnode.node.commands.training import task_result
+from bflnode.node.commands.training import _task_wait, task_result
 from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, PhaseLines, long_step
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.studies.delivery import Delivery
@@ -23,7 +23,7 @@ from tests.node.nodes import by_command, going, learning_round, opened, running,
 from tests.reliability.alerts import get
 from tests.waiting import DEADLINE_S
 
-wait_for_end = task_result._wait_for_end
+wait_for_end = _task_wait.wait_for_end
 
 GAMMA = "03" * 32
 VERIFYING = {"task": "a", "round": 1, "phase": "verifying", "sites": 0, "jobs": [], "size_bytes": 0, "sent_bytes": 0}
@@ -196,7 +196,7 @@ async def test_every_view_shows_the_phase_and_only_the_owner_sees_the_steps(tmp_
             seen = []
             monkeypatch.setattr(task_result, "notify", stop_at_steps)
             monkeypatch.setattr(
-                task_result, "_wait_for_end", lambda *at: seen.extend(first_step_lines(*at[:2], here.home))
+                _task_wait, "wait_for_end", lambda *at: seen.extend(first_step_lines(*at[:2], here.home))
             )
             await by_command(here, "task", "result", "0", "--wait")
             headings = ("learning round 1 of 1", "digits: round 1")
@@ -208,7 +208,7 @@ async def test_every_view_shows_the_phase_and_only_the_owner_sees_the_steps(tmp_
             trained.set()
             await eventually(lambda: here.final_scorer.scoring)
             assert (await methods.task())["progress"]["phase"] == "final scoring"
-            monkeypatch.setattr(task_result, "_wait_for_end", lambda *at: seen.append(notebook_line(at[1], here.home)))
+            monkeypatch.setattr(_task_wait, "wait_for_end", lambda *at: seen.append(notebook_line(at[1], here.home)))
             await by_command(here, "task", "result", "0", "--wait", "-o", tmp_path / "model")
             assert seen[-1] == "digits: final scoring"
             assert "progress" not in await methods.call_for_others("task", {})

@@ -11,6 +11,7 @@ from bflnode.consensus.chain.terms import selection_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.manifest import RECIPE_PREFIX
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.forest import TREES
 from bflnode.node.data._recipe_errors import UnapprovedRecipeError
 from bflnode.node.data.recipes import RecipeStore
@@ -100,8 +101,9 @@ def _supported_terms(release: Release) -> None:
         raise PolicyError("a recipe task must have one class, and train locally: ask its requester to publish it again")
     if task.profile.reveals_rows and (task.is_private or task.profile.colluders is None):
         raise PolicyError("trees need secure aggregation, and cannot give an epsilon: ask for another task")
-    if specification.architecture.startswith(f"{TREES}/") and task.profile.trains_locally:
-        raise PolicyError("trees cannot be trained by gradient steps: ask its requester to publish it again")
+    if specification.architecture.startswith((f"{TREES}/", f"{GAM}/")) and task.profile.trains_locally:
+        kind = specification.architecture.partition("/")[0]
+        raise PolicyError(f"{kind} cannot be trained by gradient steps: ask its requester to publish it again")
     has_numeric_target = is_of_table(task.terms) and specification.classes == 1 and not task.profile.needs_code_approval
     if has_numeric_target and task.profile.trains_locally:
         raise PolicyError('gradient training cannot fit a numeric target: ask for a task with solver = "newton"')

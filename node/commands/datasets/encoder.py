@@ -60,7 +60,7 @@ def fetch(name: str, source: Path | None, revision: str, as_json: bool) -> None:
 
     NAME is dinov2-small, resnet18, minilm, or a repository or folder with another checkpoint of these families. Only
     safetensors weights, configuration and tokenizer are read, never code. A node never downloads an encoder;
-    only this command and a testnet's --encoder do.
+    only this command, `task approve` with your consent, and a testnet's --encoder do.
     """
     from bflnode.fl.encoders import EncoderError, fetch_encoder
 

@@ -23,6 +23,7 @@ from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.formatting import short
 from bflnode.node.privacy.accounting.budget import balance, last_registration, models_cost, unrecorded_count_cost
 from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.datasets._image_sources import image_sources
 from bflnode.node.privacy.datasets.table_content import with_view_digest
 from bflnode.node.privacy.disclosure.cohort_rules import analyses_without_site
 from bflnode.node.privacy.disclosure.consent import needed_consents
@@ -69,7 +70,7 @@ def usable_datasets(
     found = candidates(gate, context, task, consent, named=named)
     usable = [name for name, reason in found.items() if not reason]
     if not found and plain_manifest_id(task.terms) != NO_BLOB:
-        raise DatasetError(missing_dataset_text(gate.store.home, task))
+        raise DatasetError(_advice_to_prepare(gate, task))
     if not usable:
         try:
             gate.store.fitting(task.specification, task.terms)  # explains why nothing fits
@@ -77,6 +78,15 @@ def usable_datasets(
             raise DatasetError(_with_import_advice(str(error), gate, task, gate.store.table_names())) from error
         raise PolicyError("; ".join(dict.fromkeys(found.values())))
     return usable
+
+
+def _advice_to_prepare(gate: Gate, task: TaskView) -> str:
+    """`missing_dataset_text`, with the shorter way if an approval can embed images that the home has imported."""
+    text, model = missing_dataset_text(gate.store.home, task), manifest_model(gate.store.home, task)
+    encoder = None if model is None else model.manifest.preprocessing.encoder
+    if encoder is None or encoder.modality != "image" or not image_sources(gate.store):
+        return text
+    return f"{text}. For images that this home has imported, `bflnode task approve {short(task.key)}` does all that"
 
 
 def approval_entry(

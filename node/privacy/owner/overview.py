@@ -23,11 +23,11 @@ from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import epsilon_asked, unconditional_epsilon
 from bflnode.node.privacy.policy import load_policies
-from bflnode.node.privacy.preparation import manifest_model, missing_dataset_text
+from bflnode.node.privacy.preparation import manifest_model
 from bflnode.node.state.privacy_ledger import Entry, Event
 
 from ._binding import choose_dataset, fits, refusal_of
-from .enrolment import approval_entry, candidates
+from .enrolment import _advice_to_prepare, approval_entry, candidates
 
 
 def privacy_status(gate: Gate, context: Context) -> chain_types.PrivacyStatus:
@@ -119,7 +119,7 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
                 if is_ready and choice.others:
                     pending[-1]["dataset_choice"] = choice.facts
             elif not name and (needs_decision or needs_consent or has_manifest or not profile.has_model):
-                pending.append(offer(gate, context, task, "", missing_dataset_text(gate.store.home, task)))
+                pending.append(offer(gate, context, task, "", _advice_to_prepare(gate, task)))
     return pending
 
 

@@ -111,7 +111,7 @@ def plan_approval(
     if (embedding := needed_embedding(gate, context, task, given.dataset)) is not None:
         if embedding.problems:
             raise PolicyError("; ".join(embedding.problems))
-        steps = [*_download(embedding.encoder), Risk(EMBEDDING, f"bflnode will {embedding.text}")]
+        steps = [*_download(embedding.encoder), Risk(EMBEDDING, f"the approval will {embedding.text}")]
         store = _ImageStore.of(gate.store.home)
         store.ledger = gate.ledger
         gate, choices = Gate(store), replace(choices, dataset=embedding.dataset)
@@ -206,8 +206,8 @@ def _download(encoder: EncoderSpec) -> list[Risk]:
         pinned = built_in(encoder.digest)
         if pinned is None and (built_in(encoder.name) or not REPOSITORY.fullmatch(encoder.name)):
             raise
-        repository = pinned.repository if pinned else f"{encoder.name}, which the requester has chosen,"
-        return [Risk(DOWNLOAD, f"bflnode will download the encoder {repository} from Hugging Face: weights, no code")]
+        repository = pinned.repository if pinned else f"{encoder.name}, the requester's choice,"
+        return [Risk(DOWNLOAD, f"the approval will download the weights of {repository} from Hugging Face")]
     return []
 
 

@@ -7,17 +7,14 @@ from math import sqrt
 
 import numpy as np
 
-from bflnode.fl.models._gam import CELLS, MIDDLES, Column
+from bflnode.fl.models._gam import CELLS, Column
 from bflnode.fl.sums.linalg import Array, dot, ordered_sum
 
 from .budget import MAX_COLUMNS
 from .design import WAVES, max_functions
 
-MIN_SPREAD = 0.3
-"""In the schema's scales. A nearly constant column's straight line is not stretched to a variance of 1."""
-
-LINE_PRIOR, WAVE_PRIOR = 0.8, 0.6
-"""Relative prior variances of the straight line and, divided by k², of wave k. Smooth curves are more likely."""
+WAVE_PRIOR = 0.6
+"""Divided by k², the relative prior variance of wave k. Smooth curves are more likely."""
 
 LEVEL_PRIOR = 1.5
 """The same for the indicator of a level or of a missing value."""
@@ -70,15 +67,10 @@ def _level_candidates(column: Column, shares: Array) -> tuple[Array, list[float]
 
 
 def _number_candidates(column: Column, shares: Array) -> tuple[Array, list[float]]:
-    """A line, waves 2 and higher, and the indicator of a missing value, at which the others take their mean."""
+    """The waves, and the indicator of a missing value, at which each wave takes its mean."""
     known = shares[:CELLS] / ordered_sum(shares[:CELLS])
-    waves = _waves(known)
-    centred = MIDDLES - dot(known, MIDDLES)
-    line = centred / max(sqrt(dot(known, centred * centred)), MIN_SPREAD)
-    # Wave 1 falls with the rank. The mean of both is a trend that outliers do not dominate.
-    curves = [(line - waves[1]) / 2, *waves[2:]]
-    candidates = [np.append(curve, dot(known, curve)) for curve in curves]
-    priors = [LINE_PRIOR, *(WAVE_PRIOR / (order * order) for order in range(2, WAVES + 1))]
+    candidates = [np.append(wave, dot(known, wave)) for wave in _waves(known)]
+    priors = [WAVE_PRIOR / (order * order) for order in range(1, WAVES + 1)]
     if column.has_indicator:
         candidates.insert(2, np.append(np.zeros(CELLS), 1.0))
         priors.insert(2, LEVEL_PRIOR)
@@ -86,14 +78,13 @@ def _number_candidates(column: Column, shares: Array) -> tuple[Array, list[float
 
 
 def _waves(known: Array) -> list[Array]:
-    """Nearly sqrt(2) cos(k pi rank) for k from 0 to `WAVES`: Chebyshev polynomials of a cubic in place of a cosine."""
+    """Chebyshev polynomials of degree 1 to `WAVES` in each cell's middle rank, times sqrt(2)."""
     ranks = np.array(list(accumulate(known.tolist()))) - known / 2
-    position = 1 - 2 * ranks
-    cosine = position * (1.5 - 0.5 * position * position)
-    waves = [np.full(CELLS, sqrt(2)), sqrt(2) * cosine]
+    position = 2 * ranks - 1
+    waves = [np.full(CELLS, sqrt(2)), sqrt(2) * position]
     while len(waves) <= WAVES:
-        waves.append(2 * cosine * waves[-1] - waves[-2])
-    return waves
+        waves.append(2 * position * waves[-1] - waves[-2])
+    return waves[1:]
 
 
 def _orthonormalised(candidates: Array, priors: list[float], shares: Array, min_variance: float) -> Basis:

@@ -103,18 +103,18 @@ class GamEngine:
         return data
 
     def _step(self, start: RoundStart, total: Total) -> Step:
-        design = self.design
+        design, sites = self.design, max(total.sites, 1)
         noise = max(sqrt(total.noise_variance), MIN_NOISE)
         task_noise = noise * sqrt(self.budget_share(start.number))
         no_gains: Array = np.zeros(0)
         if not start.state:
-            return Step(first_state(design, total.values, noise, task_noise), no_gains)
+            return Step(first_state(design, total.values, noise, sites=sites, task_noise=task_noise), no_gains)
         state = State.from_bytes(start.state, design)
         factors = scaling(design, state, is_last=self._is_last(start))
         if self._is_last(start):
             offsets = calibrated_offsets(design, state, factors, total.values, noise)
             return Step(replace(state, offsets=offsets), no_gains)
-        return later_step(design, state, factors, total.values, noise, task_noise)
+        return later_step(design, state, factors, total.values, noise, sites=sites, task_noise=task_noise)
 
     def _model(self, state: State) -> Tensors:
         intercept = state.point[0] + state.offsets
@@ -134,7 +134,7 @@ def gam_engine(task: SumTask) -> GamEngine:
     if not task.is_private:
         raise UnsupportedTaskError("gam is always differentially private: set an epsilon above 0")
     if not MIN_ROUNDS <= task.rounds <= MAX_ROUNDS:
-        raise UnsupportedTaskError(f"gam cannot run {task.rounds} rounds: set rounds to {MIN_ROUNDS} to {MAX_ROUNDS}")
+        raise UnsupportedTaskError(f"gam cannot run {task.rounds} rounds: choose from {MIN_ROUNDS} to {MAX_ROUNDS}")
     schema = Schema.from_bytes(task.schema)
     if error := size_error(schema):
         raise UnsupportedTaskError(error)

@@ -1,5 +1,7 @@
 """The validators' first step: from noisy counts to each column's shares, the base rate and the first scales."""
 
+from math import sqrt
+
 import numpy as np
 
 from bflnode.fl.models._gam import Column, spans
@@ -19,6 +21,9 @@ EMPTY_CELL, EMPTY_CLASS = 0.2, 0.5
 NUMERIC_VARIANCE, SCORE_VARIANCE = 0.07, 0.28
 """The first prior variance of a term, for a standardised number and for log-odds. Several scores get twice that."""
 
+MEAN_SPREAD = 0.5
+"""The prior standard deviation of a numeric target's mean around the schema's centre, in its scales."""
+
 FIRST_DEVIATION = 0.8
 """The mean absolute value of a standard normal variable."""
 
@@ -26,13 +31,14 @@ NUMERIC_WEIGHT, CLASS_WEIGHT = 0.85, 0.625
 """The typical clipping weight of a person, from which the first curvature follows."""
 
 
-def first_state(design: Design, values: Array, noise: float, task_noise: float) -> State:
+def first_state(design: Design, values: Array, noise: float, *, sites: int, task_noise: float) -> State:
     """The state after the counts.
 
     Args:
         design: the task's.
         values: the sum of the sites' `first_sums`, with any padding.
         noise: the standard deviation of each value's noise.
+        sites: the number of vectors in the sum.
         task_noise: see `Scales.noise`.
     """
     factors = count_factors(design)
@@ -45,10 +51,11 @@ def first_state(design: Design, values: Array, noise: float, task_noise: float) 
     persons = float(ordered_sum(outcomes))
     rates = outcomes / persons
     point = np.zeros((terms.features, design.scores))
-    point[0] = _intercept(design, rates)
+    point[0] = _intercept(design, rates, errors[-2] / persons)
     rates = rates[-design.scores :]
     information = persons if design.classes == 1 else persons * dot(rates, 1 - rates) / design.scores
     scales = Scales(
+        sites=sites,
         persons=persons,
         curvature=information * (NUMERIC_WEIGHT if design.classes == 1 else CLASS_WEIGHT),
         deviation=FIRST_DEVIATION,
@@ -68,7 +75,10 @@ def _shares(column: Column, counts: Array, error: float) -> Array:
     return np.maximum(estimates / ordered_sum(estimates), MIN_SHARE)
 
 
-def _intercept(design: Design, rates: Array) -> Array:
+def _intercept(design: Design, rates: Array, error: float) -> Array:
+    """The scores of the constant model, for rates with this standard error. A mean is shrunk towards the centre."""
     if design.classes == 1:
-        return TARGET_RANGE * (rates[1:] - rates[:1])
+        mean = TARGET_RANGE * (rates[1:] - rates[:1])
+        ratio = TARGET_RANGE * sqrt(2) * error / MEAN_SPREAD
+        return mean / (1 + ratio * ratio)
     return _log(rates[1:] / rates[0] if design.classes == 2 else rates)

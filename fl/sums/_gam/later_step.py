@@ -19,8 +19,8 @@ from .scaling import Scaling
 from .state import MAX_HISTORY, POSITIVE_RANGE, Gradient, Scales, State
 from .terms import mean_squares
 
-MIN_REMAINDER = 0.3
-"""A scale falls to no less than this fraction in one round. A curvature near 0 would inflate the slopes."""
+DRIFT = 0.3
+"""The expected relative change of a scale between rounds, and also the least fraction of it that remains."""
 
 NUMERIC_SAMPLING, CLASS_SAMPLING = 1.5, 0.7
 """A slope's sampling variance times the curvature; for a numeric target, in squared mean absolute residuals.
@@ -58,9 +58,11 @@ def gradient_values(design: Design, state: State, values: Array) -> Array:
     return values[start : start + state.point.size].reshape(state.point.shape)
 
 
-def later_step(design: Design, state: State, factors: Scaling, values: Array, noise: float, task_noise: float) -> Step:
+def later_step(
+    design: Design, state: State, factors: Scaling, values: Array, noise: float, *, sites: int, task_noise: float
+) -> Step:
     """The step for the sum of the sites' `later_sums`; the arguments are as for `first_state`."""
-    scales = replace(_tracked_scales(design, state, factors, values, noise), noise=task_noise)
+    scales = replace(_tracked_scales(design, state, factors, values, noise, sites), noise=task_noise)
     units = 1 / (factors.gradient * scales.curvature)
     error = np.clip((noise * units) * (noise * units), *POSITIVE_RANGE)
     newest = Gradient(state.point, units[:, None] * gradient_values(design, state, values), error)
@@ -92,16 +94,22 @@ def later_step(design: Design, state: State, factors: Scaling, values: Array, no
     return Step(with_pairs(after) if after.steps == PAIRING_STEP else after, gains)
 
 
-def _tracked_scales(design: Design, state: State, factors: Scaling, values: Array, noise: float) -> Scales:
-    """The scales that a round measured. They follow the sites that come and leave."""
-    old = state.scales
-    curvature_sum, person_sum, size_sum = np.maximum(values[2 * design.scores :][:SCALARS], noise).tolist()
-    curvature = max(curvature_sum / factors.curvature, MIN_REMAINDER * old.curvature)
-    if design.classes > 1:
-        return replace(old, curvature=curvature)
-    persons = max(person_sum / factors.persons, MIN_REMAINDER * old.persons)
-    deviation = max(size_sum / factors.sizes / persons, MIN_REMAINDER * old.deviation)
-    return replace(old, persons=persons, curvature=curvature, deviation=deviation)
+def _tracked_scales(design: Design, state: State, factors: Scaling, values: Array, noise: float, sites: int) -> Scales:
+    """The scales after a round. A site that came or left is first taken to have the average size."""
+    old, growth = state.scales, sites / state.scales.sites
+    curvature_sum, person_sum, size_sum = values[2 * design.scores :][:SCALARS].tolist()
+    curvature = _tracked(growth * old.curvature, curvature_sum, noise, factors.curvature)
+    persons, deviation = growth * old.persons, old.deviation
+    if design.classes == 1:
+        persons = _tracked(persons, person_sum, noise, factors.persons)
+        deviation = _tracked(deviation, size_sum, noise, factors.sizes * persons)
+    return replace(old, sites=sites, persons=persons, curvature=curvature, deviation=deviation)
+
+
+def _tracked(old: float, value: float, noise: float, factor: float) -> float:
+    """Move a positive scale towards its measurement `value / factor`, as far as the noise allows."""
+    ratio = noise / (factor * DRIFT * old)
+    return max(old + (value / factor - old) / (1 + ratio * ratio), DRIFT * old)
 
 
 def _extended(state: State, earlier: Gradient, newest: Gradient) -> Gradient:

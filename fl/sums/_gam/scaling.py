@@ -20,8 +20,8 @@ OUTCOME_WEIGHT = 2
 CLASS_BOUND = 0.5
 """The clipping bound for classes. Nearly every row exceeds it, so nearly every row uses its whole sensitivity."""
 
-NUMERIC_BOUND = 2.0
-"""The clipping bound for a numeric target, in mean absolute residuals."""
+HEADROOM, HEADROOM_RANGE = 0.1, (1.0, 4.0)
+"""A numeric target's clipping bound, in mean absolute residuals, is this times sqrt(persons) / noise, in the range."""
 
 SIZE_BOUND, CALIBRATION_BOUND = 3.0, 6.0
 """Mean absolute residuals at which a numeric residual is clipped: to estimate that mean, and to calibrate."""
@@ -75,7 +75,7 @@ def scaling(design: Design, state: State, *, is_last: bool) -> Scaling:
     calibration = 1.0 if is_last else INTERIM_SHARE if scales.person_rows > 1 else 0.0
     scalars = 0.0 if is_last else SCALAR_SHARE
     gradient_norm = sqrt(1 - calibration - scalars)
-    bound = NUMERIC_BOUND * scales.deviation if is_numeric else CLASS_BOUND
+    bound = _gradient_bound(design, state)
     # A numeric target divides the scalars' share among three sums; classes need only the curvature.
     quarter = sqrt(scalars / 4) if is_numeric else 0.0
     residual_norm, curvature_norm = _row_norms(design, state)
@@ -98,6 +98,14 @@ def _row_norms(design: Design, state: State) -> tuple[float, float]:
         return CALIBRATION_BOUND * state.scales.deviation, 1.0
     # With several scores, sum (p (1 - p))² <= max p (1 - p)² * sum p = 4 / 27.
     return (1.0, 0.25) if design.classes == 2 else (sqrt(2), sqrt(4 / 27))
+
+
+def _gradient_bound(design: Design, state: State) -> float:
+    """The clipping bound on a row's residual, if its features have their typical norm."""
+    if design.classes > 1:
+        return CLASS_BOUND
+    scales, (least, most) = state.scales, HEADROOM_RANGE
+    return scales.deviation * min(max(HEADROOM * sqrt(scales.persons) / scales.noise, least), most)
 
 
 def _allocation(state: State, bound: float) -> Array:

@@ -48,7 +48,7 @@ class _Rows:
 
     def person_totals(self, values: Array) -> Array:
         """For each row, the sum of the values (rows,) over its person's rows."""
-        return np.bincount(self.persons, values)[self.persons]
+        return np.asarray(np.bincount(self.persons, values), np.float64)[self.persons]
 
     def person_rows(self) -> Array:
         """For each row, the number of its person's rows."""

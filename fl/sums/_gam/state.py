@@ -34,13 +34,15 @@ class Scales:
     """Typical magnitudes, from which clipping bounds and step lengths follow. Wrong ones cost only accuracy.
 
     Attributes:
-        persons: at the sites of the latest sum; kept up to date only for a numeric target.
+        sites: in the latest sum.
+        persons: at those sites; measured again only for a numeric target.
         curvature: the weighted sum of the loss's second derivatives, for a feature with variance 1.
         deviation: a numeric target's mean absolute residual, in the target's scales.
         noise: the standard deviation in a sum of sensitivity 1 that took the task's whole privacy budget.
         person_rows: the most rows that one person counts for in the calibration sums.
     """
 
+    sites: float
     persons: float
     curvature: float
     deviation: float

@@ -50,7 +50,7 @@ class Terms:
     @property
     def features(self) -> int:
         """Their number, with the intercept."""
-        return self.parts[-1].stop
+        return int(self.parts[-1].stop)
 
     def pair_bases(self, pair: tuple[int, int]) -> tuple[Array, Array]:
         """The functions (cells, functions) of a pair's columns. Its features are their products, row by row."""
@@ -91,4 +91,5 @@ class Terms:
 
 def mean_squares(coefficients: Array) -> Array:
     """(features,), the mean over the scores of the squares of (features, scores)."""
-    return ordered_sum((coefficients * coefficients).T) / coefficients.shape[1]
+    squares = (coefficients * coefficients).T
+    return ordered_sum(squares) / len(squares)

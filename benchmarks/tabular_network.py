@@ -7,6 +7,7 @@ from bflnode.fl.data.samples import Shard
 from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.dp.accounting import MIN_COUNT, noisy_count, task_cost
 from bflnode.fl.sums import ring
+from bflnode.fl.sums._gam.engine import GamEngine
 from bflnode.fl.sums.engine import RoundResult, RoundStart
 from bflnode.fl.sums.heads.engine import ClassMeansEngine
 from bflnode.fl.sums.newton import DEFAULT_ROUNDS, NewtonEngine, newton_engine
@@ -47,7 +48,7 @@ def run_task(
 
 
 def run_rounds(
-    engine: NewtonEngine | ClassMeansEngine,
+    engine: NewtonEngine | ClassMeansEngine | GamEngine,
     sites: Sequence[Shard],
     noise: Noise,
     seed: int,
@@ -59,7 +60,7 @@ def run_rounds(
 
 
 def played_rounds(
-    engine: NewtonEngine | ClassMeansEngine,
+    engine: NewtonEngine | ClassMeansEngine | GamEngine,
     sites: Sequence[Shard],
     noise: Noise,
     seed: int,

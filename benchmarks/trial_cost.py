@@ -1,10 +1,11 @@
-"""Measures the CPU time and the peak disk use of one trial on real nodes.
+"""Measures the CPU time, the peak memory and the peak disk use of one trial on real nodes.
 
     python -m benchmarks.trial_cost --data flights.csv --outcome outcome --architecture auto
 
 All options go to `bflnode testnet run`. CPU time is summed over the command and all its descendants, read from /proc
-four times a second. The whole folder's allocated blocks are summed every second in two ways: with each file once, and
-once per home that links to it, which is the folder's size without the runner's hard links.
+four times a second. So is resident memory, without mapped files; pages that forked processes share count for each. The
+whole folder's allocated blocks are summed every second in two ways: with each file once, and once per home that links
+to it, which is the folder's size without the runner's hard links.
 """
 
 import json
@@ -41,10 +42,10 @@ def _process_tree(pid: int) -> Iterator[int]:
         yield from _process_tree(child)
 
 
-def measure(options: Sequence[str], folder: Path) -> dict[str, float]:
-    """Run a trial in a new folder, with its progress on standard error."""
+def measure(options: Sequence[str], folder: Path, program: Path | None = None) -> dict[str, float]:
+    """Run a trial in a new folder, with its progress on standard error. `program` is another version's `bflnode`."""
     command = [
-        str(Path(sys.executable).with_name("bflnode")),
+        str(program or Path(sys.executable).with_name("bflnode")),
         "testnet",
         "run",
         *options,
@@ -69,6 +70,7 @@ def measure(options: Sequence[str], folder: Path) -> dict[str, float]:
     return {
         "cpu_s": round(sum(usage.cpu_s.values())),
         "wall_s": round(report["timings"]["total_s"]),
+        "memory_mib": round(usage.private_bytes / 2**20),
         "peak_mib": round(max(linked for linked, _ in sizes) / 2**20),
         "peak_without_links_mib": round(max(unlinked for _, unlinked in sizes) / 2**20),
         "rounds": len(report["rounds"]),

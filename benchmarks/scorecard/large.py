@@ -91,7 +91,7 @@ def _score(case: Case, split: Split, models: Models, cache: Path) -> pd.DataFram
     return pd.DataFrame(rows)
 
 
-def _read_table(split: Split, settings: Mapping[str, Any], scratch: Path) -> tuple[TaskSettings, Schema, LabelledData]:
+def table_task(split: Split, settings: Mapping[str, Any], scratch: Path) -> tuple[TaskSettings, Schema, LabelledData]:
     """The task and the schema that `testnet run --sites` would make, and all samples encoded with that schema."""
     folder, file = scratch / "sites", scratch / "samples.csv"
     agreed, _ = agreed_by(folder, sites_in(folder), Wish(target="outcome", settings=nest(settings)), silent)
@@ -101,7 +101,7 @@ def _read_table(split: Split, settings: Mapping[str, Any], scratch: Path) -> tup
 
 
 def _train_table(case: Case, split: Split, settings: Mapping[str, Any], seed: int, scratch: Path) -> Models:
-    task, schema, data = _read_table(split, settings, scratch)
+    task, schema, data = table_task(split, settings, scratch)
     shards = [Shard(*map(data.take, training_and_test(own)), schema=schema.to_bytes()) for own in split.sites.values()]
     outside, network = data.inputs[split.outside], f"linear/1x1x{schema.features}/{data.classes}"
 
@@ -124,7 +124,7 @@ def _train_table(case: Case, split: Split, settings: Mapping[str, Any], seed: in
     if not case.has_unequal_sizes:
         return models
     save_shard(largest := scratch / "largest.npz", shards[0])
-    kind, served = _served(serving.table_job(engine.network.id, model, largest), shards[0], outside)
+    kind, served = served_model(serving.table_job(engine.network.id, model, largest), shards[0], outside)
     return replace(models, served=(kind, ordered(served)))
 
 
@@ -132,12 +132,12 @@ def _train_head(case: Case, split: Split, seed: int, scratch: Path) -> Models:
     task = experiment.train(case, split, seed, scratch / "experiment", {})
     outside, served = task.inputs[split.outside], None
     if case.has_unequal_sizes:
-        served = _served(serving.network_job(task, 0, seed, scratch), task.shards[0], outside)
+        served = served_model(serving.network_job(task, 0, seed, scratch), task.shards[0], outside)
     missed = sum(update.cluster is None for one in task.updates for update in one)
     return Models(task.architecture, len(task.updates), logits(task.result, outside), served, missed)
 
 
-def _served(job: SiteScoreJob, shard: Shard, outside: np.ndarray) -> tuple[str, np.ndarray]:
+def served_model(job: SiteScoreJob, shard: Shard, outside: np.ndarray) -> tuple[str, np.ndarray]:
     kind = run_site_scores(job, 1).best
     chosen = next(one for one in job.candidates if one.kind == kind)
     return kind, serving.predictor(job, chosen, shard.train)(outside)

@@ -1,0 +1,445 @@
+"""Compare the private additive model `gam` with the private linear model, DP-EBM and pooled training.
+
+\b
+    python -m benchmarks.prepare_data SOURCES FOLDER scorecard large gam
+    python -m benchmarks.gam FOLDER
+
+FOLDER also needs `tables/adult.csv.gz` and `tables/diabetes-130.csv.gz`. Each finished run is stored at once, so the
+same command resumes. Every site adds its full noise at epsilon 2, and trains on four fifths of its rows. Scores are
+AUC, accuracy or R², times 100, on rows that no site holds, as a mean over the sites' distributions.
+
+\b
+Parts:
+    large   the global models in one process, and the better of scikit-learn's linear model and boosting on all rows
+    small   the global models, and the models that the sites choose to serve
+    risk    the mean predicted risk where persons have several rows; `large` also records it
+    ebm     interpret's DP-EBM with the noise of the sites' sum and exact ranges; needs `pip install interpret-core`
+    nodes   trials of 30,000 rows on five real nodes, and the same sites in one process with other noise
+    scale   a trial of 300,000 rows, which are drawn with replacement
+
+The tables in FOLDER/gam only confirm: choose no constant by their scores.
+"""
+
+import platform
+from collections import deque
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import click
+import numpy as np
+import pandas as pd
+from scipy.special import softmax
+
+from benchmarks import tabular_network, trial_cost
+from benchmarks.result_tables import TABLES
+from benchmarks.scorecard import nodes, references, scores, serving
+from benchmarks.scorecard.__main__ import current_commit, use_one_thread
+from benchmarks.scorecard.cases import (
+    CASES,
+    LARGE_CASES,
+    SPLITS,
+    Case,
+    Dataset,
+    Split,
+    load,
+    partition,
+    training_and_test,
+)
+from benchmarks.scorecard.large import served_model, table_task
+from bflnode.fl.data.samples import LabelledData, Shard, concatenated, save_shard
+from bflnode.fl.dp.accounting import cost_at, epsilon_at
+from bflnode.fl.models._gam import GAM, cells
+from bflnode.fl.models.model_file import read_model
+from bflnode.fl.sums._gam.budget import DEFAULT_ROUNDS
+from bflnode.fl.sums._gam.engine import gam_engine
+from bflnode.fl.sums._table_outputs import OUTPUTS
+from bflnode.fl.sums.task import SumTask
+from bflnode.fl.tables._gam_columns import gam_columns
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import Tensors
+from bflnode.storage.durable import atomic_file
+
+CONFIRMATION = {"shoppers": 1900, "churn": 1100, "beans": 2100, "homes": 3300, "power": 1500}
+"""Rows per site. These tables were named before the first run."""
+
+LARGE = {name: case for name, case in LARGE_CASES.items() if case.kind == "table"} | {
+    name: Case("table", f"gam/{name}.csv", "random", sizes=(rows,) * 5) for name, rows in CONFIRMATION.items()
+}
+SMALL = {name: case for name, case in CASES.items() if case.kind == "table"} | {
+    name: Case("table", f"gam/{name}.csv", "random", samples=200, sites=5) for name in CONFIRMATION
+}
+REPEATED = {
+    "readmissions": Case("table", "tables/diabetes-130.csv.gz", "natural", sizes=(16000,) * 5),
+    "deaths": Case("table", "tables/diabetes-130.csv.gz", "natural", sizes=(8000,) * 5),
+}
+"""Hospital stays, of which a patient can have many. Eight thousand per site give about 500 deaths in training."""
+
+ADULT = {"adult": Case("table", "tables/adult.csv.gz", "random", sizes=(6000,) * 5)}
+PARTS = {
+    "large": LARGE,
+    "small": SMALL,
+    "risk": REPEATED,
+    "ebm": {name: LARGE[name] for name in ("bikes", "stroke", "shoppers", "churn", "homes", "power")},
+    "nodes": ADULT,
+    "scale": ADULT,
+}
+
+MODELS, DELTA, NOISE_DRAWS, SCALE = ("linear", GAM), 1e-5, 8, 10
+DIED_IN_HOSPITAL = 11
+"""The code in the diabetes table's column `discharge_disposition_id`."""
+
+MIN_GAP, MIN_EVENTS = 2.0, 500
+"""A smaller gap makes the ratio of gaps unstable, and with fewer events noise dominates the mean risk."""
+
+RUN = ["part", "case", "split"]
+COLUMNS = [*RUN, "model", "points", "served", "events", "rate", "risk", "cpu_s", "memory_mib", "commit"]
+Row = dict[str, str | float]
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """A split, with all its rows encoded by the schema that a trial drafts. Sites' files are in `scratch/sites`."""
+
+    case: Case
+    split: Split
+    schema: Schema
+    data: LabelledData
+    scratch: Path
+
+    def shards(self, sites: Sequence[np.ndarray] = ()) -> list[Shard]:
+        parts = map(training_and_test, sites or self.split.sites.values())
+        return [Shard(*map(self.data.take, rows), schema=self.schema.to_bytes()) for rows in parts]
+
+    def network(self, name: str) -> str:
+        return f"{name}/1x1x{self.schema.features}/{self.data.classes}"
+
+    def ordered(self, outputs: np.ndarray) -> np.ndarray:
+        return nodes.in_class_order(outputs, self.schema.class_names, self.split.data.classes)
+
+    def outputs(self, name: str, model: Tensors, rows: np.ndarray) -> np.ndarray:
+        return self.ordered(OUTPUTS[name](model, self.data.inputs[rows]))
+
+    def points(self, *outputs: np.ndarray) -> float:
+        """The mean score over the sites, from one model's outputs for the outside rows, or from each site's."""
+        metric, targets = scores.metric_name(self.case, self.split), self.split.data.targets[self.split.outside]
+        weights = self.split.weights
+        pairs = zip(outputs * (len(weights) // len(outputs)), weights, strict=True)
+        return float(np.mean([scores.points(metric, targets, *pair) for pair in pairs]))
+
+
+def load_dataset(name: str, case: Case, folder: Path) -> Dataset:
+    """In the diabetes table, the index identifies the patient, and all stays of a patient have one site."""
+    if name in REPEATED:
+        table = pd.read_csv(folder / case.file, index_col="patient_nbr", low_memory=False)
+        table = table.drop(columns=["encounter_id", "diag_1", "diag_2", "diag_3"])
+        is_event = table.pop("readmitted") == "<30"
+        if name == "deaths":
+            is_event = table.pop("discharge_disposition_id") == DIED_IN_HOSPITAL
+        return Dataset(table, is_event.to_numpy(int), ("no", "yes"), pd.factorize(table.index)[0] % len(case.sizes))
+    if name in ADULT:
+        table = pd.read_csv(folder / case.file, skipinitialspace=True).dropna(subset="income")
+        return Dataset(table.drop(columns="income"), (table["income"] == ">50K").to_numpy(int), ("no", "yes"), None)
+    return load(case, folder)
+
+
+def encoded_table(case: Case, split: Split, scratch: Path, *, has_persons: bool = False) -> Table:
+    nodes.write_sites(split, scratch / "sites")
+    _, schema, data = table_task(split, {}, scratch)
+    units = split.data.inputs.index.to_numpy(np.uint64) if has_persons else None
+    return Table(case, split, schema, replace(data, units=units), scratch)
+
+
+def train(name: str, table: Table, shards: Sequence[Shard], seed: int) -> Tensors:
+    """The global model of a task with default settings."""
+    if name == GAM:
+        task = SumTask(
+            method=GAM,
+            architecture_id=table.network(GAM),
+            schema=table.schema.to_bytes(),
+            rounds=DEFAULT_ROUNDS,
+            is_private=True,
+        )
+        numbers = range(1, DEFAULT_ROUNDS + 1)
+        results = tabular_network.run_rounds(gam_engine(task), shards, "local", seed, numbers, tabular_network.EPSILON)
+    else:
+        results = tabular_network.run_task(table.schema, shards, "local", seed)
+    return deque(results, maxlen=1)[0].model
+
+
+def global_scores(name: str, table: Table, model: Tensors) -> Row:
+    """With two classes, the rate and the mean risk are over all of the sites' rows, and `events` is in training."""
+    split = table.split
+    row: Row = {"model": name, "points": table.points(table.outputs(name, model, split.outside))}
+    if len(split.data.classes) == 2:
+        rows = np.concatenate(list(split.sites.values()))
+        rare = np.bincount(split.data.targets[rows]).argmin()
+        is_event = split.data.targets == rare
+        row["events"] = sum(is_event[training_and_test(own)[0]].sum() for own in split.sites.values())
+        row["rate"] = 100 * is_event[rows].mean()
+        row["risk"] = 100 * softmax(table.outputs(name, model, rows), axis=1)[:, rare].mean()
+    return row
+
+
+def served_points(name: str, table: Table, model: Tensors) -> float:
+    """The score of the models that the sites' own jobs choose: global, personalised or local-only."""
+    outputs = []
+    for site, shard in zip(table.split.sites, table.shards(), strict=True):
+        if not (file := table.scratch / f"{site}.npz").exists():  # an unchanged file keeps its cached baseline
+            save_shard(file, shard)
+        job = serving.table_job(table.network(name), model, file)
+        outputs.append(table.ordered(served_model(job, shard, table.data.inputs[table.split.outside])[1]))
+    return table.points(*outputs)
+
+
+def private_models(table: Table, seed: int, *, serves: bool) -> Iterator[Row]:
+    for name in MODELS:
+        model = train(name, table, table.shards(), seed)
+        yield global_scores(name, table, model) | ({"served": served_points(name, table, model)} if serves else {})
+
+
+def pooled_models(table: Table, cache: Path) -> Iterator[Row]:
+    """As in the scorecard, they also train on the rows that sites hold out, and get a natural site as an input."""
+    data, rows = table.split.data, np.concatenate(list(table.split.sites.values()))
+    inputs = pd.get_dummies(data.inputs).to_numpy(float)
+    if data.origins is not None:
+        inputs = np.column_stack([inputs, pd.get_dummies(data.origins).to_numpy(float)])
+    for fit in (references.linear, references.boosting):
+        found = references.cached(
+            cache, fit, inputs[rows], data.targets[rows], len(data.classes), inputs[table.split.outside]
+        )
+        yield {"model": f"pooled {fit.__name__}", "points": table.points(found)}
+
+
+def explainable_boosting(table: Table, seed: int) -> Row:
+    """DP-EBM on the joined training rows. Its epsilon gives the variance that the sites' noise adds up to."""
+    from interpret.privacy import DPExplainableBoostingClassifier, DPExplainableBoostingRegressor
+
+    columns, joined = gam_columns(table.schema), concatenated([shard.train for shard in table.shards()])
+
+    def values(inputs: np.ndarray) -> np.ndarray:
+        found = zip(columns, table.schema.parts, cells(columns, inputs), strict=True)
+        return np.column_stack([cell if one.levels else inputs[:, 0, 0, part.start] for one, part, cell in found])
+
+    inputs, new = values(joined.inputs), values(table.data.inputs[table.split.outside])
+    options = {
+        "feature_types": ["nominal" if column.levels else "continuous" for column in columns],
+        "privacy_bounds": np.column_stack([inputs.min(axis=0), inputs.max(axis=0)]),
+        "epsilon": epsilon_at(cost_at(tabular_network.EPSILON, DELTA) / len(table.split.sites), DELTA),
+        "delta": DELTA,
+        "random_state": seed,
+        "n_jobs": 1,
+    }
+    if (targets := joined.targets) is None:
+        outputs = np.log(DPExplainableBoostingClassifier(**options).fit(inputs, joined.labels).predict_proba(new))
+    else:
+        bounds = {"privacy_target_min": float(targets.min()), "privacy_target_max": float(targets.max())}
+        outputs = DPExplainableBoostingRegressor(**bounds, **options).fit(inputs, targets).predict(new)[:, None]
+    return {"model": "DP-EBM", "points": table.points(table.ordered(outputs))}
+
+
+def trial(name: str, scratch: Path, *options: str, program: Path | None = None) -> Row:
+    """The cost of a trial on the files in `scratch/sites`, whose homes stay in `scratch/name`."""
+    cost = trial_cost.measure(
+        ["--sites", str(scratch / "sites"), "--outcome", "outcome", *options], scratch / name, program
+    )
+    return {"model": name, "cpu_s": cost["cpu_s"], "memory_mib": cost["memory_mib"]}
+
+
+def real_nodes(table: Table, seed: int, program: Path | None) -> Iterator[Row]:
+    """Nodes choose their test rows by a secret key, so each run in one process also holds out other rows."""
+    scratch, file = table.scratch, table.scratch / "result.safetensors"
+    yield trial("linear", scratch, program=program)
+    cost = trial(GAM, scratch, "--architecture", GAM)
+    export = ["model", "export", "--home", str(scratch / GAM / "site0"), "--which", "global", "-o", str(file)]
+    nodes.run_command(export, scratch / "export.log")
+    yield cost | global_scores(GAM, table, read_model(file.read_bytes())[0])
+    yield trial("trees", scratch, "--architecture", "auto")
+    for draw in range(seed * NOISE_DRAWS, (seed + 1) * NOISE_DRAWS):
+        shards = table.shards([np.random.default_rng(draw).permutation(rows) for rows in table.split.sites.values()])
+        yield global_scores(GAM, table, train(GAM, table, shards, draw)) | {"model": "one process"}
+
+
+def enlarged(split: Split, seed: int) -> Split:
+    """Sites with `SCALE` times their rows. Adult's sampling weight is redrawn, so that no row repeats."""
+    generator = np.random.default_rng(seed)
+    drawn = np.concatenate([generator.choice(rows, SCALE * len(rows)) for rows in split.sites.values()])
+    data = split.data.take(drawn)
+    inputs = data.inputs.assign(fnlwgt=generator.permutation(data.inputs["fnlwgt"].to_numpy()))
+    sites = dict(zip(split.sites, np.split(np.arange(len(drawn)), len(split.sites)), strict=True))
+    return replace(split, data=replace(data, inputs=inputs), sites=sites)
+
+
+def measure(run: tuple[str, str, int], folder: Path, scratch: Path, program: Path | None = None) -> list[Row]:
+    part, name, seed = run
+    case = PARTS[part][name]
+    split = partition(case, load_dataset(name, case, folder), seed)
+    if part == "scale":
+        nodes.write_sites(enlarged(split, seed), scratch / "sites")
+        return [trial(GAM, scratch, "--architecture", GAM)]
+    table = encoded_table(case, split, scratch, has_persons=name in REPEATED)
+    if part == "nodes":
+        return list(real_nodes(table, seed, program))
+    if part == "ebm":
+        return [explainable_boosting(table, seed)]
+    pooled = pooled_models(table, folder / "scorecard" / "references") if part == "large" else ()
+    return [*private_models(table, seed, serves=part == "small"), *pooled]
+
+
+def read_rows(output: Path) -> pd.DataFrame:
+    return pd.read_csv(output, dtype={"commit": str}) if output.exists() else pd.DataFrame(columns=COLUMNS)
+
+
+def store(output: Path, rows: pd.DataFrame) -> None:
+    with atomic_file(output) as file:
+        file.write(rows.reindex(columns=COLUMNS).to_csv(index=False, float_format="%.6g").encode())
+
+
+def by_model(rows: pd.DataFrame, parts: Sequence[str], column: str) -> pd.DataFrame:
+    """A figure by case and split, with a column for each model."""
+    return rows[rows["part"].isin(parts)].pivot_table(column, ["case", "split"], "model", sort=False)
+
+
+def paired(differences: pd.Series) -> str:
+    """The mean and its standard error over the splits, after averaging over the cases."""
+    means = differences.groupby("split").mean()
+    return f"{means.mean():+.1f} ± {means.sem():.1f}"
+
+
+def markdown(table: pd.DataFrame) -> str:
+    lines = [[table.index.name, *table.columns], ["---"] * (1 + len(table.columns))]
+    lines += [[f"{one:.1f}" if isinstance(one, float) else str(one) for one in row] for row in table.itertuples()]
+    return "\n".join(f"| {' | '.join(line)} |".replace(" nan ", " ") for line in lines)
+
+
+def large_summary(rows: pd.DataFrame) -> Iterator[str]:
+    points = by_model(rows, ("large", "ebm"), "points")
+    means = points.groupby("case", sort=False).mean()
+    means["pooled"] = means.filter(like="pooled").max(axis=1)
+    gaps = means[list(MODELS)].rsub(means["pooled"], axis=0)
+    ratios = (gaps[GAM] / gaps["linear"])[gaps["linear"] >= MIN_GAP]
+    means["gam less linear"] = (points[GAM] - points["linear"]).groupby("case").apply(paired)
+    means["ratio of gaps"] = ratios.map("{:.2f}".format)
+    yield markdown(means.filter(["linear", "DP-EBM", GAM, "pooled", "gam less linear", "ratio of gaps"]))
+    yield f"Where the linear model trails pooled training by {MIN_GAP:g} points or more, the median ratio of the two"
+    yield f"models' gaps is {ratios.median():.2f}."
+
+
+def small_summary(rows: pd.DataFrame) -> Iterator[str]:
+    table = {}
+    for kind, column in (("global", "points"), ("served", "served")):
+        points = by_model(rows, ("small",), column)
+        gains = points[GAM] - points["linear"]
+        for name in MODELS:
+            table[f"{kind} {name}"] = {**points[name].groupby("case", sort=False).mean(), "mean": points[name].mean()}
+        table[f"{kind} difference"] = {**gains.groupby("case").apply(paired), "mean": paired(gains)}
+    yield markdown(pd.DataFrame(table).rename_axis("case"))
+
+
+def risk_summary(rows: pd.DataFrame) -> Iterator[str]:
+    rows = rows[rows["part"].isin(("large", "risk"))].assign(ratio=rows["risk"] / rows["rate"]).dropna(subset="risk")
+    table = rows.groupby("case", sort=False).agg(events=("events", "mean"), rate=("rate", "mean"))
+    for name in MODELS:
+        ratios = rows[rows["model"] == name].groupby("case")["ratio"]
+        table[name] = ratios.apply(lambda found: ", ".join(map("{:.2f}".format, found)))
+    yield "The mean predicted risk, divided by the true rate (in %), in each split:\n"
+    yield markdown(table.astype({"events": int}))
+
+
+def nodes_summary(rows: pd.DataFrame) -> Iterator[str]:
+    trials = rows.dropna(subset="cpu_s")
+    names = trials["model"].where(trials["part"] == "nodes", f"{GAM}, {SCALE} times the rows").rename("trial")
+    costs = trials.groupby(names, sort=False)[["cpu_s", "memory_mib"]].agg(
+        lambda one: ", ".join(map("{:.0f}".format, one))
+    )
+    yield markdown(costs.set_axis(["CPU seconds of each run", "peak MiB of each run"], axis=1)) + "\n"
+    points = rows[rows["part"] == "nodes"].groupby("model")["points"]
+    real, simulated = points.get_group(GAM), points.get_group("one process")
+    yield f"Real nodes reach an AUC of {', '.join(map('{:.2f}'.format, real))}. On the same splits, one process reaches"
+    by_split = simulated.groupby(rows["split"])
+    yield f"{', '.join(map('{:.2f}'.format, by_split.mean()))}, with a standard deviation of {by_split.std().mean():.2f}."
+
+
+def summary(rows: pd.DataFrame) -> str:
+    splits = ", ".join(map(str, sorted(set(rows["split"]))))
+    lines = [
+        "# The additive model `gam`\n",
+        f"`python -m benchmarks.gam FOLDER` wrote this page; its `--help` has the method. Splits and noise have the seeds",
+        f"{splits}, and ± is the standard error over them. The processor is {processor()}.",
+    ]
+    sections = {
+        "large": ("Tables of at least 5,000 rows", large_summary),
+        "small": ("Small tables", small_summary),
+        "risk": ("Calibration", risk_summary),
+        "nodes": ("Trials of 30,000 rows on five nodes", nodes_summary),
+    }
+    for part, (title, section) in sections.items():
+        if (rows["part"] == part).any():
+            lines += [f"\n## {title}\n", *section(rows)]
+    return "\n".join(lines) + "\n"
+
+
+def processor() -> str:
+    info = Path("/proc/cpuinfo")
+    names = [line for line in info.read_text().splitlines() if line.startswith("model name")] if info.exists() else []
+    return names[0].partition(": ")[2] if names else platform.machine()
+
+
+@click.command(help=__doc__, context_settings={"max_content_width": 120})
+@click.argument("folder", type=click.Path(exists=True, file_okay=False, path_type=Path))
+@click.option("--part", "parts", multiple=True, type=click.Choice(list(PARTS)), help="Run this part; repeatable.")
+@click.option(
+    "--case",
+    "names",
+    multiple=True,
+    type=click.Choice(list(LARGE | SMALL | REPEATED | ADULT)),
+    help="Run this table; repeatable.",
+)
+@click.option("--split", "seeds", multiple=True, type=click.IntRange(0), help="Run this split; repeatable.")
+@click.option(
+    "--linear-program",
+    type=click.Path(exists=True, dir_okay=False, resolve_path=True, path_type=Path),
+    help="Another version's `bflnode`, which runs the trials of the linear model.",
+)
+@click.option(
+    "--output",
+    type=click.Path(dir_okay=False, path_type=Path),
+    default=TABLES / "gam.csv",
+    help="CSV file for the runs; the summary goes beside it. Default: benchmarks/stored/gam.csv.",
+)
+def main(
+    folder: Path,
+    *,
+    parts: tuple[str, ...],
+    names: tuple[str, ...],
+    seeds: tuple[int, ...],
+    linear_program: Path | None,
+    output: Path,
+) -> None:
+    if output.suffix != ".csv":
+        raise click.UsageError(f"--output is {output}: give a name that ends in .csv")
+    stored, commit = set(read_rows(output)[RUN].itertuples(index=False, name=None)), current_commit()
+    runs = [
+        (part, name, seed)
+        for part in parts or PARTS
+        for seed in seeds or SPLITS
+        for name in PARTS[part]
+        if (not names or name in names) and (part, name, seed) not in stored
+    ]
+    files = {PARTS[part][name].file for part, name, _ in runs}
+    if missing := sorted(file for file in files if not (folder / file).exists()):
+        raise click.UsageError(f"{folder} lacks {', '.join(missing)}: see the datasets in benchmarks/README.md")
+    for number, run in enumerate(runs, 1):
+        click.echo(f"Run {number} of {len(runs)}: part {run[0]}, {run[1]}, split {run[2]}", err=True)
+        with TemporaryDirectory() as scratch:
+            found = pd.DataFrame(measure(run, folder, Path(scratch), linear_program))
+        store(output, pd.concat([read_rows(output), found.assign(**dict(zip(RUN, run, strict=True)), commit=commit)]))
+    if output.exists():
+        output.with_suffix(".md").write_text(text := summary(read_rows(output)), encoding="utf-8")
+        click.echo(text, nl=False)
+
+
+if __name__ == "__main__":
+    use_one_thread()
+    main()

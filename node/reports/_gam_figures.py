@@ -77,7 +77,7 @@ class Figures:
         found = self._found
         meaning = {
             "value": f"the predicted {found['target']}" + f" ({found['unit']})" * bool(found["unit"]),
-            "log-odds": f"the log-odds of {found['target']} = {found['outputs'][0]}",
+            "log-odds": f"the log-odds that {found['target']} is {found['outputs'][0]}",
             "logit": f"the logit of each class of {found['target']}",
         }[found["scale"]]
         return [
@@ -103,7 +103,7 @@ class Figures:
                     drawing.text(index * PANEL_WIDTH + MARGIN, top, _heading(term), font_weight="bold")
                     bottoms.append(self._draw(_Panel(drawing, index * PANEL_WIDTH, top + 12), term))
                 top = max(bottoms) + 34
-        drawing.text(0, top - 24, "")
+        drawing.text(0, top - 24, "")  # leaves room above the notes
         return drawing.document(title, [CAUTION, *self.notes, *notes])
 
     def _draw(self, panel: _Panel, term: "Curve | Surface") -> float:
@@ -278,7 +278,7 @@ def _draw_level_axis(drawing: Drawing, axis: Axis, y: float, title: str) -> floa
     for value, label in axis.ticks.items():
         turned = f"translate({axis(value) + size / 3:.1f} {y + 5:.1f}) rotate(-90)"
         drawing.text(0, 0, label, "end", transform=turned, font_size=size)
-    y += max(text_width(label, size) for label in axis.ticks.values()) + 20
+    y += max(text_width(label, size) for label in axis.ticks.values()) + 26
     drawing.text((axis.start + axis.end) / 2, y, shortened(title, axis.end - axis.start), "middle")
     return y
 

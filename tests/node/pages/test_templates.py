@@ -2,6 +2,7 @@
 
 from types import NoneType, UnionType
 from typing import Any, Literal, get_args, get_origin, get_type_hints, is_typeddict
+from unittest.mock import AsyncMock
 
 import pytest
 from jinja2 import Environment, nodes
@@ -13,7 +14,7 @@ from starlette.testclient import TestClient
 from bflnode.fl.sums.analyses.results import Findings
 from bflnode.node.api.learning_types import CalibrationBin
 from bflnode.node.api.methods import Questions
-from bflnode.node.pages import shown, site
+from bflnode.node.pages import _curves, shown, site
 from bflnode.node.reports import analysis_plots
 
 
@@ -87,6 +88,7 @@ def test_what_templates_read_is_in_the_types_of_answers(monkeypatch: pytest.Monk
     monkeypatch.setattr(shown, "OPEN", ("",))  # so that a task is the best
     # These answers do not add up to a model, so Python code that derives figures from them is tested elsewhere.
     monkeypatch.setattr(analysis_plots, "figures", lambda *_: {"a": analysis_plots.Figure("forest", "", "", "", "")})
+    monkeypatch.setattr(_curves.CurveSections, "of", AsyncMock(return_value=_curves.Section((("a", ""),))))
     pages = site.Pages(answer).routes()
     with TestClient(Starlette(routes=[Route(path, page) for path, page in pages.items()])) as browser:
         expected = dict.fromkeys(pages, 200) | {"/tasks/{task}/files/{name}": 404}

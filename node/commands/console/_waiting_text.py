@@ -1,7 +1,7 @@
 """Sentences on a task that waits for sites to approve it."""
 
 from bflnode.node.api.learning_types import Task
-from bflnode.node.formatting import moment
+from bflnode.node.formatting import duration
 
 from .members import Labels
 
@@ -32,9 +32,9 @@ def rejection_text(task: Task) -> str:
     """The effect of a site's rejection on a long wait; otherwise empty."""
     if not _waits_long(task):
         return ""
-    until = f", at most until {moment(task['closes_ms'])}" if task["closes_ms"] else ""
+    wait = duration(task["specification"]["deadlines"]["registration_ms"])
     sooner = f" To start without this site, {text}." if (text := sooner_text(task)) else ""
-    return f"A rejection does not end the task's wait for this site{until}: tell its requester.{sooner}"
+    return f"A rejection does not end the task's wait of {wait} for this site: tell its requester.{sooner}"
 
 
 def _waits_long(task: Task) -> bool:

@@ -76,6 +76,6 @@ def _sooner_note(specification: TaskSpecification, order: Draft) -> str:
     if order.settings is None or not order.settings.min_cohort <= fewest < specification.clients_start:
         return ""
     return (
-        "The task also waits for a member that rejects it. To start sooner, publish it with --set "
-        f"participants={fewest}, or with a shorter wait in seconds, such as --set times.registration=3600."
+        "The task also waits for a member that rejects it. To start sooner, publish it with "
+        f"`--set participants={fewest}`, or with a shorter wait in seconds, such as `--set times.registration=3600`."
     )

@@ -10,7 +10,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.node import wait_notices
 from bflnode.node.api.wait_types import job_text
 from bflnode.node.commands.operations.progress import PlainView
-from bflnode.node.commands.training import _task_wait, task_result
+from bflnode.node.commands.training import _task_wait
 from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, PhaseLines, long_step
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.studies.delivery import Delivery
@@ -194,7 +194,7 @@ async def test_every_view_shows_the_phase_and_only_the_owner_sees_the_steps(tmp_
             assert (task["progress"]["jobs"], status["trainer"]["fraction"], status["trainer"]["note"]) == ([], 0, "")
 
             seen = []
-            monkeypatch.setattr(task_result, "notify", stop_at_steps)
+            monkeypatch.setattr(_task_wait, "notify", stop_at_steps)
             monkeypatch.setattr(
                 _task_wait, "wait_for_end", lambda *at: seen.extend(first_step_lines(*at[:2], here.home))
             )

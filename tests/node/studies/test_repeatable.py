@@ -8,7 +8,7 @@ import pytest
 from torch import nn
 
 from bflnode.node.commands.console.options import UNREACHABLE
-from bflnode.node.commands.training import task_result
+from bflnode.node.commands.training import _task_wait
 from bflnode.node.config.home import Home
 from bflnode.node.operations import waiting
 from bflnode.node.studies import task as task_module
@@ -64,7 +64,7 @@ def test_the_command_that_waits_for_a_result_outlasts_a_restart_but_not_a_node_t
         if events and events[0][0] in line:
             events.pop(0)[1]()
 
-    monkeypatch.setattr(task_result, "notify", notify)
+    monkeypatch.setattr(_task_wait, "notify", notify)
     with start_testnet(FRAME, 2, outcome="state", config=CONFIG) as net:
         kill, restart = ("", lambda: processes.kill(net.home)), lambda: processes.up(net.sites.testnet)
         command = ("task", "result", "--wait", "-o", tmp_path / "model", "--home", net.home.root)

@@ -106,6 +106,7 @@ nav:
       - internals/protocol.md
       - internals/wire.md
       - internals/algorithms.md
+      - internals/gam.md
       - internals/threat-model.md
       - internals/papers.md
       - internals/testing.md

@@ -50,7 +50,7 @@ def test_every_round_on_sums_gives_the_released_bytes(method):
 
 
 def test_every_analysis_and_option_has_vectors_from_its_first_round_to_its_result():
-    needed = {"newton", "private newton", "trees", "trees, version 2", "private class_means"}
+    needed = {"newton", "private newton", "trees", "trees, version 2", "private class_means", "private gam"}
     needed |= {f"private {name}, version {LATEST_VERSION}" for name in PRIVATE_ANALYSES}
     for name, kind in ANALYSIS_KINDS.items():
         needed |= {f"{name}, version {LATEST_VERSION}", *(f"{name} with {option}" for option in kind.options)}

@@ -1,11 +1,12 @@
-"""Chains that releases made on x86-64 re-execute to the same bytes on ARM. `make test-arm` runs this; CI does not."""
+"""Chains and test vectors from x86-64 give the same bytes on ARM. `make test-arm` runs this; CI does not."""
 
 import json
 import subprocess
 
 import pytest
 
-from tests.compat.archives import unpack
+from tests.compat.archives import FROZEN, unpack
+from tests.compat.vectors.sums import load_runs
 from tests.installation import ROOT
 from tests.platforms.arm import build_arm_python
 
@@ -17,6 +18,16 @@ HOMES = {
     "5/consortium": "north",
 }
 """By archive, a home whose rounds can be re-executed without torch."""
+
+GAM_VECTORS = """
+import hashlib, json, pathlib, platform, sys
+sys.path.append(sys.argv[1])
+from tests.compat.vectors import gam, sums
+runs = [run for run in sums.load_runs(pathlib.Path(sys.argv[2])) if run.task.method == "gam"]
+recorded = [[sums.digest(result) for result in sums.replay(run)] for run in runs]
+derived = [hashlib.sha256(result).hexdigest()[:16] for result in gam.gam_rounds()]
+print(json.dumps([platform.machine(), recorded, derived]))
+"""
 
 
 @pytest.fixture(scope="module")
@@ -34,3 +45,14 @@ def test_every_round_is_reexecuted(arm_python, archive, tmp_path):
     assert report["is_valid"], report["fault"]
     assert rounds == sum(task["settled"] for task in report["reexecution"]) > 0
     print(f"{rounds} rounds")
+
+
+def test_the_vectors_of_gam_give_the_recorded_bytes(arm_python):
+    runs = FROZEN / "11/sums.msgpack.xz"
+    recorded = [run.digests for run in load_runs(runs) if run.task.method == "gam"]
+    derived = json.loads((FROZEN / "11/models.json").read_text())["gam"]
+
+    found = json.loads(subprocess.check_output([*arm_python, "-c", GAM_VECTORS, ROOT, runs]))
+
+    assert recorded
+    assert found == ["aarch64", recorded, derived]

@@ -78,12 +78,16 @@ def _number_candidates(column: Column, shares: Array) -> tuple[Array, list[float
 
 
 def _waves(known: Array) -> list[Array]:
-    """Chebyshev polynomials of degree 1 to `WAVES` in each cell's middle rank, times sqrt(2)."""
+    """Nearly sqrt(2) cos(k pi rank) for k from 1 to `WAVES`: Chebyshev polynomials of a cubic in place of a cosine.
+
+    Polynomials of the rank itself would resolve the middle of a column worse than its ends.
+    """
     ranks = np.array(list(accumulate(known.tolist()))) - known / 2
-    position = 2 * ranks - 1
-    waves = [np.full(CELLS, sqrt(2)), sqrt(2) * position]
+    position = 1 - 2 * ranks
+    cosine = position * (1.5 - 0.5 * position * position)
+    waves = [np.full(CELLS, sqrt(2)), sqrt(2) * cosine]
     while len(waves) <= WAVES:
-        waves.append(2 * position * waves[-1] - waves[-2])
+        waves.append(2 * cosine * waves[-1] - waves[-2])
     return waves[1:]
 
 

@@ -6,6 +6,7 @@ from copy import deepcopy
 from typing import Any
 
 from bflnode.fl.sums import newton
+from bflnode.fl.sums._gam import engine as gam
 from bflnode.fl.sums.analyses.engine import AnalysisEngine
 from bflnode.fl.sums.analyses.staged.engine import StagedEngine
 from bflnode.fl.sums.engine import RoundResult, RoundStart
@@ -17,9 +18,17 @@ from bflnode.fl.sums.trees import engine as trees
 
 from .sums import Run
 
-ENGINES = (AnalysisEngine, StagedEngine, PrivateEngine, newton.NewtonEngine, heads.ClassMeansEngine, trees.TreesEngine)
+ENGINES = (
+    AnalysisEngine,
+    StagedEngine,
+    PrivateEngine,
+    newton.NewtonEngine,
+    heads.ClassMeansEngine,
+    trees.TreesEngine,
+    gam.GamEngine,
+)
 
-FACTORIES = {"newton_engine": newton, "class_means_engine": heads, "trees_engine": trees}
+FACTORIES = {"newton_engine": newton, "class_means_engine": heads, "trees_engine": trees, "gam_engine": gam}
 """Their engines do not keep the task."""
 
 MAX_WORDS = 50_000

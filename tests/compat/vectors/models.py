@@ -40,6 +40,7 @@ from tests.consensus.economy.contract_harness import TERMS, accept, network, pub
 from tests.consensus.rounds.test_selection import in_edition, metrics, play, play_history
 from tests.fl.recipes.modules import module_recipe
 
+from .gam import gam_rounds
 from .inputs import dense, integers, scaled, uneven, whole
 from .rounds import group_bases, queue_and_pay, stable_groups
 from .screening import (
@@ -457,6 +458,7 @@ EXACT: dict[str, Callable[[Path], Iterator[bytes]]] = {
     "stable groups": stable_groups,
     "results of groups": results_of_groups,
     "size allowances": allowances,
+    "gam": gam_rounds,
 }
 
 WITH_RECIPE = {"similarities of an own model": own_similarities, "coalitions of an own model": own_coalitions}

@@ -1,5 +1,6 @@
-"""Plays the tasks that `record` does not find in the tests: all options, evaluations and class means."""
+"""Plays the tasks that `record` does not find in the tests: all options, evaluations, class means and gam."""
 
+from dataclasses import replace
 from itertools import product
 
 import numpy as np
@@ -14,6 +15,7 @@ from tests.fl.sums.analyses import untidy_study as untidy
 from tests.fl.sums.analyses.clinical import PlannedStudy, read
 from tests.fl.sums.analyses.imputed import ImputedStudy
 from tests.fl.sums.analyses.sites import Study, patients
+from tests.fl.sums.gam import tables as gam
 from tests.fl.sums.heads.test_class_means import CLASSES, DIMENSION, embeddings, site
 from tests.fl.sums.private import test_private_analyses as private
 from tests.fl.sums.untidy import untidy_table
@@ -96,3 +98,11 @@ def play_evaluations() -> None:
     for seed in range(16):
         columns, died, sites, _ = patients(300 + 37 * seed, seed)
         Study({"age": columns["age"]}, died, sites).run("evaluate", model)
+
+
+def play_gam() -> None:
+    """Each kind of target, with one row per person and with several."""
+    for classes, rows_per_person in ((1, 1), (2, 1), (2, 3), (3, 3)):
+        data, _ = gam.sample(classes, 9000, offset=-1.0)
+        units = np.arange(len(data), dtype=np.uint64) // rows_per_person
+        gam.fitted(gam.schema_of(classes), replace(data, units=units))

@@ -44,29 +44,34 @@ def main() -> None:
     parser.add_argument("folder", type=lambda text: Path(text).absolute())
     parser.add_argument("--imported", action="store_true", help="record the packages that Python finds")
     parser.add_argument("--no-sums", action="store_true", help="for a commit that has not changed the methods on sums")
+    parser.add_argument("--only", default="", help="the only function of options.py to play, for a new method")
     arguments = parser.parse_args()
     if arguments.imported:
-        write(arguments.folder, [] if arguments.no_sums else captured_runs())
+        write(arguments.folder, [] if arguments.no_sums else captured_runs(arguments.only))
         return
     with TemporaryDirectory(prefix="record") as folder:
         version = Released(arguments.commit, Path(folder))
         shutil.rmtree(version.folder / "tests" / "compat")  # the cases are today's, and only the code is the commit's
         environment = {**version.environment, "PYTHONPATH": os.pathsep.join([folder, str(REPOSITORY)])}
         command = [sys.executable, "-m", __spec__.name, arguments.commit, arguments.folder, "--imported"]
-        command += ["--no-sums"] * arguments.no_sums
+        command += ["--no-sums"] * arguments.no_sums + ["--only", arguments.only]
         subprocess.run(command, env=environment, cwd=folder, check=True)
 
 
-def captured_runs() -> list[Run]:
+def captured_runs(only: str) -> list[Run]:
     """Play the tests and the options. Only their sums are used, so the tests' verdicts do not matter."""
     capture = Capture()
     from . import options  # must import the wrapped factories
 
-    pytest.main(["-q", "--tb=line", "--noconftest", "--import-mode=importlib", "tests/fl/sums"])
-    options.play_options()
-    options.play_untidy_tables()
-    options.play_class_means()
-    options.play_evaluations()
+    if only:
+        getattr(options, only)()
+    else:
+        pytest.main(["-q", "--tb=line", "--noconftest", "--import-mode=importlib", "tests/fl/sums"])
+        options.play_options()
+        options.play_untidy_tables()
+        options.play_class_means()
+        options.play_evaluations()
+        options.play_gam()
     capture.is_active = False
     engine_for.cache_clear()
     return capture.runs
@@ -78,6 +83,8 @@ def write(folder: Path, runs: list[Run]) -> None:
     earlier = [path.parent for path in folder.parent.glob("*/models.json") if int(path.parent.name) < int(folder.name)]
     if runs:
         known_runs = [run for other in earlier for file in other.glob("sums.msgpack.xz") for run in load_runs(file)]
+        methods = {run.task.method for run in runs}
+        known_runs = [run for run in known_runs if run.task.method in methods]
         save_runs(select(runs, known_runs), folder / "sums.msgpack.xz")
     known_cases = {case for other in earlier for case in json.loads((other / "models.json").read_text())}
     cases = [case for case in (*EXACT, *APPROXIMATE) if case not in known_cases]
@@ -98,7 +105,7 @@ def select(runs: Iterable[Run], known: Iterable[Run]) -> list[Run]:
         # Failing runs have degenerate sums, so they do not count for the branches of successful ones.
         reached = {(bool(choices), branch) for branch in branches}
         wanted = RUNS_PER_BRANCH if choices and len(packed) < SMALL_BYTES else 1
-        is_needed = choices - seen.keys() or (run.name, run.task.method) == ("options", "evaluate")
+        is_needed = choices - seen.keys() or (run.name == "options" and run.task.method in ("evaluate", "gam"))
         is_needed = is_needed or any(seen[branch] < wanted for branch in (reached if choices else branches))
         if is_needed or packed in earlier:
             seen.update({*choices, *branches, *reached})

@@ -266,6 +266,5 @@ def test_cheats_gain_little_or_nothing_in_contribution_pay(classes, cheat, facto
         losses += [validation_loss(rounds[one.round].model(one.members), validation) for one in wanted]
 
     *honest, cheating = worth(players, packed(losses)).values()
-    print(cheat, honest, cheating)
     assert min(honest) > 0
     assert cheating <= most * np.mean(honest)

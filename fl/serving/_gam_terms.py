@@ -22,6 +22,9 @@ NOISE_SHARE = 0.004
 """Noise gives empty cells about this share, which would stretch an axis far beyond the real values. Without it, the
 ranges on the Adult and California housing tables are near their 1st and 99th percentiles."""
 
+MIN_SHARE = 1e-30
+"""Makes all cells count alike in a model whose shares are 0."""
+
 SHOWN_LEVELS = 20
 """The most frequent levels of a category that a figure has room for."""
 
@@ -157,8 +160,8 @@ def _on_outputs(model: Tensors, schema: Schema) -> Gam:
     if len(weight) > 1:
         weight = weight[1:] - weight[:1] if len(weight) == 2 else weight - weight.mean(axis=0)
     mixing = weight[:, schema.features :].T
-    shares = [np.maximum(one, 0) + np.finfo(np.float32).tiny for one in gam.shares]
-    shares = [one / one.sum() for one in shares]
+    counts = [np.maximum(one, MIN_SHARE) for one in gam.shares]
+    shares: list[Array] = [one / one.sum() for one in counts]
     curves = []
     for column, part, curve, share in zip(schema.columns, schema.parts, gam.curves, shares, strict=True):
         values = curve @ mixing + _cell_inputs(column, schema.clip) @ weight[:, part].T

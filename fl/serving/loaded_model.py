@@ -95,6 +95,7 @@ class LoadedModel(nn.Module):
     class_rates: ClassRates | None = None
     _input_record: InputRecord | None = None
     _is_own = _lacks_site_schema = False
+    _trees: Tensors | None = None
     _gam: Tensors | None = None
     _logit_offsets: torch.Tensor | None = None
     _file_warning = ""

@@ -2,7 +2,7 @@
 
 import re
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
@@ -104,12 +104,15 @@ def _plan(
 ) -> Embedding:
     name, policy = _free_name(store, task), _restrictions(store.policy(dataset))
     labels = replace(record.label_options, unit=policy.unit, _stored_mapping=_stored_mapping(store, dataset))
-    subject, images = f"the images of dataset {dataset}", "images"
-    again = _command(name, record, policy, task)
-    problems = []
+    is_draft = task.status is None
+    target = {"--encoder": encoder.name, "--classes": ",".join(classes)} if is_draft else {"--task": task.key[:12]}
+    again = _command(name, record, policy, target)
+    images, problems = "images", []
     if not record.path.exists():
-        moved = _command(name, record.model_copy(update={"path": Path("FOLDER")}), policy, task)
-        problems.append(f"{subject} are no longer at {record.path}: put them back, or run {moved}")
+        moved = _command(name, record.model_copy(update={"path": Path("FOLDER")}), policy, target)
+        problems.append(
+            f"the images of dataset {dataset} are no longer at {record.path}: put them back, or run {moved}"
+        )
     elif not policy.unit and has_lost_people(store, dataset):
         problems.append(
             f"people were withdrawn from dataset {dataset}, and {record.path} has no identifiers by which to leave "
@@ -162,10 +165,10 @@ def _free_name(store: DatasetStore, task: TaskView) -> str:
     return next(name for name in names if name not in taken)
 
 
-def _command(name: str, record: ImageSource, policy: Policy, task: TaskView) -> str:
-    """The import by hand, with the options of the first one. It needs the encoder, and a published task."""
+def _command(name: str, record: ImageSource, policy: Policy, target: Mapping[str, str]) -> str:
+    """The import by hand, with the options of the first one; `target` are those that stand for the task."""
     options = {
-        "--task": task.specification.name if task.status is None else task.key[:12],
+        **target,
         "--labels": record.labels,
         "--outcome": record.outcome,
         "--image-column": record.image_column,

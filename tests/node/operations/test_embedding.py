@@ -3,6 +3,7 @@
 import re
 import shlex
 import shutil
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -13,11 +14,12 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.node.commands.datasets.approval import open_gate
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.operations._embedding import embed, plan_embedding
+from bflnode.node.privacy.datasets._image_sources import image_sources
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.testnets.folder import free_ports
 from tests.fl.encoders.tiny import install_tiny
-from tests.node.command_line import read
+from tests.node.command_line import complaint, read, run
 from tests.node.nodes import by_command, running
 
 pytestmark = pytest.mark.slow
@@ -43,10 +45,10 @@ class Owner:
     def command(self, *words):
         return read(*words, "--home", self.home.root)
 
-    def plan(self, dataset=""):
+    def plan(self, dataset="", **changes):
         with open_reader(self.home) as reader:
             [task] = open_gate(self.home, reader, is_writing=False)[1].tasks
-        return plan_embedding(self.home, task, dataset)
+        return plan_embedding(self.home, replace(task, **changes), dataset)
 
     def follow(self, problem, *options):
         return self.command(*shlex.split(re.findall("`(.*?)`", problem)[-1])[1:], *options)
@@ -105,7 +107,12 @@ async def test_each_problem_shows_without_the_encoder_and_its_remedy_works(owner
         Image.new("RGB", (9, 9)).save("photos/cat/p2/new.png")
         [changed] = owner.plan().problems
         assert "has 1 new or modified image since dataset shard was imported" in changed
+    [unpublished] = owner.plan(status=None).problems
+    assert ("--task" in changed, "--task" in unpublished) == (True, False)
     assert owner.follow(changed)["encoder"]["name"] == "tiny/dinov2"
+    version = owner.store.version("pets")
+    owner.follow(unpublished, "--force")
+    assert owner.store.version("pets") == version
 
 
 @pytest.mark.release
@@ -145,3 +152,21 @@ async def test_a_folder_is_not_used_once_its_dataset_is_gone_or_has_lost_unident
     owner.command("data", "remove", "pets")
     owner.command("data", "add", "plain", "example:digits", "--force")
     assert owner.plan() is None
+
+
+def test_a_misnamed_class_shows_at_joining_if_the_genesis_names_the_classes(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    photographs("photos")
+    task = 'name = "pets"\nfounders = ["north"]\narchitecture = "linear/3x12x12/2"\nclasses = ["dog", "cat"]\n'
+    Path("network.toml").write_text(task)
+    read("init", "--network", "network.toml", "--name", "north", "--data", "photos", "--home", "north")
+    read("found", "network.toml", "north/north.member", "-o", "genesis.json")
+    joining = ("init", "--genesis", "genesis.json", "--data", "photos", "--home", "south")
+
+    Path("photos/dog").rename("photos/dogs")
+    assert "dogs" in complaint(run(*joining), 1)
+    Path("photos/dogs").rename("photos/dog")
+    read(*joining)
+
+    for root in ("north", "south"):
+        assert image_sources(DatasetStore(Home(Path(root))))["shard"].path == tmp_path / "photos"

@@ -2,9 +2,11 @@
 
 import re
 import shlex
+from dataclasses import replace
 
 import numpy as np
 import pytest
+import trio
 
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.fl.data.samples import DatasetError
@@ -12,9 +14,14 @@ from bflnode.fl.tables.loading import TableOptions, load_rows, load_table
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.commands.datasets import _unlisted_values
+from bflnode.node.commands.operations.invitation import join_by_invitation
+from bflnode.node.commands.operations.new_home import JoinRequest
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.testnets.folder import free_ports
 from tests.consensus.economy.contract_harness import TERMS, network, publish
 from tests.fl.tables.tables import csv_of
 from tests.node.command_line import complaint, read, run
+from tests.node.nodes import by_command, running
 from tests.node.stored_homes import home_of
 
 LINES = ['value.dest.RDU = "other"', 'value.dest.CMH = "other"', 'value.dest.BNA = "other"']
@@ -131,3 +138,17 @@ def test_a_new_home_asks_and_keeps_the_answer(tmp_path, dictionary, monkeypatch,
     if command is not founding_with_others:  # such a home has no chain yet
         read("data", "add", "shard", flights(tmp_path, "ORD RDU", "july"), "--force", *home)
         assert read("data", "mapping", "shard", *home)["lines"] == LINES
+
+
+@pytest.mark.slow
+async def test_an_invited_site_repeats_its_refused_command_with_the_flag(tmp_path):
+    north, south = Home(tmp_path / "north"), Home(tmp_path / "south")
+    data = ("--data", flights(tmp_path, "BOS ORD SFO " * 4, "north"), "--port", free_ports(0, 1)[0], "--rpc-port", 0)
+    read("found", "--name", "north", *data, "--home", north.root)
+    async with running([north], training={"enabled": False}) as (node,):
+        invitation = (await by_command(node, "invite", "south")).stdout.strip()
+        request = JoinRequest(target=invitation, data=str(flights(tmp_path)), port=0, rpc_port=0, yes=True)
+        with pytest.raises(HomeError, match="repeat the command with --accept-unlisted"):
+            await trio.to_thread.run_sync(join_by_invitation, south, request)
+        await trio.to_thread.run_sync(join_by_invitation, south, replace(request, reading={"accept_unlisted": True}))
+    assert read("data", "mapping", "shard", "--home", south.root)["lines"] == LINES

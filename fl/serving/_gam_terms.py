@@ -18,9 +18,9 @@ from bflnode.fl.tensors.weights import Tensors
 TAIL = 0.01
 """The share of the rows that a figure leaves out at each end of a number, where the curve is mostly noise."""
 
-NOISE_SHARE = 0.004
-"""Noise gives empty cells about this share, which would stretch an axis far beyond the real values. Without it, the
-ranges on the Adult and California housing tables are near their 1st and 99th percentiles."""
+NOISE_FACTOR = 10
+"""Noise in empty cells would stretch an axis far beyond the real values. The smallest share is a fifth of its standard
+error, so this many times that share is taken off every cell, but at most a third of the largest share."""
 
 MIN_SHARE = 1e-30
 """Makes all cells count alike in a model whose shares are 0."""
@@ -206,8 +206,8 @@ def _grid(column: SchemaColumn, shares: Array, clip: float) -> _Grid:
     first, last = EDGES.searchsorted(inputs[:, 0], side="right")
     inner = _in_units(column, EDGES[first:last].astype(np.float64)).clip(*ends)
     reached = np.arange(first, last + 1)
-    found = shares[reached] / shares[reached].sum()
-    excess = np.maximum(found - min(NOISE_SHARE, 2 * float(np.median(found))), 0)
+    noise = min(NOISE_FACTOR * shares[:CELLS].min(), shares[reached].max() / 3)
+    excess = np.maximum(shares[reached] - noise, 0)
     below = np.cumsum(excess) / excess.sum()
     shown = np.arange(below.searchsorted(TAIL), below.searchsorted(1 - TAIL) + 1)
     return _Grid(reached, [float(ends[0]), *inner.tolist(), float(ends[1])], shown)

@@ -217,6 +217,8 @@ async def test_offers_need_a_voters_valid_signature_and_are_limited(
 async def test_other_networks_must_retire_admission_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     async with running(small_network(tmp_path, validators=1).homes[:1], **IDLE) as (node,):
+        assert "testnet up NEW-FOLDER --address HOST" in complaint(await by_command(node, "invite", "south"), 1)
+        (node.home.root.parent / "testnet.json").unlink()  # what remains is a network with a hand-made genesis
         assert "draft --retire-admission --send" in complaint(await by_command(node, "invite", "south"), 1)
         await command(node, "decision", "draft", "--retire-admission", "--send")
         home = await join("south", await invite(node, "south"))

@@ -201,8 +201,9 @@ def test_a_round_s_label_finding_is_shown_with_every_model_until_the_labels_are_
 
 def test_every_report_gives_the_same_next_step_and_no_trees_for_two_sites(home):
     site = read("model", "list", "--scores")
-    advice = "but federated trees need at least 3 sites."
+    advice = "gam learns curves and interactions, with differential privacy."
     assert site["next_step"]["reason"].endswith(advice)
+    assert "trees" not in site["next_step"]["caution"]
     with visitor(home) as browser:
         texts = [browser.get(address).text for address in ("/me", "/tasks/0")]
     texts += [one_screen("model"), one_screen("journal"), *(run("model", name).stdout for name in ("use", "eval"))]

@@ -15,6 +15,7 @@ from bflnode.fl.dp.row_matching import without_rows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.forest import BLOCK_ROWS
 from bflnode.fl.scoring.site_metric import metric_bound
+from bflnode.fl.sums._gam.budget import MIN_ROUNDS
 from bflnode.fl.sums.engine import RoundStart, UnsupportedTaskError
 from bflnode.fl.sums.heads.engine import MAX_STATE_VALUE, ClassMeansEngine
 from bflnode.fl.sums.methods import engine_for
@@ -23,6 +24,7 @@ from bflnode.fl.sums.newton_step import initial_state
 from bflnode.fl.sums.plans.building import build_plan
 from bflnode.fl.sums.private.engine import State
 from bflnode.fl.sums.private.predictions import held_out_predictions
+from bflnode.fl.sums.ring import Total
 from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.schema import Schema
@@ -153,7 +155,20 @@ def test_newtons_method(tables, name):
         assert largest_step([scaled_sums(engine, start, view) for view in views(tables, schema)]) <= 1, seed
 
 
-@pytest.mark.parametrize("name", ["linear", "splines", "mlp", "trees"])
+def test_gam(tables):
+    """The states follow from one table's sums, as if many sites had sent them. Its own tests also forge states."""
+    for seed in SEEDS[:3]:
+        classes = 1 + seed % 3
+        schema = drawn_schema(seed, np.random.default_rng(seed), classes)
+        engine = engine_for(private_task("gam", f"gam/1x1x8/{classes}", schema=schema.to_bytes(), rounds=MIN_ROUNDS))
+        neighbours, state = views(tables, schema), b""
+        for number in range(1, MIN_ROUNDS + 1):
+            start = RoundStart(number, {}, state)
+            assert largest_step([scaled_sums(engine, start, view) for view in neighbours]) <= 1, (seed, number)
+            state = engine.advance(start, Total(100 * engine.statistic(start, neighbours[-1]).values, 3, 1.0)).state
+
+
+@pytest.mark.parametrize("name", ["linear", "splines", "mlp", "trees", "gam"])
 def test_evaluate(tables, name):
     for seed in SEEDS:
         rng, classes = np.random.default_rng(seed), max(1 + seed % 3, 2 * (name == "mlp"))
@@ -274,6 +289,7 @@ def test_a_private_task_gets_no_label_report(tmp_path):
 CASES = {
     "gradient": test_dp_sgd,
     "newton": test_newtons_method,
+    "gam": test_gam,
     "class-means": test_class_means,
     "describe": test_describe,
     "evaluate": test_evaluate,

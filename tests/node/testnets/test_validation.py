@@ -76,7 +76,7 @@ def test_the_withdrawal_of_a_held_out_person_names_the_set():
 
 
 def test_trees_are_refused_with_the_models_that_can_be_valued():
-    assert "choose linear, splines or mlp" in complaint(run(*INIT, "--sites", "sites", "--architecture", "trees"), 1)
+    assert "choose gam, linear or mlp" in complaint(run(*INIT, "--sites", "sites", "--architecture", "trees"), 1)
     assert not Path("net").exists()
 
 

@@ -11,7 +11,7 @@ AUC, accuracy or R², times 100, on rows that no site holds, as a mean over the 
 \b
 Parts:
     large   the global models in one process, and the better of scikit-learn's linear model and boosting on all rows
-    small   the global models, and the models that the sites choose to serve
+    small   the global models, and the model that the first site chooses to serve
     risk    the mean predicted risk where persons have several rows; `large` also records it
     ebm     interpret's DP-EBM with the noise of the sites' sum and exact ranges; needs `pip install interpret-core`
     nodes   trials of 30,000 rows on five real nodes, and the same sites in one process with other noise
@@ -20,6 +20,7 @@ Parts:
 The tables in FOLDER/gam only confirm: choose no constant by their scores.
 """
 
+import os
 import platform
 from collections import deque
 from collections.abc import Iterator, Sequence
@@ -121,12 +122,10 @@ class Table:
     def outputs(self, name: str, model: Tensors, rows: np.ndarray) -> np.ndarray:
         return self.ordered(OUTPUTS[name](model, self.data.inputs[rows]))
 
-    def points(self, *outputs: np.ndarray) -> float:
-        """The mean score over the sites, from one model's outputs for the outside rows, or from each site's."""
+    def points(self, outputs: np.ndarray, sites: int | None = None) -> float:
+        """The mean score of outputs for the outside rows, on the distributions of the first sites, or of all."""
         metric, targets = scores.metric_name(self.case, self.split), self.split.data.targets[self.split.outside]
-        weights = self.split.weights
-        pairs = zip(outputs * (len(weights) // len(outputs)), weights, strict=True)
-        return float(np.mean([scores.points(metric, targets, *pair) for pair in pairs]))
+        return float(np.mean([scores.points(metric, targets, outputs, one) for one in self.split.weights[:sites]]))
 
 
 def load_dataset(name: str, case: Case, folder: Path) -> Dataset:
@@ -183,14 +182,13 @@ def global_scores(name: str, table: Table, model: Tensors) -> Row:
 
 
 def served_points(name: str, table: Table, model: Tensors) -> float:
-    """The score of the models that the sites' own jobs choose: global, personalised or local-only."""
-    outputs = []
-    for site, shard in zip(table.split.sites, table.shards(), strict=True):
-        if not (file := table.scratch / f"{site}.npz").exists():  # an unchanged file keeps its cached baseline
-            save_shard(file, shard)
-        job = serving.table_job(table.network(name), model, file)
-        outputs.append(table.ordered(served_model(job, shard, table.data.inputs[table.split.outside])[1]))
-    return table.points(*outputs)
+    """The score of the model that the first site's own job chooses: global, personalised or local-only."""
+    shard, file = table.shards()[0], table.scratch / "site.npz"
+    if not file.exists():  # an unchanged file keeps its cached baseline
+        save_shard(file, shard)
+    job = serving.table_job(table.network(name), model, file)
+    _, outputs = served_model(job, shard, table.data.inputs[table.split.outside])
+    return table.points(table.ordered(outputs), sites=1)
 
 
 def private_models(table: Table, seed: int, *, serves: bool) -> Iterator[Row]:
@@ -307,6 +305,10 @@ def paired(differences: pd.Series) -> str:
     return f"{means.mean():+.1f} ± {means.sem():.1f}"
 
 
+def listed(values: pd.Series, digits: int = 2) -> str:
+    return ", ".join(f"{value:.{digits}f}" for value in values)
+
+
 def markdown(table: pd.DataFrame) -> str:
     lines = [[table.index.name, *table.columns], ["---"] * (1 + len(table.columns))]
     lines += [[f"{one:.1f}" if isinstance(one, float) else str(one) for one in row] for row in table.itertuples()]
@@ -319,9 +321,9 @@ def large_summary(rows: pd.DataFrame) -> Iterator[str]:
     means["pooled"] = means.filter(like="pooled").max(axis=1)
     gaps = means[list(MODELS)].rsub(means["pooled"], axis=0)
     ratios = (gaps[GAM] / gaps["linear"])[gaps["linear"] >= MIN_GAP]
-    means["gam less linear"] = (points[GAM] - points["linear"]).groupby("case").apply(paired)
+    means["gam minus linear"] = (points[GAM] - points["linear"]).groupby("case").apply(paired)
     means["ratio of gaps"] = ratios.map("{:.2f}".format)
-    yield markdown(means.filter(["linear", "DP-EBM", GAM, "pooled", "gam less linear", "ratio of gaps"]))
+    yield markdown(means.filter(["linear", "DP-EBM", GAM, "pooled", "gam minus linear", "ratio of gaps"])) + "\n"
     yield f"Where the linear model trails pooled training by {MIN_GAP:g} points or more, the median ratio of the two"
     yield f"models' gaps is {ratios.median():.2f}."
 
@@ -342,7 +344,7 @@ def risk_summary(rows: pd.DataFrame) -> Iterator[str]:
     table = rows.groupby("case", sort=False).agg(events=("events", "mean"), rate=("rate", "mean"))
     for name in MODELS:
         ratios = rows[rows["model"] == name].groupby("case")["ratio"]
-        table[name] = ratios.apply(lambda found: ", ".join(map("{:.2f}".format, found)))
+        table[name] = ratios.apply(listed)
     yield "The mean predicted risk, divided by the true rate (in %), in each split:\n"
     yield markdown(table.astype({"events": int}))
 
@@ -350,23 +352,22 @@ def risk_summary(rows: pd.DataFrame) -> Iterator[str]:
 def nodes_summary(rows: pd.DataFrame) -> Iterator[str]:
     trials = rows.dropna(subset="cpu_s")
     names = trials["model"].where(trials["part"] == "nodes", f"{GAM}, {SCALE} times the rows").rename("trial")
-    costs = trials.groupby(names, sort=False)[["cpu_s", "memory_mib"]].agg(
-        lambda one: ", ".join(map("{:.0f}".format, one))
-    )
+    costs = trials.groupby(names, sort=False)[["cpu_s", "memory_mib"]].agg(listed, digits=0)
     yield markdown(costs.set_axis(["CPU seconds of each run", "peak MiB of each run"], axis=1)) + "\n"
     points = rows[rows["part"] == "nodes"].groupby("model")["points"]
     real, simulated = points.get_group(GAM), points.get_group("one process")
-    yield f"Real nodes reach an AUC of {', '.join(map('{:.2f}'.format, real))}. On the same splits, one process reaches"
     by_split = simulated.groupby(rows["split"])
-    yield f"{', '.join(map('{:.2f}'.format, by_split.mean()))}, with a standard deviation of {by_split.std().mean():.2f}."
+    yield f"Real nodes reach an AUC of {listed(real)}. On the same splits, one process reaches"
+    yield f"{listed(by_split.mean())}, with a standard deviation of {by_split.std().mean():.2f} between runs."
 
 
 def summary(rows: pd.DataFrame) -> str:
     splits = ", ".join(map(str, sorted(set(rows["split"]))))
     lines = [
         "# The additive model `gam`\n",
-        f"`python -m benchmarks.gam FOLDER` wrote this page; its `--help` has the method. Splits and noise have the seeds",
-        f"{splits}, and ± is the standard error over them. The processor is {processor()}.",
+        "`python -m benchmarks.gam FOLDER` wrote this page; its `--help` has the method. Splits and noise have",
+        f"the seeds {splits}, and ± is the standard error over them. The machine has {os.cpu_count()} cores:",
+        f"{processor()}.",
     ]
     sections = {
         "large": ("Tables of at least 5,000 rows", large_summary),

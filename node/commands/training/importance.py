@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import CommandError, examples, reading_options, rpc_url
 from bflnode.node.commands.console.output import emit, printable, table
 
@@ -83,7 +84,7 @@ def _render_terms(answer: dict[str, Any]) -> None:
     terms = answer["terms"]
     rows = [(printable(term_name(one)), f"{one['importance']:.1%}", rounded_text(one["spread"], 3)) for one in terms]
     table(["term", "importance", "spread"], rows)
-    click.echo(f"\n`bflnode model curves --task {answer['task'][:12]}` draws them. They include privacy noise.")
+    click.echo(with_home(f"\n`bflnode model curves --task {answer['task'][:12]}` draws these noisy terms."))
 
 
 def _render(answer: dict[str, Any]) -> None:

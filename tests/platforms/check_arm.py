@@ -7,6 +7,7 @@ import pytest
 
 from tests.compat.archives import FROZEN, unpack
 from tests.compat.vectors.sums import load_runs
+from tests.e2e.test_gam import trial
 from tests.installation import ROOT
 from tests.platforms.arm import build_arm_python
 
@@ -37,7 +38,17 @@ def arm_python(wheel):
 
 @pytest.mark.parametrize("archive", HOMES)
 def test_every_round_is_reexecuted(arm_python, archive, tmp_path):
-    verify = ("chain", "verify", "--reexecute", "--json", "--home", unpack(archive, tmp_path) / HOMES[archive])
+    assert_reexecutes(arm_python, unpack(archive, tmp_path) / HOMES[archive])
+
+
+def test_every_round_of_a_new_gam_trial_is_reexecuted(arm_python, short_path, monkeypatch):
+    monkeypatch.chdir(short_path)
+    trial("--architecture", "gam")
+    assert_reexecutes(arm_python, short_path / "net/node0")
+
+
+def assert_reexecutes(arm_python, home):
+    verify = ("chain", "verify", "--reexecute", "--json", "--home", home)
 
     report = json.loads(subprocess.check_output([*arm_python, "-m", "bflnode.node.cli", *verify]))
 

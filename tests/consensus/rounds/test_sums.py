@@ -192,6 +192,7 @@ def test_aggregations_of_the_wrong_form_are_refused():
         (terms(), {"clients_max": 65}, "specification.clients_max"),
         (terms(colluders=2), {}, "specification.clients_min"),
         (terms(Method.COX), {}, "terms.epsilon_milli"),
+        (terms(Method.GAM, 0), {}, "terms.epsilon_milli"),
         (terms(Method.COX, 0, is_masked=False), {}, "terms.sums.is_masked"),
         (terms(is_masked=False, shares_noise=True), {}, "terms.sums.shares_noise"),
     ],
@@ -210,6 +211,14 @@ def test_terms_fit_into_a_proposal_and_a_genesis_file():
 def test_edition_3_has_no_sums():
     with pytest.raises(Rejection, match="sums needs a later edition"):
         publish(network(edition=3), terms(), **SHAPE)
+
+
+def test_gam_needs_edition_11_but_no_masks():
+    chosen, harness = terms(Method.GAM, is_masked=False), network(edition=11)
+    with pytest.raises(Rejection, match=r"sums\.method needs a later edition"):
+        publish(network(edition=10), chosen, **SHAPE)
+    publish(harness, chosen, **SHAPE)
+    assert harness.task.terms.sums == chosen.sums
 
 
 def abstention(harness, actor, task=None):

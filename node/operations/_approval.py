@@ -192,7 +192,8 @@ def _with_all_consents(
     except MissingConsentsError as missing:
         if ask is not None and missing.datasets:
             return _with_all_consents(gate, context, task, replace(choices, dataset=ask(missing.datasets)), None)
-        prepared = prepare_approval(gate, context, task, missing.choices)
+        complete = replace(choices._with(missing.lacking, missing.risks), dataset=missing.dataset)
+        prepared = prepare_approval(gate, context, task, complete)
         prepared.check()
         return prepared, missing
     return prepared, None

@@ -1,15 +1,11 @@
 """The refusal that names every consent that an approval lacks."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from bflnode.node.formatting import listed
 from bflnode.node.privacy.disclosure.risks import RISKS
 from bflnode.node.privacy.owner.risk_list import Risk
 from bflnode.node.privacy.policy import PolicyError
-
-if TYPE_CHECKING:
-    from .approvals import Choices
 
 
 class MissingConsentsError(PolicyError):
@@ -17,13 +13,17 @@ class MissingConsentsError(PolicyError):
 
     Attributes:
         lacking: those consents.
-        choices: the owner's choices with them, and with the dataset.
+        risks: all of the task's.
+        dataset: the one that they are for.
         datasets: all datasets that further consents would allow, if the owner has not chosen among several.
     """
 
-    def __init__(self, lacking: Sequence[Risk], choices: "Choices", datasets: Sequence[str], command: str) -> None:
-        super().__init__(refusal_text(lacking, command, [name for name in datasets if name != choices.dataset]))
-        self.lacking, self.choices, self.datasets = tuple(lacking), choices, tuple(datasets)
+    def __init__(
+        self, lacking: Sequence[Risk], risks: Sequence[Risk], dataset: str, datasets: Sequence[str], command: str
+    ) -> None:
+        super().__init__(refusal_text(lacking, command, [name for name in datasets if name != dataset]))
+        self.lacking, self.risks = tuple(lacking), tuple(risks)
+        self.dataset, self.datasets = dataset, tuple(datasets)
 
 
 def refusal_text(lacking: Sequence[Risk], command: str, other_datasets: Sequence[str] = ()) -> str:

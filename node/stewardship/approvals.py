@@ -89,6 +89,12 @@ class Choices:
         names = frozenset(self.named) | ({EXACT} if self.consent else set())
         return names | DIFFERENCING_RISKS if self.consent is Consent.DIFFERENCING else names
 
+    def _with(self, lacking: Sequence[Risk], risks: Sequence[Risk]) -> "Choices":
+        """These choices with further consents, in the order of a task's `risks`."""
+        listed = [risk.name for risk in risks if risk in lacking or risk.name in self.named]
+        named = tuple(one for one in dict.fromkeys((*listed, *self.named)) if one != EXACT)
+        return replace(self, consent=self.consent or (Consent.EXACT if EXACT in listed else Consent.NONE), named=named)
+
     def _options(self, recipe: str = "--recipe FOLDER") -> str:
         """The options of `task approve` that give these consents; `recipe` is the one for the task's code."""
         options = ["--exact"] * bool(self.consent) + ["--allow-differencing"] * (self.consent is Consent.DIFFERENCING)
@@ -347,13 +353,10 @@ def _refuse_with_risks(
     # A newcomer to a model's cohort is refused once an earlier site has registered, so it is asked now.
     needed = [risk for risk in risks if risk.is_required or (risk.name == SITE_TOTALS and task.profile.has_model)]
     lacking = [risk for risk in needed if risk.name not in choices.accepted]
-    listed = [risk.name for risk in risks if risk in lacking or risk.name in choices.named]
-    named = tuple(one for one in dict.fromkeys((*listed, *choices.named)) if one != EXACT)
-    consent = choices.consent or (Consent.EXACT if task.profile.needs_exact_consent else Consent.NONE)
-    complete = Choices(choices.dataset, consent, named)
+    complete = choices._with(lacking, risks)
     data = f" --data {choices.dataset}" * (len(gate.store.names()) > 1)
     command = f"bflnode task approve {short(task.key)}{data} {complete._options()}"
-    raise MissingConsentsError(lacking, complete, datasets, command)
+    raise MissingConsentsError(lacking, risks, choices.dataset, datasets, command)
 
 
 def _require_code(gate: Gate, context: Context, task: TaskView, entry: Entry) -> None:

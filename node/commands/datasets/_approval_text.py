@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import click
 
-from bflnode.node.commands.console.options import CommandError
+from bflnode.node.commands.console.options import FAILURE, CommandError
 from bflnode.node.commands.console.output import printable
 from bflnode.node.operations._approval import ApprovalPlan
 from bflnode.node.privacy.owner.query import risk_json
@@ -32,8 +32,8 @@ def consent_clause(plan: ApprovalPlan) -> str:
     return f", with consent to {', '.join(names)}" if names else ""
 
 
-def refusal(plan: ApprovalPlan, action: str, command: str, *, is_exact_usage: bool) -> click.ClickException:
+def refusal(plan: ApprovalPlan, action: str, command: str, *, is_exact_usage: bool) -> CommandError:
     """The error for missing consents. With `is_exact_usage`, a missing `--exact` is a usage error."""
     text = printable(f"{action}: {refusal_text(plan.lacking, command, plan.other_datasets)}")
     is_usage = is_exact_usage and any(risk.name == EXACT for risk in plan.lacking)
-    return CommandError(text, click.UsageError.exit_code) if is_usage else CommandError(text)
+    return CommandError(text, click.UsageError.exit_code if is_usage else FAILURE)

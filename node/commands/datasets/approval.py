@@ -33,6 +33,7 @@ from bflnode.node.stewardship.descriptions import next_step as next_step
 from bflnode.node.stewardship.query_report import queries_of, query_facts, risk_facts
 
 from ._dataset_question import ask_dataset
+from ._recipe_output import show_output
 from .data_inheritance import has_terminal
 
 if TYPE_CHECKING:
@@ -180,8 +181,8 @@ def _owners_choices(gate: "Gate", task: "TaskView", name: str, flags: Mapping[st
 
     if flags["allow_differencing"] and not flags["exact"]:
         raise click.UsageError("--allow-differencing needs --exact.")
-    if _has_risks_of_sums(flags["allow"]) and not task.profile.needs_exact_consent:
-        raise click.UsageError("this --allow needs --exact, and the task publishes no exact sums: omit it.")
+    if (unknown := _risks_of_sums(flags["allow"])) and not task.profile.needs_exact_consent:
+        raise click.UsageError(f"a task without exact sums has no consent named {printable(unknown[0])!r}: omit it.")
     shared: list[str] = []
     if flags["share_metrics"]:
         shared = [one for one in needed_consents(gate.store, task) if one in METRICS_CONSENTS]
@@ -191,14 +192,15 @@ def _owners_choices(gate: "Gate", task: "TaskView", name: str, flags: Mapping[st
     return Choices(dataset_name(gate.store.home, name), consent, tuple(dict.fromkeys((*flags["allow"], *shared))))
 
 
-def _has_risks_of_sums(named: tuple[str, ...]) -> bool:
+def _risks_of_sums(named: tuple[str, ...]) -> list[str]:
+    """The names that no task without exact sums needs."""
     from bflnode.node.operations._approval import STEPS
     from bflnode.node.privacy.disclosure._task_consents import TASK_CONSENTS
     from bflnode.node.privacy.disclosure.consent import FEW_TEST_SAMPLES, METRICS_CONSENTS
     from bflnode.node.privacy.disclosure.risks import CHANGED_DATA, REPEATED_QUERY, SMALL_FILTER
 
     others = {CHANGED_DATA, FEW_TEST_SAMPLES, REPEATED_QUERY, SMALL_FILTER, *TASK_CONSENTS, *STEPS}
-    return bool(set(named) - others - set(METRICS_CONSENTS))
+    return [one for one in named if one not in others and one not in METRICS_CONSENTS]
 
 
 @command_errors()
@@ -232,7 +234,7 @@ def _approve(
             plan = plan_approval(gate, context, task, replace(request, choices=choices, recipe=folder))
         if plan.lacking and not may_ask:
             command = _complete_command(plan, yes=yes, as_json=as_json)
-            raise refusal(plan, action, command, is_exact_usage=_has_risks_of_sums(given.named))
+            raise refusal(plan, action, command, is_exact_usage=bool(_risks_of_sums(given.named)))
         if plan.has(CODE) and plan.request.recipe is None:
             raise CommandError(printable(f"{action}: run `{_complete_command(plan, yes=yes, as_json=as_json)}`"))
         has_news = set(plan.warnings) - set(agreed.warnings if agreed else ()) or (plan.has(CODE) and not agreed)
@@ -378,9 +380,7 @@ def refusals(action: str) -> Iterator[None]:
     try:
         yield
     except RecipeError as error:
-        from .recipe import _show_output  # which imports this module
-
-        _show_output(error.output)
+        show_output(error.output)
         raise CommandError(printable(f"{action}: {error}")) from error
     except (PolicyError, DatasetError, UnknownArchitecture) as error:
         raise CommandError(printable(f"{action}: {error}")) from error

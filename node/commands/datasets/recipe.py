@@ -29,6 +29,7 @@ from bflnode.node.commands.console.recipe_settings import recipe_settings_option
 from bflnode.node.commands.console.spellings import dataset_name
 from bflnode.node.operations.waiting import long_step
 
+from ._recipe_output import show_output
 from .approval import open_gate
 from .data_policy import changed_policy
 from .recipe_advice import build_advice
@@ -174,7 +175,7 @@ def recipe_check(
         installation = replace(plain, settings=json.dumps(recipe_settings or {}))
         report = check_recipe(installation, data, RecipeConfig(**settings), lambda step: click.echo(step, err=True))
         if verbose:
-            _show_output(Path(installation.log).read_text(errors="replace"))
+            show_output(Path(installation.log).read_text(errors="replace"))
     lines = [
         ("recipe", report.name),
         ("hash", report.digest),
@@ -373,7 +374,7 @@ def recipe_diff(folder: Path, reference: str | None, home: "Home", as_json: bool
 
 
 def _warn_of_build(error: "ModelBuildError") -> None:
-    _show_output(error.output)
+    show_output(error.output)
     notify(printable(f"warning: {build_advice(error, click.get_current_context().params)}"))
 
 
@@ -405,13 +406,8 @@ def recipe_errors() -> Iterator[None]:
         yield
     except (RecipeError, DatasetError) as error:
         if isinstance(error, RecipeError):
-            _show_output(error.output)
+            show_output(error.output)
         raise CommandError(printable(error)) from error
-
-
-def _show_output(output: str) -> None:
-    for line in re.sub(r"\x1b\[[\d;]*[A-Za-z]", "", output).expandtabs().splitlines():
-        click.echo(printable(line), err=True)
 
 
 @contextmanager

@@ -51,13 +51,14 @@ Cells: TypeAlias = NDArray[np.intp]
 def _on_grid(positions: Array) -> Array:
     """The encoded values at positions from 0 to `CELLS`. They span -5 to 5, and lie closest together around 0."""
     squeezed = (positions / CELLS * 2 - 1) / 1.4
-    return 2 * squeezed / (1 - np.abs(squeezed))
+    values: Array = 2 * squeezed / (1 - np.abs(squeezed))
+    return values
 
 
-MIDDLES = _on_grid(np.arange(CELLS) + 0.5)
+MIDDLES = _on_grid(np.arange(0.5, CELLS, dtype=np.float64))
 """The encoded value in the middle of each cell."""
 
-EDGES = _on_grid(np.arange(1.0, CELLS)).astype(np.float32)
+EDGES = _on_grid(np.arange(1, CELLS, dtype=np.float64)).astype(np.float32)
 """A number's cell is the count of edges that it reaches. Comparisons give the same cell in every runtime."""
 
 
@@ -117,7 +118,8 @@ class Pair:
         (first, second), width = (cells[column] for column in self.columns), len(self.bases[1])
         if len(first) < len(self.bases[0]) * width:
             return self.at(first, second)
-        return self.table().reshape(-1, self.core.shape[2]).take(first * width + second, axis=0)
+        scores: Array = self.table().reshape(-1, self.core.shape[2]).take(first * width + second, axis=0)
+        return scores
 
 
 @dataclass(frozen=True, slots=True)

@@ -201,3 +201,21 @@ def test_another_folder_or_other_data_is_refused_before_a_home_is_made():
     assert "not the folder of a trial" in complaint(run(*PUBLISH, "photos"), 1)
     assert "learnt from a table" in complaint(run(*founding, "trial", "--data", "photos"), 1)
     assert not Path("north").exists()
+
+
+@pytest.mark.release
+def test_a_text_trial_gives_the_same_task_and_founding_says_when_to_import_texts(drafts, tmp_path, monkeypatch):
+    from tests.fl.encoders.tiny import install_tiny
+
+    rows = (f"{'ab'[row % 2]},part {row} was running far too hot" for row in range(120))
+    Path("texts.csv").write_text("\n".join(["label,note", *rows]))
+    encoder = install_tiny("bert", tmp_path / "store", monkeypatch).name
+    options = ("--data", "texts.csv", "--outcome", "label", "--text", "note", "--encoder", encoder, "-v", 3)
+    task = task_of(created("trial", *options))
+
+    refused = run("found", "--name", "north", "--home", "north", "--schema", "trial", "--data", "texts.csv")
+    assert "leave out --data" in complaint(refused, 1)
+    found()
+    read(*PUBLISH, "trial")
+
+    assert comparable(drafts[0].body.specification, drafts[0].body.terms) == comparable(task.specification, task.terms)

@@ -137,6 +137,7 @@ def test_frequent_levels_among_many_are_learnt_and_an_unexpected_missing_value_i
     assert curve[-1] == 0
 
 
+@pytest.mark.slow
 @settings(max_examples=15, deadline=None)
 @given(st.sampled_from([1, 2, 4]), st.integers(0, 2**32))
 def test_malicious_sums_give_finite_models_and_usable_states_or_spoil_the_round(classes, seed):

@@ -40,6 +40,7 @@ def with_person(data, rows, *, is_repeated):
     return replace(data, units=units.astype("u8") if rows > 1 else None)
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(
     st.sampled_from([1, 2, 5]), st.sampled_from([1, 2, 17, 300]), st.sampled_from([1, 5, 5, 10]), st.integers(0, 2**32)

@@ -49,12 +49,12 @@ class ApprovalRequest:
 
     Attributes:
         choices: `named` may include `STEPS`.
-        recipe: the folder of the task's code; by default the home's copy, if it has one.
+        code: the folder of the task's recipe; by default the home's copy, if it has one.
         sandbox: whether code that this approval installs must run in the sandbox.
     """
 
     choices: Choices
-    recipe: Path | None = None
+    code: Path | None = None
     sandbox: bool = False
 
 
@@ -122,7 +122,7 @@ def plan_approval(
     if any(risk.name == CODE for risk in risks):
         recipes = RecipeStore(gate.store.home)
         copy = recipes.place(task.specification.architecture) / "code"
-        if (folder := request.recipe or (copy if copy.is_dir() else None)) is not None:
+        if (folder := request.code or (copy if copy.is_dir() else None)) is not None:
             details = _code_details(gate, task, folder, sandbox=request.sandbox)
             risks = [replace(risk, details=details) if risk.name == CODE else risk for risk in risks]
             warnings += _recipe_warnings(gate.store.home, task, folder)
@@ -133,7 +133,7 @@ def plan_approval(
     named = (*prepared.choices.named, *(step.name for step in steps))
     dataset = prepared.choices.dataset if len(gate.store.names()) > 1 and embedding is None else given.dataset
     return ApprovalPlan(
-        request=replace(request, choices=replace(prepared.choices, dataset=dataset, named=named), recipe=folder),
+        request=replace(request, choices=replace(prepared.choices, dataset=dataset, named=named), code=folder),
         prepared=prepared,
         risks=tuple(risks),
         lacking=tuple(risk for risk in risks if risk.name in lacking),
@@ -244,11 +244,11 @@ def _require_hash(task: TaskView, folder: Path) -> str:
 def _check_unused_options(gate: Gate, task: TaskView, request: ApprovalRequest) -> None:
     """The options on code must be true already if this approval installs none."""
     if not task.profile.needs_code_approval:
-        if request.recipe is not None or request.sandbox:
+        if request.code is not None or request.sandbox:
             raise PolicyError(f"it runs no recipe: omit {'--sandbox' if request.sandbox else '--recipe'}")
         return
-    if request.recipe is not None:
-        _require_hash(task, request.recipe)
+    if request.code is not None:
+        _require_hash(task, request.code)
     if request.sandbox and not RecipeStore(gate.store.home)._approval(task.specification.architecture).sandbox:
         raise PolicyError("its recipe is approved without the sandbox: repeat `bflnode recipe add` with --sandbox")
 
@@ -277,7 +277,7 @@ def _code_details(gate: Gate, task: TaskView, folder: Path, *, sandbox: bool) ->
 @contextmanager
 def _installed_code(plan: ApprovalPlan, notify: Callable[[str], None]) -> Iterator[None]:
     """Approve the task's code as `recipe add` does, and take that back unless the block completes."""
-    prepared, folder = plan.prepared, plan.request.recipe
+    prepared, folder = plan.prepared, plan.request.code
     assert folder is not None, "the caller has asked for the folder"
     recipes, architecture = RecipeStore(prepared.gate.store.home), prepared.task.specification.architecture
     earlier = next((one for one in recipes.approvals() if one.architecture_id == architecture), None)

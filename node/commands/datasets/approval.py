@@ -129,6 +129,7 @@ def task_pending(home: "Home", as_json: bool) -> None:
 )
 @click.option(
     "--recipe",
+    "code",
     type=OwnPath(exists=True, file_okay=False),
     metavar="FOLDER",
     help="Your reviewed copy of the task's code. Approves it for the dataset, as `recipe add` does, and runs it.",
@@ -147,7 +148,7 @@ def task_approve(
     allow: tuple[str, ...] = (),
     yes: bool = False,
     share_metrics: bool = False,
-    recipe: Path | None = None,
+    code: Path | None = None,
     sandbox: bool = False,
 ) -> None:
     """Let a task use one dataset, and do everything that it needs at this site.
@@ -169,8 +170,8 @@ def task_approve(
         task = _open_task(reader, context, reference)
     if exact and not task.profile.needs_exact_consent:
         raise CommandError(f"task {printable(task.specification.name)} publishes no exact sums: omit --exact")
-    choices = _owners_choices(gate, task, name, {**flags, "allow": (*allow, *[CODE] * (recipe is not None))})
-    _approve(gate, context, task, ApprovalRequest(choices, recipe, sandbox), as_json=as_json, yes=yes)
+    choices = _owners_choices(gate, task, name, {**flags, "allow": (*allow, *[CODE] * (code is not None))})
+    _approve(gate, context, task, ApprovalRequest(choices, code, sandbox), as_json=as_json, yes=yes)
 
 
 def _owners_choices(gate: "Gate", task: "TaskView", name: str, flags: Mapping[str, Any]) -> "Choices":
@@ -228,14 +229,14 @@ def _approve(
         lateness = few_rounds_warning(reader.task(reference=task.key), task) if task.is_private else ""
     with refusals(action):
         plan = plan_approval(gate, context, task, request, ask_dataset if may_ask else None)
-        if may_ask and plan.has(CODE) and plan.request.recipe is None:
+        if may_ask and plan.has(CODE) and plan.request.code is None:
             folder = click.prompt("Folder with your reviewed copy of the task's code", type=OwnPath(), err=True)
             choices = replace(given, dataset=plan.request.choices.dataset)
-            plan = plan_approval(gate, context, task, replace(request, choices=choices, recipe=folder))
+            plan = plan_approval(gate, context, task, replace(request, choices=choices, code=Path(str(folder))))
         if plan.lacking and not may_ask:
             command = _complete_command(plan, yes=yes, as_json=as_json)
             raise refusal(plan, action, command, is_exact_usage=bool(_risks_of_sums(given.named)))
-        if plan.has(CODE) and plan.request.recipe is None:
+        if plan.has(CODE) and plan.request.code is None:
             raise CommandError(printable(f"{action}: run `{_complete_command(plan, yes=yes, as_json=as_json)}`"))
         has_news = set(plan.warnings) - set(agreed.warnings if agreed else ()) or (plan.has(CODE) and not agreed)
         is_asked = may_ask and bool(plan.lacking or has_news or lateness)
@@ -253,7 +254,7 @@ def _complete_command(plan: "ApprovalPlan", *, yes: bool, as_json: bool) -> str:
     request = plan.request
     options = [
         f"--data {request.choices.dataset}" * bool(request.choices.dataset),
-        request.choices._options(recipe=f"--recipe {shlex.quote(str(request.recipe or 'FOLDER'))}"),
+        request.choices._options(recipe=f"--recipe {shlex.quote(str(request.code or 'FOLDER'))}"),
         *("--sandbox" * request.sandbox, "--yes" * yes, "--json" * as_json),
     ]
     return " ".join(filter(None, (f"bflnode task approve {short(plan.prepared.task.key)}", *options)))

@@ -44,7 +44,7 @@ def plan_own_approval(
         plan = plan_approval(gate, context, task, ApprovalRequest(choices, recipe, options["sandbox"]))
     except (PolicyError, DatasetError, RecipeError) as error:
         return _for_draft(f"{_ACTION}: {error}")
-    if plan.has(CODE) and plan.request.recipe is None:
+    if plan.has(CODE) and plan.request.code is None:
         return f"{_ACTION}: its recipe is given by a hash. Name the recipe's folder, or leave out --approve"
     risks = {one.name: replace(one, details=tuple(map(_for_draft, one.details))) for one in plan.risks}
     return replace(plan, risks=tuple(risks.values()), lacking=tuple(risks[one.name] for one in plan.lacking))

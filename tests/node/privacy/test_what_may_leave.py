@@ -41,6 +41,7 @@ MODELS = {
     "newton": Method.NEWTON,
     "class-means": Method.CLASS_MEANS,
     "trees": Method.TREES,
+    "gam": Method.GAM,
 }
 PLANS = {
     "describe": {"columns": ["age"]},

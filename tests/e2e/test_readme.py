@@ -16,7 +16,7 @@ from tests.screens import assert_fits, on_terminal
 
 JOIN = "bflnode start --join testnet"
 PAID = "until grep -q 'local-only.*guest1' first-terminal; do sleep 0.5; done; cat first-terminal"
-TRIAL = "bflnode testnet run --data patients.csv --outcome diagnosis --architecture auto"
+TRIAL = "bflnode testnet run --data patients.csv --outcome diagnosis --architecture gam"
 EXPORT = "bflnode model export --home patients-trial/node0 -o patients.safetensors --which global"
 SCORING = "import torch\nprint((model(torch.Tensor(digits.data / 16)).argmax(1).numpy() == digits.target).mean())"
 

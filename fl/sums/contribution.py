@@ -33,7 +33,9 @@ def newton_coalitions(task: SumTask, start: RoundStart, vectors: Sequence[bytes]
         own = [total([vector], engine.length).values for vector in vectors]
         summed = total(vectors, engine.length)
         idle, _ = engine.site_models(start, summed, [np.zeros(engine.length), summed.values])
-        return Coalitions([idle] * len(own), engine.site_models(start, summed, own))
+        # Only a gam's bias is in the target's units. Measured with the curves, it would hide their length.
+        apart = ("decision.bias",) if task.method == GAM else None
+        return Coalitions([idle] * len(own), engine.site_models(start, summed, own), statistics=apart)
     except SpoiltSumError:
         unchanged = [start.model] * len(vectors)
         return Coalitions(unchanged, unchanged)

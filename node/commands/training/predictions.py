@@ -172,7 +172,7 @@ def model_predict(
     A table needs no target column, and is read with the column mapping of this node's dataset, or of the --model file.
     Each prediction lists the features that support it most: "pain 4 (x3.1)" means that the odds of the class are 3.1
     times what they would be if pain were a missing value. For a numeric target, "(+3.1)" is added to the value.
-    A gam model compares with the average row instead, and --json has all of its contributions.
+    A gam model's curves and pairs compare with the average row instead, and --json has all of its contributions.
     """
     from bflnode.fl.data.manifest import SEVERAL_INPUTS
     from bflnode.fl.scoring.decision_rule import Threshold

@@ -101,7 +101,7 @@ def settings_conflict(settings: Mapping[str, Any], sites: int, faulty: int = 0) 
         resolved = resolve_settings(parsed, TRIAL, rules_of(LATEST_EDITION), flag_spelling)
     except HomeError as error:
         return str(error)
-    if faulty and not (resolved.trains_locally or resolved._fits_gam):
+    if faulty and not (resolved.trains_locally or (resolved._fits_gam and not resolved.shared_noise)):
         remedy = "leave it out" if resolved.grows_trees else "leave it out, or give --solver gradient"
         return f"--faulty changes model updates, but the sites would send sums: {remedy}"
     return ""

@@ -13,6 +13,7 @@ from bflnode.node.data.model_files import content_id, with_description
 from bflnode.node.experiments.task import expand_task
 from bflnode.node.operations.training_review import training_notes
 from bflnode.node.privacy.guarantee import privacy_text, rounds_share
+from bflnode.node.task_profile import task_profile
 from bflnode.node.tasks.conflicts import check_edition
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.node.workers.sum_jobs import sum_task
@@ -29,6 +30,7 @@ def test_gam_is_private_and_has_ten_rounds_by_default(tmp_path, settings):
     assert (body.terms.sums.method, body.terms.epsilon_milli, body.specification.rounds) == (Method.GAM, 2000, 10)
     assert body.terms.sums.is_masked == bool(settings.keys() & {"shared_noise", "secure_aggregation"})
     assert "Newton" not in privacy_text(body.terms)
+    assert task_profile(body.specification, body.terms).scales_sums == ("shared_noise" not in settings)
 
 
 @pytest.mark.parametrize("rounds", [MIN_ROUNDS, 10, MAX_ROUNDS])

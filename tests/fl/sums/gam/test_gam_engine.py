@@ -269,3 +269,22 @@ def test_cheats_gain_little_or_nothing_in_contribution_pay(classes, cheat, facto
     *honest, cheating = worth(players, packed(losses)).values()
     assert min(honest) > 0
     assert cheating <= most * np.mean(honest)
+
+
+@pytest.mark.parametrize("unit", [1, 1000])
+def test_a_lengthened_step_is_shortened_whatever_the_targets_unit(unit):
+    schema, (data, _) = schema_of(1), sample(1, 4000)
+    target = schema.numeric_target
+    schema = replace(schema, numeric_target=replace(target, centre=unit * target.centre, scale=unit * target.scale))
+    task, sites = task_of(schema, MIN_ROUNDS), sites_of(replace(data, targets=unit * data.targets), 5)
+    engine = engine_for(task)
+    *_, (start, vectors, _) = played_rounds(engine, sites, "local", 0, (1, 2), EPSILON)
+    cheat = engine.statistic(start, sites[0])
+    values = 10 * cheat.values
+    values[: 2 * engine.design.scores + SCALARS + 1] = 0  # nothing for the intercept
+    vectors = [noisy_words(replace(cheat, values=values), 0, b"").tobytes(), *vectors[1:]]
+
+    found = newton_coalitions(task, start, vectors)
+
+    cheating, *honest = (np.linalg.norm(found.model(1 << at)["curves"] - found.model(0)["curves"]) for at in range(5))
+    assert cheating <= 1.01 * max(honest)

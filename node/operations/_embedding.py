@@ -55,7 +55,7 @@ class Embedding:
 def plan_embedding(home: Home, task: TaskView, dataset: str = "") -> Embedding | None:
     """The import that would give a task its dataset; None unless it has an image encoder and the home knows a folder.
 
-    This writes nothing, and needs neither the encoder nor the chain. The owner chooses among several folders.
+    This writes nothing, and needs neither the encoder nor the chain. The owner chooses among several sources.
 
     Args:
         home: has the task's manifest.
@@ -68,16 +68,20 @@ def plan_embedding(home: Home, task: TaskView, dataset: str = "") -> Embedding |
         return None
     classes = model.manifest.class_names or (task.terms.class_names if task.terms else ())
     store = DatasetStore.of(home)
-    records = {name: record for name, record in image_sources(store).items() if dataset in ("", name)}
-    by_folder: dict[Path, Embedding] = {}
-    for name in sorted(records, key=lambda name: not store.policy(name).unit):  # a unit protects people better
-        if records[name].path not in by_folder:
-            by_folder[records[name].path] = _plan(store, name, records[name], task, encoder, classes)
-    usable = [plan for plan in by_folder.values() if not plan.problems]
-    if len(usable) > 1:
-        names = listed([plan.dataset for plan in usable])
-        return replace(usable[0], problems=(f"the images of datasets {names} all fit: choose one with --data NAME",))
-    return next(iter(usable or by_folder.values()), None)
+    records = image_sources(store)
+    names = sorted(records, key=lambda name: not store.policy(name).unit)  # a unit protects people better
+    plans = [_plan(store, name, records, task, encoder, classes) for name in names if dataset in ("", name)]
+    usable = [plan for plan in plans if not plan.problems]
+    if not usable:
+        return next(iter(plans), None)
+    # Another selection from the same folder may be the intended one, even if it has a problem at present.
+    folders, choices = {plan.folder for plan in usable}, dict[object, str]()
+    for plan in (*usable, *(one for one in plans if one.folder in folders)):
+        choices.setdefault(_selection(plan), plan.dataset)
+    if len(choices) > 1:
+        problem = f"the images of datasets {listed(list(choices.values()))} could serve: choose one with --data NAME"
+        return replace(usable[0], problems=(problem,))
+    return usable[0]
 
 
 def embed(
@@ -94,15 +98,23 @@ def embed(
     return import_dataset(home, new, progress=progress, ask=ask)
 
 
+def _selection(plan: Embedding) -> object:
+    """Equal for two plans that read the same images with the same labels."""
+    labels = plan.source.labels
+    mapping = b"" if labels._stored_mapping is None else labels._stored_mapping.text
+    return plan.folder, labels.table, labels.target, labels.image_column, mapping
+
+
 def _plan(
     store: DatasetStore,
     dataset: str,
-    record: ImageSource,
+    records: Mapping[str, ImageSource],
     task: TaskView,
     encoder: EncoderSpec,
     classes: tuple[str, ...],
 ) -> Embedding:
-    name, policy = _free_name(store, task), _restrictions(store.policy(dataset))
+    name, policy, record = _free_name(store, task), _restrictions(store.policy(dataset)), records[dataset]
+    reduced = [one for one in records if records[one].path == record.path and has_lost_people(store, one)]
     labels = replace(record.label_options, unit=policy.unit, _stored_mapping=_stored_mapping(store, dataset))
     is_draft = task.status is None
     target = {"--encoder": encoder.name, "--classes": ",".join(classes)} if is_draft else {"--task": task.key[:12]}
@@ -113,9 +125,9 @@ def _plan(
         problems.append(
             f"the images of dataset {dataset} are no longer at {record.path}: put them back, or run {moved}"
         )
-    elif not policy.unit and has_lost_people(store, dataset):
+    elif not policy.unit and reduced:
         problems.append(
-            f"people were withdrawn from dataset {dataset}, and {record.path} has no identifiers by which to leave "
+            f"people were withdrawn from dataset {reduced[0]}, and {record.path} has no identifiers by which to leave "
             f"them out: run {again} with --labels TABLE --unit COLUMN, where COLUMN identifies the person"
         )
     else:
@@ -127,6 +139,12 @@ def _plan(
                     f"{record.path} {change} since dataset {dataset} was imported: to use it as it is now, run {again}"
                 )
             images = f"{len(list_images(record.path, classes or None, labels).entries):,} images"
+            if record.has_changed_labels():
+                problems.append(
+                    f"{record.labels or f'a table in {record.path}'} or its column mapping file has changed since "
+                    f"dataset {dataset} was imported, so it may select other images or rename people who have "
+                    f"withdrawn: restore it, or check it and run {again}"
+                )
         except DatasetError as error:
             lacks_file = labels._stored_mapping is not None and labels._stored_mapping.is_used
             problems.append(f"{error}" + ": put the column mapping file back beside the labels table" * lacks_file)

@@ -72,6 +72,9 @@ class Event(StrEnum):
     """The owner took that back."""
 
 
+_WITHDRAWAL_NOTE = "withdrawal"
+"""The note of an `ADDED` entry that stores a dataset again without the people who have withdrawn."""
+
 RELEASES = frozenset(
     {Event.COUNT, Event.REGISTRATION, Event.MODEL, Event.PROBE, Event.MASKED, Event.METRIC, Event.LABEL_CHECK}
 )

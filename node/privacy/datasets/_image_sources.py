@@ -3,6 +3,8 @@
 A dataset holds only scaled pixels or one encoder's embeddings. The record has no file names, which can identify people.
 """
 
+import hashlib
+import os
 import zlib
 from collections import Counter
 from pathlib import Path
@@ -11,19 +13,19 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.images.file_tree import list_files
+from bflnode.fl.images.formats import full_suffix
 from bflnode.fl.images.labels import LabelOptions
+from bflnode.fl.images.listing import TABLE_SUFFIXES
+from bflnode.fl.tables.schemas.mapping import answers_beside
 from bflnode.node.config.home import KEY_MODE
 from bflnode.node.data.datasets import IMAGES
 from bflnode.node.data.ingest import Source
 from bflnode.node.keys.private_files import make_private_folder
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import _WITHDRAWAL_NOTE, Entry, Event
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
 from .store import DatasetStore
-
-WITHDRAWAL = "withdrawal"
-"""The note of a ledger entry that adds a dataset again without the people who have withdrawn."""
 
 
 class ImageSource(BaseModel):
@@ -34,6 +36,7 @@ class ImageSource(BaseModel):
         labels: the labels table, absolute; `outcome` and `image_column` are its columns.
         added_ms: the time of the import's ledger entry. Any later import under that name outdates the record.
         stamps: a checksum of each file's size and modification time.
+        tables: a hash of the labels table and its column mapping file, which select the images and name their people.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -44,6 +47,7 @@ class ImageSource(BaseModel):
     image_column: str
     added_ms: int
     stamps: tuple[int, ...]
+    tables: str
 
     @property
     def label_options(self) -> LabelOptions:
@@ -58,6 +62,10 @@ class ImageSource(BaseModel):
         """
         return (Counter(_stamps(self.path)) - Counter(self.stamps)).total()
 
+    def has_changed_labels(self) -> bool:
+        """Whether a labels table or a column mapping file is new, modified or gone; raises `DatasetError`."""
+        return _tables_hash(self.path, self.labels) != self.tables
+
 
 def remember_source(store: DatasetStore, name: str, source: Source) -> None:
     """Record the source of a dataset that has just been stored, if it consists of image files."""
@@ -66,7 +74,7 @@ def remember_source(store: DatasetStore, name: str, source: Source) -> None:
         return
     labels, file = source.labels, _record_file(store, name)
     try:
-        stamps = _stamps(path)
+        stamps, tables = _stamps(path), _tables_hash(path, labels.table)
     except DatasetError:  # gone since it was read; the import itself has succeeded
         return
     record = ImageSource(
@@ -76,6 +84,7 @@ def remember_source(store: DatasetStore, name: str, source: Source) -> None:
         image_column=labels.image_column,
         added_ms=_since_import(store, name)[0].time_ms,
         stamps=stamps,
+        tables=tables,
     )
     with disk_errors(file, "recording the source of a dataset"):
         make_private_folder(file.parent)
@@ -103,12 +112,27 @@ def has_lost_people(store: DatasetStore, name: str) -> bool:
 def _since_import(store: DatasetStore, name: str) -> list[Entry]:
     """The ledger entry of a dataset's last import, and those of the withdrawals after it."""
     added = [one for one in store.ledger.entries("") if (one.event, one.dataset) == (Event.ADDED, name)]
-    imports = [index for index, one in enumerate(added) if one.note != WITHDRAWAL]
+    imports = [index for index, one in enumerate(added) if one.note != _WITHDRAWAL_NOTE]
     return added[imports[-1] :] if imports else []
 
 
 def _record_file(store: DatasetStore, name: str) -> Path:
     return store.home.data_sets.with_name("sources") / f"{name}.json"
+
+
+def _tables_hash(path: Path, labels: Path | None) -> str:
+    """Without `labels`, any table in the folder may be the labels table. An archive's stamp covers its tables."""
+    tables = [] if labels is None else [labels]
+    if labels is None and path.is_dir():
+        tables = [path / name for name in list_files(path)[1] if full_suffix(name) in TABLE_SUFFIXES]
+    digest = hashlib.sha256()
+    try:
+        for file in filter(Path.is_file, (*tables, *map(answers_beside, tables))):
+            with file.open("rb") as content:
+                digest.update(os.fsencode(file.name) + hashlib.file_digest(content, "sha256").digest())
+    except OSError as error:
+        raise DatasetError(f"{error.filename} cannot be read ({error.strerror}): check its permissions") from error
+    return digest.hexdigest()
 
 
 def _stamps(path: Path) -> tuple[int, ...]:

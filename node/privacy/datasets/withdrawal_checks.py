@@ -20,7 +20,7 @@ from bflnode.fl.tables.views.keys import Keys
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import MAX_REMEMBERED, summary
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
+from bflnode.node.state.privacy_ledger import _WITHDRAWAL_NOTE, Entry, Event, Ledger
 from bflnode.storage.durable import sync_folder
 from bflnode.storage.errors import disk_errors
 
@@ -225,7 +225,7 @@ def finish_withdrawal(store: Datasets) -> None:
                 sync_folder(path.parent)
         store.drop_copies(name)
         if path.is_file():
-            entry = replace(store.describe(Event.ADDED, name), note="withdrawal")
+            entry = replace(store.describe(Event.ADDED, name), note=_WITHDRAWAL_NOTE)
             last = next((one for one in reversed(store.ledger.entries("")) if one.dataset == name), None)
             if entry.version != version and (last is None or last.version != entry.version):
                 store.ledger.append(entry)

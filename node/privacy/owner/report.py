@@ -28,7 +28,7 @@ from bflnode.node.privacy.disclosure.cohorts import release_event, released_coho
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import MECHANISM, epsilon_asked, task_delta
 from bflnode.node.state._dataset_choices import recorded_choice
-from bflnode.node.state.privacy_ledger import ACTIONS, RELEASES, Entry, Event
+from bflnode.node.state.privacy_ledger import _WITHDRAWAL_NOTE, ACTIONS, RELEASES, Entry, Event
 
 from .findings import findings
 from .overview import budget_json, shared_noise_json
@@ -76,7 +76,7 @@ def recorded_actions(gate: Gate, context: Context) -> list[Json]:
     """The actions of people, oldest first. `actor` is None for those that an earlier version recorded."""
     actions: list[Json] = []
     for entry in gate.ledger.entries():
-        is_withdrawal = (entry.event, entry.note) == (Event.ADDED, "withdrawal")  # the list has its own record
+        is_withdrawal = (entry.event, entry.note) == (Event.ADDED, _WITHDRAWAL_NOTE)  # the list has its own record
         if (entry.event in ACTIONS or entry.actor) and not is_withdrawal:
             task = context.task(entry.task)
             consents = [*["exact"] * entry.is_exact, *entry.consents, *["differencing"] * entry.allows_differencing]

@@ -3,9 +3,10 @@
 `plan_approval` lists them and changes nothing. `carry_out` takes the steps and records the approval.
 """
 
+import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from bflnode.consensus.codec.keys import account_text
@@ -16,12 +17,14 @@ from bflnode.fl.encoders.fetching import fetch_encoder
 from bflnode.fl.encoders.store import REPOSITORY, installed_checkpoint
 from bflnode.fl.recipes.folder import recipe_digest, recipe_name
 from bflnode.fl.recipes.installation import RecipeError
+from bflnode.fl.recipes.process import interpreter
 from bflnode.fl.recipes.settings import declared_settings, resolve_settings, settings_summary
 from bflnode.fl.support.progress import Progress, silent
-from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.data.recipes import NodeConfig, RecipeStore
+from bflnode.node.formatting import short
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.disclosure._task_consents import CODE
+from bflnode.node.privacy.disclosure._task_consents import CODE, NO_PRIVACY
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner._binding import SeveralDatasetsError, choose_dataset, fits
 from bflnode.node.privacy.owner.enrolment import check_base_model
@@ -51,11 +54,15 @@ class ApprovalRequest:
         choices: `named` may include `STEPS`.
         code: the folder of the task's recipe; by default the home's copy, if it has one.
         sandbox: whether code that this approval installs must run in the sandbox.
+        python: the interpreter of that code; empty for the default of `recipe add`.
+        node_config: the site's settings for that code.
     """
 
     choices: Choices
     code: Path | None = None
     sandbox: bool = False
+    python: str = ""
+    node_config: NodeConfig = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -123,14 +130,17 @@ def plan_approval(
         recipes = RecipeStore(gate.store.home)
         copy = recipes.place(task.specification.architecture) / "code"
         if (folder := request.code or (copy if copy.is_dir() else None)) is not None:
-            details = _code_details(gate, task, folder, sandbox=request.sandbox)
+            details = _code_details(gate, task, folder, request)
             risks = [replace(risk, details=details) if risk.name == CODE else risk for risk in risks]
             warnings += _recipe_warnings(gate.store.home, task, folder)
     else:
         _check_unused_options(gate, task, request)
+        warnings += _unused_environment(gate, task, request)
+    if unneeded := [NO_PRIVACY] * (NO_PRIVACY in given.named and NO_PRIVACY not in prepared.choices.named):
+        warnings.append(f"the task does not need the consent {NO_PRIVACY} for this dataset, so it is not recorded")
     lacking = {risk.name for risk in (missing.lacking if missing else ())}
     lacking |= {step.name for step in steps} - given.accepted
-    named = (*prepared.choices.named, *(step.name for step in steps))
+    named = (*prepared.choices.named, *unneeded, *(step.name for step in steps))
     dataset = prepared.choices.dataset if len(gate.store.names()) > 1 and embedding is None else given.dataset
     return ApprovalPlan(
         request=replace(request, choices=replace(prepared.choices, dataset=dataset, named=named), code=folder),
@@ -158,16 +168,19 @@ def carry_out(
     reviewed: Entry | None = None,
     notify: Callable[[str], None],
     progress: Progress = silent,
+    confirm: Callable[[], bool] | None = None,
 ) -> PreparedApproval:
     """Take a plan's steps, and record the approval. The caller has the owner's consent to all of `plan.request`.
 
     After a failure or an interrupt, neither the task nor its code is approved. An installed encoder and a completely
     embedded dataset stay. `reviewed` is as in `PreparedApproval.record`. Raises as `plan_approval` does.
+
+    The consent does not cover the import's privacy warnings: `confirm` asks again; without it, they are a refusal.
     """
     prepared = plan.prepared
     prepared.check()  # the policy may have changed during the question
     if plan.embedding is not None:
-        prepared, reviewed = _embedded(plan, plan.embedding, notify, progress), None
+        prepared, reviewed = _embedded(plan, plan.embedding, notify, progress, confirm), None
     gate, task, name = prepared.gate, prepared.task, prepared.entry.dataset
     with ExitStack() as stack:
         if plan.has(CODE):
@@ -213,7 +226,11 @@ def _download(encoder: EncoderSpec) -> list[Risk]:
 
 
 def _embedded(
-    plan: ApprovalPlan, embedding: Embedding, notify: Callable[[str], None], progress: Progress
+    plan: ApprovalPlan,
+    embedding: Embedding,
+    notify: Callable[[str], None],
+    progress: Progress,
+    confirm: Callable[[], bool] | None,
 ) -> PreparedApproval:
     """Embed the images, and prepare the approval for the new dataset. The task may have moved on meanwhile."""
     home, key, encoder = plan.prepared.gate.store.home, plan.prepared.task.key, embedding.encoder
@@ -222,9 +239,14 @@ def _embedded(
         with long_step(notify, f"downloading the encoder {encoder.name}"):
             fetch_encoder(pinned.spec.name if pinned else encoder.name)
         installed_checkpoint(encoder)  # the repository may have other files than the task's
-    for warning in embed(home, embedding, key, progress=progress).warnings:
+    imported = embed(home, embedding, key, progress=progress)
+    for warning in imported.warnings:
         notify(f"Warning: {warning}")
     notify(f"added dataset {embedding.name}")
+    has_doubts = len(imported.warnings) > bool(imported.withdrawn_rows)  # one only reports the rows left out
+    if has_doubts and not (confirm and confirm()):
+        command = f"bflnode task approve {short(key)} --data {embedding.name} {plan.prepared.choices._options()}"
+        raise PolicyError(f"check the warnings about the new dataset {embedding.name}, then run `{command.strip()}`")
     with open_reader(home) as reader:
         gate, context = open_gate(home, reader)
         task = open_task(reader, context, key)
@@ -253,11 +275,26 @@ def _check_unused_options(gate: Gate, task: TaskView, request: ApprovalRequest) 
         raise PolicyError("its recipe is approved without the sandbox: repeat `bflnode recipe add` with --sandbox")
 
 
-def _code_details(gate: Gate, task: TaskView, folder: Path, *, sandbox: bool) -> tuple[str, ...]:
+def _unused_environment(gate: Gate, task: TaskView, request: ApprovalRequest) -> list[str]:
+    """The warning if the code is approved already, with another interpreter or other settings."""
+    if not (task.profile.needs_code_approval and (request.python or request.node_config)):
+        return []
+    approval = RecipeStore(gate.store.home)._approval(task.specification.architecture)
+    has_python = not request.python or interpreter(request.python) == approval.python
+    if has_python and request.node_config.items() <= approval.node_config.items():
+        return []
+    return [
+        f"recipe {approval.name} is approved already, and trains with the interpreter and node settings of that "
+        "approval: change them with --python and --node-config of `bflnode recipe add`"
+    ]
+
+
+def _code_details(gate: Gate, task: TaskView, folder: Path, request: ApprovalRequest) -> tuple[str, ...]:
     """Check a folder against the task without running it, and describe the approval that it would get."""
     recipes, model = RecipeStore(gate.store.home), manifest_model(gate.store.home, task)
     approval = recipes._earlier(recipe_name(folder), _require_hash(task, folder))
-    approval = approval.model_copy(update={"sandbox": approval.sandbox or sandbox})
+    python = request.python or approval.python
+    approval = approval.model_copy(update={"sandbox": approval.sandbox or request.sandbox, "python": python})
     if approval.requesters and not task.is_founding and account_text(task.requester) not in approval.requesters:
         raise RecipeError(
             f"you have limited recipe {approval.name} to other requesters: change that with --requesters of "
@@ -285,12 +322,22 @@ def _installed_code(plan: ApprovalPlan, notify: Callable[[str], None]) -> Iterat
     with ExitStack() as undo:
         undo.callback(recipes._restore, architecture, earlier)
         with long_step(notify, "installing the recipe, building its model, and running it to count the samples"):
-            recipes.add(
-                folder,
-                [prepared.entry.dataset],
-                expected=architecture.removeprefix(RECIPE_PREFIX),
-                sandbox=plan.request.sandbox or None,
-                builds=has_defaults and (folder / "recipe.py").is_file(),
-            )
+            try:
+                recipes.add(
+                    folder,
+                    [prepared.entry.dataset],
+                    python=plan.request.python,
+                    node_config=plan.request.node_config,
+                    expected=architecture.removeprefix(RECIPE_PREFIX),
+                    sandbox=plan.request.sandbox or None,
+                    builds=has_defaults and (folder / "recipe.py").is_file(),
+                )
+            except RecipeError as error:
+                if error.fault is None:  # the code has not run
+                    raise
+                words = ["bflnode", "recipe", "add", str(folder), "--data", prepared.entry.dataset]
+                command = shlex.join([*words, *["--sandbox"] * plan.request.sandbox, "--python", "PYTHON"])
+                advice = f"If it needs another environment, or --node-config, first run `{command}`"
+                raise RecipeError(f"{str(error).rstrip('.')}. {advice}", error.output, error.fault) from error
         yield
         undo.pop_all()

@@ -24,7 +24,7 @@ from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.input_shapes import shape_warning
 from bflnode.node.privacy.datasets.new_splits import split_warning
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.disclosure._task_consents import CODE, TASK_CONSENTS
+from bflnode.node.privacy.disclosure._task_consents import CODE, NO_PRIVACY, TASK_CONSENTS
 from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, abstain_command
 from bflnode.node.privacy.disclosure.cohorts import names_text, released_cohort
 from bflnode.node.privacy.disclosure.differencing import EmptyCellsError
@@ -35,6 +35,7 @@ from bflnode.node.privacy.disclosure.risks import (
     RISKS,
     SITE_TOTALS,
     SMALL_FILTER,
+    decisions,
     with_consents,
 )
 from bflnode.node.privacy.gate import Gate
@@ -61,7 +62,7 @@ from bflnode.node.privacy.owner.risk_list import EXACT, Risk, task_risks
 from bflnode.node.privacy.owner.risk_list import absence_warnings as absence_warnings
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.journal import Journal
-from bflnode.node.state.privacy_ledger import Entry, bound_dataset
+from bflnode.node.state.privacy_ledger import Entry, Event, bound_dataset
 
 from ._missing_consents import MissingConsentsError
 from .descriptions import ABSTAINED, MAX_REASON, NEXT_ROUND
@@ -192,6 +193,7 @@ def prepare_approval(gate: Gate, context: Context, task: TaskView, choices: Choi
         risks = []  # `check` and `record` give the reason
     else:
         _require_known(choices, risks)
+        choices = _without_unneeded_lift(gate, task, name, choices, risks)
     entry = replace(approval_entry(gate, context, task, name, choices.consent, named=choices.named), note=choice.note)
     answer = offer(gate, context, task, name)
     if choice.others:
@@ -362,6 +364,14 @@ def _refuse_with_risks(
 def _require_code(gate: Gate, context: Context, task: TaskView, entry: Entry) -> None:
     """Check an approval without the gate's assumption that it installs the task's code."""
     gate.check(context, task, replace(entry, consents=tuple(one for one in entry.consents if one != CODE)))
+
+
+def _without_unneeded_lift(gate: Gate, task: TaskView, name: str, choices: Choices, risks: Sequence[Risk]) -> Choices:
+    """A recorded `NO_PRIVACY` would take effect if the dataset's policy became stricter. An earlier one stays."""
+    earlier = decisions(gate.store, task, Entry(event=Event.APPROVED, dataset=name))
+    if any(risk.name == NO_PRIVACY for risk in risks) or any(NO_PRIVACY in one.consents for one in earlier):
+        return choices
+    return replace(choices, named=tuple(one for one in choices.named if one != NO_PRIVACY))
 
 
 def _require_known(choices: Choices, risks: Sequence[Risk]) -> None:

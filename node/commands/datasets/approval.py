@@ -246,7 +246,8 @@ def _approve(
             click.confirm(f"Approve the task{consent_clause(plan)}?", abort=True)
         with reading_bar() as progress:
             reviewed = agreed.prepared.entry if agreed and not is_asked else None
-            approved = carry_out(plan, reviewed=reviewed, notify=notify, progress=progress)
+            confirm = partial(click.confirm, "Approve the task despite these warnings?") if may_ask else None
+            approved = carry_out(plan, reviewed=reviewed, notify=notify, progress=progress, confirm=confirm)
     _report_approval(plan, approved, as_json=as_json, is_shown=is_asked, is_requester=agreed is not None)
 
 

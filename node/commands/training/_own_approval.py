@@ -40,8 +40,11 @@ def plan_own_approval(
     if options["exact"] and not task.profile.needs_exact_consent:
         raise click.UsageError("this task publishes no exact sums: omit --exact.")
     choices = _owners_choices(gate, task, options["name"], {key: options[key] for key in _CONSENT_OPTIONS})
+    request = ApprovalRequest(
+        choices, recipe, options["sandbox"], options["python"] or "", options["node_config"] or {}
+    )
     try:
-        plan = plan_approval(gate, context, task, ApprovalRequest(choices, recipe, options["sandbox"]))
+        plan = plan_approval(gate, context, task, request)
     except (PolicyError, DatasetError, RecipeError) as error:
         return _for_draft(f"{_ACTION}: {error}")
     if plan.has(CODE) and plan.request.code is None:

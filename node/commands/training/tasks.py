@@ -280,7 +280,7 @@ def task_publish(
         if options["approve"]:
             code = folder / expanded(settings.recipe)
             recipe = code if settings.needs_code_approval and code.is_dir() else None
-            chosen = {**approval, "name": approval["name"] or own.dataset}
+            chosen = {**options, **approval, "name": approval["name"] or own.dataset}
             planned = _own_approval.plan_own_approval(reader, home, order, chosen, recipe, is_attempt)
         if dry_run:
             from bflnode.consensus.chain.edition import rules_of

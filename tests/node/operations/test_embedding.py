@@ -17,6 +17,7 @@ from bflnode.node.operations._embedding import embed, plan_embedding
 from bflnode.node.privacy.datasets._image_sources import image_sources
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
+from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.testnets.folder import free_ports
 from tests.fl.encoders.tiny import install_tiny
 from tests.node.command_line import complaint, read, run
@@ -115,6 +116,50 @@ async def test_each_problem_shows_without_the_encoder_and_its_remedy_works(owner
     assert owner.store.version("pets") == version
 
 
+async def test_another_selection_of_a_folder_or_a_changed_labels_table_is_never_used_unasked(owner):
+    def export(file, count, code="x"):
+        rows = (f"{number}.png,{CLASSES[number % 2]},{code}{number}" for number in range(count))
+        Path(file).write_text("\n".join(("file,label,code", *rows)))
+
+    owner.command("data", "remove", "shard")
+    photographs("flat", "{label}/{number}.png", seed=1)
+    Path("few.csv").write_text("\n".join(("file,label", *(f"{one}.png,{CLASSES[one % 2]}" for one in range(6, 20)))))
+    owner.command("data", "add", "plain", "flat", "--labels", "few.csv", "--input-shape", "3x8x8")
+    for name, file, count in (("all", "all.csv", 20), ("consented", "flat/labels.csv", 16)):
+        export(file, count)
+        labels = ("--labels", file) * (name == "all")
+        owner.command("data", "add", name, "flat", *labels, "--unit", "code", "--input-shape", "3x8x8")
+    assert re.search("all.*consented.*plain could serve: choose one with --data", owner.plan().problems[0])
+    assert (owner.plan("all").problems, owner.plan("consented").problems) == ((), ())
+
+    export("flat/labels.csv", 16, code="y")
+    assert "a table in" in owner.plan("consented").problems[0]
+    assert "consented could serve" in owner.plan().problems[0]
+    Path("all.toml").write_text('leave_out.code = ["x1"]\n')
+    assert "all.csv or its column mapping file has changed" in owner.plan("all").problems[0]
+    Path("all.toml").unlink()
+    export("all.csv", 19)
+    owner.follow(owner.plan("all").problems[0])
+    assert owner.size("pets") == 19
+
+    owner.command("data", "withdraw", "x4", "--yes")
+    assert "people were withdrawn from dataset all, and" in owner.plan("plain").problems[0]
+
+
+async def test_a_privacy_warning_of_the_import_comes_before_the_approval(owner):
+    owner.command("data", "withdraw", "p4", "--yes")
+    photographs("flat", "{label}/{number}.png", seed=1)
+    owner.command("data", "add", "plain", "flat", "--input-shape", "3x8x8", "--disjoint")
+    approve = ("task", "approve", "pets", "--allow", "embedding", "--home", owner.home.root, "--data")
+
+    refused = run(*approve, "plain")
+    assert (refused.exit_code, "people who have withdrawn cannot be left out" in refused.stderr) == (1, True)
+    assert Event.APPROVED not in {one.event for one in owner.store.ledger.entries() if one.dataset == "pets"}
+    assert owner.follow(refused.stderr)["dataset"] == "pets"
+
+    assert read(*approve, "shard")["dataset"] == "pets-2"  # leaving p4 out needs no second look
+
+
 @pytest.mark.release
 async def test_a_labels_table_keeps_its_options_and_its_mapping(owner):
     photographs("flat", "{number}.png", seed=1)
@@ -123,7 +168,7 @@ async def test_a_labels_table_keeps_its_options_and_its_mapping(owner):
     Path("sheet.toml").write_text('leave_out.consent = ["no"]\n')
     columns = ("--labels", "sheet.csv", "--outcome", "animal", "--image-column", "shot", "--unit", "code")
     owner.command("data", "add", "sheet", "flat", *columns, "--input-shape", "3x8x8", "--disjoint")
-    assert owner.plan().problems == ("the images of datasets shard and sheet all fit: choose one with --data NAME",)
+    assert owner.plan().problems == ("the images of datasets shard and sheet could serve: choose one with --data NAME",)
 
     Path("sheet.toml").rename("away")
     assert "put the column mapping file back" in owner.plan("sheet").problems[0]
@@ -143,7 +188,7 @@ async def test_a_folder_is_not_used_once_its_dataset_is_gone_or_has_lost_unident
     owner.command("data", "add", "plain", "flat", "--input-shape", "3x8x8")
     owner.command("data", "add", "sheet", "flat", "--labels", "sheet.csv", "--unit", "code", "--input-shape", "3x8x8")
     owner.command("data", "withdraw", "x4", "--yes")
-    assert (owner.size("plain"), owner.plan().dataset) == (19, "sheet")
+    assert (owner.size("plain"), owner.plan("sheet").problems) == (19, ())
     owner.command("data", "remove", "sheet")
     [problem] = owner.plan().problems
     assert "has no identifiers by which to leave them out" in problem

@@ -112,6 +112,19 @@ def test_the_consent_neither_raises_the_budget_nor_removes_the_noise_of_a_privat
         site.gate.release(site.context, task, replace(site.train(0, 1).entry, cost=None))
 
 
+def test_a_consent_that_the_task_does_not_need_is_not_kept_for_a_stricter_policy(site):
+    site.command("data", "policy", "shard", "--privacy", "optional")
+    plan = plan_approval(site.gate, site.context, site.task(1), ApprovalRequest(Choices(named=("no-privacy",))))
+    assert "does not need the consent no-privacy" in plan.warnings[-1]
+    carry_out(plan, notify=print)
+    site.command("data", "policy", "shard", "--privacy", "default")
+    with pytest.raises(PolicyError, match=REQUIRED):
+        site.register(1)
+    for _ in range(2):
+        lift(site)
+    assert site.gate.ledger.entries(site.task(1).key)[-1].consents == ("no-privacy",)
+
+
 @pytest.fixture
 def trial(tmp_path):
     return Consortium(tmp_path, colon_rows(), DICTIONARY, unit="id")

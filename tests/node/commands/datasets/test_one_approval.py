@@ -6,6 +6,7 @@ import pty
 import re
 import shlex
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
@@ -100,6 +101,8 @@ async def test_a_table_needs_one_refusal_or_one_question_and_nothing_is_paid_bef
     async with running([table_home()], training={"control": False}) as [node]:
         refusal = complaint(await by_command(node, *TREES, "--name", "my trees", "--approve"), 2)
         assert "--yes --exact --allow no-privacy --allow histograms`" in refusal
+        notes = json.loads((await by_command(node, *TREES, "--name=dry", "--approve", "--dry-run", "--json")).stdout)
+        assert notes["notes"][-1].endswith("--approve needs --exact --allow no-privacy --allow histograms.")
         code, screen = await at_terminal(node, "n\n", *TREES, "--name", "declined", "--approve")
         assert (code, "approve it, with consent to exact, no-privacy, histograms?" in screen) == (DECLINED, True), (
             screen
@@ -117,6 +120,7 @@ async def test_a_table_needs_one_refusal_or_one_question_and_nothing_is_paid_bef
         assert (await by_command(node, *PLAIN, "--name", "plain", "--yes")).exit_code == 0
         for typed in ("n\n", "\n", "\x04"):
             assert (await at_terminal(node, typed, "task", "approve", "plain"))[0] == DECLINED
+        assert "omit --sandbox" in complaint(await by_command(node, "task", "approve", "plain", "--sandbox"), 1)
         assert latest(node) == ()
         code, screen = await at_terminal(node, "y\n", "task", "approve", "plain")
         assert (code, screen.count("[y/N]"), "no-privacy this task trains without noise" in screen) == (0, 1, True)
@@ -162,6 +166,25 @@ async def test_code_runs_only_after_the_answer_and_an_interrupt_takes_its_approv
 
         await follow(node, refusal, FOLDER="own")
         assert (await until_trained(node), latest(node)[0].consents) == ({"shard"}, ("no-privacy", "code"))
+
+
+async def test_an_own_task_is_approved_with_the_interpreter_and_the_node_settings_of_its_draft(tmp_path):
+    [home] = founded(tmp_path, settings="rounds = 1", join=("--yes", "--approval", "manual"))
+    source, python = tiny_recipe(Path("own"), features=2, classes=2) / "recipe.py", tmp_path / "python"
+    source.write_text(f"{source.read_text()}\nimport sys\nassert 'own' in sys._xoptions\n")
+    python.write_text(f'#!/bin/sh\nexec {sys.executable} -X own "$@"\n')
+    python.chmod(0o700)
+    Path("own.toml").write_text('name = "own"\nrecipe = "own"\nrounds = 1\nparticipants = 2\n')
+    publish = ("task", "publish", "own.toml", "--python", python, "--approve", "--yes", "--allow", "no-privacy")
+    async with running([home], training={"control": False}) as [node]:
+        done = await by_command(node, *publish, "--allow", "code", "--node-config", "site=1")
+        assert done.exit_code == 0, done.output
+        [approval] = RecipeStore(home).approvals()
+        assert (approval.python, approval.node_config) == (str(python), {"site": 1})
+
+        RecipeStore(home).remove(approval.architecture_id)
+        refusal = await by_command(node, "task", "approve", "own", "--allow", "no-privacy", "--recipe", "own")
+        assert "first run `bflnode recipe add own --data shard --python PYTHON" in refusal.stderr
 
 
 async def test_the_encoder_is_downloaded_and_the_images_are_embedded_only_after_the_answer(tmp_path, monkeypatch):

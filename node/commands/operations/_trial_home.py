@@ -81,10 +81,10 @@ def _reading_options(trial: Trial, kind: str, path: Path | None) -> dict[str, An
     """The trial's person column. Its labels table describes only the trial's own images."""
     if (options := trial.options) is None or path is None:
         return {}
-    found: dict[str, Any] = {"unit": options.unit} if kind == TABLE else {}
+    found: dict[str, Any] = {"unit": options.unit} if kind in (TABLE, IMAGES) else {}
     if kind == IMAGES and options.data and Path(options.data.removeprefix(f"{IMAGES}:")).resolve() == path.resolve():
         labels = options.labels and Path(options.labels)
-        found = {"unit": options.unit, "target": options.target, "labels": labels, "image_column": options.image_column}
+        found |= {"target": options.target, "labels": labels, "image_column": options.image_column}
     return {key: value for key, value in found.items() if value}
 
 

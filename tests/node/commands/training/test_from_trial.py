@@ -107,6 +107,16 @@ def test_a_table_trial_gives_the_dictionary_and_the_same_task(options, drafts):
     assert "age = { centre = " in shown
 
 
+@pytest.mark.slow
+def test_other_images_than_the_trials_keep_its_person_column():
+    rows = (f"{number}.png,{'abc'[number % 3]},m{number}" for number in range(60))
+    Path("sheet.csv").write_text("\n".join(("file,label,code", *rows)))
+    created("trial", *write_photos(), "--labels", "sheet.csv", "--unit", "code")
+    shutil.copytree("photos", "more")
+    found("--data", "more", "--labels", "sheet.csv")
+    assert load_shard(Home(Path("north")).shard).unit == "code"
+
+
 @pytest.mark.release
 @pytest.mark.parametrize("kind", ["sites", "data", "encoder"])
 def test_an_image_trial_gives_the_same_task(kind, drafts, tmp_path, monkeypatch):

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from bflnode.node.commands.console.options import UNREACHABLE, CommandError
 from bflnode.node.commands.console.output import notify, paragraph, printable
-from bflnode.node.formatting import duration, listed
+from bflnode.node.formatting import duration, listed, short
 from bflnode.node.wait_notices import long_step
 
 from .new_home import JoinRequest, make_joined_home
@@ -88,6 +88,11 @@ def host_warnings(testnet: "Testnet") -> list[str]:
     address, folder = testnet.options.address, quoted_folder(testnet.directory)
     change = f"run `bflnode testnet down {folder}`, then `bflnode testnet up {folder} --address HOST`"
     warnings = [OWN_DATA_WARNING] if testnet.options.is_founded else []
+    if testnet.options.is_founded and testnet.validation_samples:
+        warnings.append(
+            f"after training, guests can read {testnet.validation_samples:,} of your records as they are: the "
+            "validation set for Shapley pay. To keep them private, create a testnet without --pay shapley"
+        )
     if is_loopback(address):
         warnings.append(f"only this machine can reach {address}. For guests elsewhere, {change}")
     elif is_foreign(address):
@@ -111,9 +116,12 @@ def hosted_testnet(home: "Home") -> "Testnet | None":
 
 def guest_terms(genesis: "Genesis") -> list[tuple[str, str]]:
     """The lines of the terms screen that differ from a consortium's."""
+    from bflnode.node.task_profile import profile_of
     from bflnode.node.testnets._remote_guest import follows_series
 
     task = "the task above and its repetitions" if follows_series(genesis) else "the task above"
+    if any(profile_of(one).needs_exact_consent for one in genesis.tasks):
+        task = "nothing yet: the task above needs your consent to exact sums, in `bflnode task approve`"
     return [
         ("testnet", "its owner holds all validators' keys, and decides alone; this is not a consortium"),
         ("you approve", f"{task}; any other task, and any code, needs a separate approval"),
@@ -141,6 +149,19 @@ def make_guest_home(
             paragraph(f"{name} has {digits} of its own.")
     if follows_series(genesis):
         change_settings(home, {"tasks": {"repetitions": True}})
+    if request.data:
+        _name_unapproved_tasks(home, genesis)
+
+
+def _name_unapproved_tasks(home: "Home", genesis: "Genesis") -> None:
+    """Joining gives no named consent, so a task that needs one still waits for this guest."""
+    from bflnode.node.privacy.owner.setup import genesis_context
+    from bflnode.node.state.privacy_ledger import Ledger
+
+    for task in genesis_context(home, genesis).tasks:
+        if Ledger(home.privacy_ledger).decision(task.key) is None:
+            command = f"bflnode task approve {short(task.key)} --home {quoted_folder(home.root)}"
+            notify(f"The testnet's task is not approved yet. Once this node runs, review it with `{command}`.")
 
 
 def await_admission(home: "Home", invitation: "Invitation") -> None:

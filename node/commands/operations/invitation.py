@@ -241,10 +241,14 @@ def _show_invitations(answers: Sequence[dict[str, Any]], home: "Home") -> None:
     _say(f"Send {secret}. It works once, until {moment(first['expires_ms'])}.")
     testnet = hosted_testnet(home)
     data = "--data ITS-DATA" if testnet is None or testnet.options.is_founded else ""
+    if unit := data and _person_column(home):
+        data += f" --unit {shlex.quote(unit)}"
     for answer in answers:
         file = shlex.quote(Path(answer["file"]).name) if answer["file"] else "INVITATION"
         options = data + (" --address ITS-ADDRESS" if answer["stake"] else "")
-        notify(f"{answer['name']} runs: bflnode start --join {file} {options}".rstrip())
+        _say(f"{answer['name']} runs: bflnode start --join {file} {options}".rstrip())
+    if unit:
+        _say("--unit names the column that identifies a person; a site gives its own name for that column.")
     if testnet is not None:
         _say(with_home("The testnet admits a guest without further approval. `bflnode members` then lists it."))
         return
@@ -257,6 +261,20 @@ def _show_invitations(answers: Sequence[dict[str, Any]], home: "Home") -> None:
     if is_single:
         step = f"send the invitation; once {first['name']} has used it, admit the site"
     _say(with_home(f"next: {step} from `bflnode decision list`"))
+
+
+def _person_column(home: "Home") -> str:
+    """The privacy unit of the inviter's first dataset, if that is a table."""
+    from bflnode.consensus.chain.terms import NO_BLOB
+    from bflnode.fl.data.samples import DatasetError
+    from bflnode.node.config.settings import load_configuration, shard_path
+    from bflnode.node.data.datasets import summary
+
+    try:
+        found = summary(shard_path(home, load_configuration(home)))
+    except DatasetError:  # the inviter need not have data
+        return ""
+    return found.unit if found.is_table or found.schema != NO_BLOB else ""
 
 
 def _revoked(home: "Home", names: Sequence[str]) -> list[str]:

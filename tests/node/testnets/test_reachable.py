@@ -207,6 +207,29 @@ async def test_a_testnet_of_own_images_warns_its_owner_and_trains_with_a_guest(u
     assert (load_configuration(home).tasks.automatic, load_configuration(home).tasks.repetitions) == (False, False)
 
 
+@pytest.mark.slow
+async def test_the_host_learns_of_readable_rows_and_the_guest_of_a_consent_that_joining_does_not_give(up, capsys):
+    rows = (f"p{row},{row % 17},{row % 7},{'ab'[row % 3 == 0]}" for row in range(600))
+    Path("rows.csv").write_text("\n".join(("person,age,stay,state", *rows)))
+    table = ("--data", "rows.csv", "--outcome", "state", "--unit", "person", "-v", 3, "--address", "127.0.0.1")
+    printed = await trio.to_thread.run_sync(up, "paid", *table, "--pay", "shapley")
+    assert re.search(r"guests can read \d+ of your records", printed)
+
+    assert "of your records" not in await trio.to_thread.run_sync(up, "lab", *table, "--architecture", "trees")
+    home = Home(Path("alice").absolute())
+    async with running(folder.load_testnet(Path("lab")).homes, **IDLE) as (host, *_):
+        shown = await by_command(host, "invite", "alice", "-o", "alice.invitation")
+        assert "--data ITS-DATA --unit person" in shown.stderr
+        request = JoinRequest(target="alice.invitation", data="rows.csv", port=0, rpc_port=0, yes=True)
+        await trio.to_thread.run_sync(join_by_invitation, home, replace(request, reading={"unit": "person"}))
+    screen = " ".join("".join(capsys.readouterr()).split())
+    assert "you approve nothing yet" in screen
+    async with running([home], **IDLE):
+        advised = re.findall("review it with `bflnode (.*?)`", screen)[0].split()
+        refusal = complaint(await trio.to_thread.run_sync(run, *advised), 1)
+        assert "--exact" in refusal, refusal
+
+
 @pytest.mark.release
 async def test_a_local_testnet_names_the_new_one_and_its_advised_commands_take_its_first_node():
     testnet = small_testnet(validators=1, address="")

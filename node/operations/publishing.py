@@ -108,7 +108,7 @@ def wait_for_acceptance(reader: Reader, identifier: str, notify: Notify = ignore
         found = reader.task(reference=identifier)
         acceptance = found["acceptance"]
         assert acceptance is not None, "it was published"
-        text = f"accepted by {len(acceptance['accepted'])} validators, {len(acceptance['awaited'])} have not responded"
+        text = f"validators check the task: {len(acceptance['accepted'])} accepted, {len(acceptance['awaited'])} to go"
         if found["status"] != "proposed" or time.monotonic() > deadline:
             return found
         if text != said:

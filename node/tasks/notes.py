@@ -125,8 +125,8 @@ def _sum_notes(specification: TaskSpecification, terms: Terms) -> Iterator[str]:
     elif fewest < expected:
         yield (
             f"The task may start with only {fewest} of {expected} sites, and none can join after its first round. "
-            f"To wait for all, give a trial --min-participants {expected}, or set participants and min_participants "
-            f"to {expected} in the task file or network.toml."
+            f"To require all of them, add --set min_participants={expected}, or set that in the task file or "
+            "network.toml."
         )
 
 
@@ -204,4 +204,8 @@ def participation_notes(manifest: TaskManifest) -> Iterator[str]:
     elif manifest.preprocessing:
         encoder = manifest.preprocessing.encoder
         fetch = f"install {encoder.name} with `bflnode encoder fetch`, and " if encoder else ""
-        yield f"Data owners {fetch}prepare their data with `bflnode data add NAME SOURCE --task TASK`."
+        by_hand = f"{fetch}prepare their data with `bflnode data add NAME SOURCE --task TASK`."
+        if encoder and encoder.modality == "image":
+            yield f"`bflnode task approve` embeds the images that a site has imported. Other data owners {by_hand}"
+        else:
+            yield f"Data owners {by_hand}"

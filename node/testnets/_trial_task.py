@@ -101,13 +101,13 @@ class Trial:
         if flat.get("initial") == INITIAL_FILE:
             flat = {key: value for key, value in flat.items() if key != "initial"}
             flat |= {"initial": stated["initial"]} if stated.get("initial") else {}
-        named, folder = assigned.get("recipe"), str(stated.get("recipe", ""))
+        named, folder, tried_digest = assigned.get("recipe"), str(stated.get("recipe", "")), flat.get("recipe")
         if named is not None:
             return flat
         if not folder:
             raise OrderError(f"{self.file} has only the hash of its recipe: add --set recipe=FOLDER")
         try:
-            is_same = recipe_digest(Path(folder)) == flat["recipe"]
+            is_same = recipe_digest(Path(folder)) == tried_digest
         except RecipeError as error:
             raise OrderError(f"cannot read the trial's recipe ({error}): add --set recipe=FOLDER") from error
         if not is_same:

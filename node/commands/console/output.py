@@ -130,7 +130,8 @@ def progress_bar(what: str) -> Iterator[Callable[[int, int], None]]:
 
         def show(done: int, whole: int) -> None:
             bar.length = whole
-            bar.update(done - bar.pos)
+            bar.make_step(done - bar.pos)  # `update` piles up a step back, as when a second pass begins
+            bar.render_progress()
 
         yield show
 

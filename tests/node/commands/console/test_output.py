@@ -143,3 +143,12 @@ def test_facts_wrap_in_a_terminal_but_keep_commands_and_ids_whole(
 
     lines = capsys.readouterr().out.splitlines()
     assert lines == ["next  now run", "      `bflnode task list`", "      again", "id", f"  {'a' * 28}"]
+
+
+def test_a_progress_bar_follows_a_second_pass(monkeypatch, capsys):
+    monkeypatch.setattr("sys.stderr.isatty", lambda: True)
+    with output.progress_bar("reading") as show:
+        for done in (2, 0, 1, 2, 3):
+            show(done, 4)
+
+    assert [one[-1] for one in capsys.readouterr().err.split("/4")[:-1]] == ["2", "0", "1", "2", "3"]

@@ -32,7 +32,7 @@ from .readers.in_memory import MemoryTable
 from .readers.kinds import CATEGORY_QUESTION
 from .readers.limits import MAX_DRAFT_COLUMNS
 from .readers.reading import SharedRead, read_source
-from .schemas._finding_kinds import UnlistedFinding, WeakUnitFinding
+from .schemas._finding_kinds import UnlistedFinding, UnmatchedFinding, WeakUnitFinding
 from .schemas._stored_mapping import StoredMapping, with_lines
 from .schemas.columns import DATE, CategoryColumn, NumberColumn
 from .schemas.derived import can_derive
@@ -66,6 +66,7 @@ class TableOptions:
         shared_read: may already hold the table.
         accepts_unlisted: given the finding's text, whether the owner counts values that the schema does not list as
             `other`. It comes from commands that have `--accept-unlisted`; None refuses such a table.
+        _review: asks the owner about a table that would be refused, and returns the options with the answers.
     """
 
     schema: Schema | None = None
@@ -77,6 +78,7 @@ class TableOptions:
     unoffered: Container[str] = ()
     shared_read: SharedRead | None = field(default=None, compare=False, repr=False)
     accepts_unlisted: Callable[[str], bool] | None = field(default=None, compare=False, repr=False)
+    _review: "Callable[[Path, TableOptions], TableOptions] | None" = field(default=None, compare=False, repr=False)
 
 
 UNKNOWN = TableOptions()
@@ -439,6 +441,9 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
         findings = site.check(schema).findings
     else:
         site, findings = _with_accepted_values(site, schema, options)
+        if options._review is not None and any(finding.is_serious for finding in findings):
+            site = read_site(path, options._review(path, options), progress)
+            findings = site.check(schema).findings
     if isinstance(options.answers, StoredMapping):
         findings += tuple(_ignored_columns(site, schema))
     serious = [finding for finding in findings if finding.is_serious]
@@ -491,9 +496,15 @@ def _refusal(path: Path, options: TableOptions, serious: Sequence[Finding]) -> s
     first = min(serious, key=lambda one: isinstance(one, UnlistedFinding))
     start, more = f"{path} doesn't fit the schema: {f'{first.column} {first.text}'.strip()}", len(serious) - 1
     if not isinstance(first, UnlistedFinding):
-        questions = f"this and {more} more" if more else "this"
         check = _check_advice(path, options)
-        return f"{start} ({check} asks about {questions}, and saves your answers in the column mapping file)"
+        if isinstance(first, UnmatchedFinding):
+            start += f" in {options.answers if isinstance(options.answers, Path) else answers_beside(path)}"
+            if options.accepts_unlisted is not None:
+                start += ". --accept-unlisted does not cover this, since it would hide another coding"
+        elif not first.answers:
+            return f"{start} ({check} lists all findings, and names the column mapping file)"
+        questions = f"this and {more} more" if more else "this"
+        return f"{start} (at a terminal, {check} asks about {questions}, and saves your answers)"
     others = f", and the same for {more} more column{'s' * (more > 1)}" if more else ""
     if options.accepts_unlisted is None:
         return f"{start} To accept that{others}, run {_check_advice(path, options, '--accept-unlisted')}"

@@ -5,6 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from bflnode.fl.data.samples import DatasetError, Shard
+from bflnode.fl.tables.schemas.columns import comparable
 from bflnode.fl.tables.schemas.mapping import parse_answers
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import NotDerivableError, derivation, listed
@@ -37,6 +38,12 @@ def with_offered_columns(
         if source.columns or source.exclude:
             raise NoDictionaryError("--columns and --exclude need a data dictionary: give one with --schema.")
         return source, []
+    stored = {comparable(column.name) for column in schema.columns}
+    if schema is before and (absent := [name for name in source.columns if comparable(name) not in stored]):
+        raise DatasetError(
+            f"the table does not offer {listed(absent)} so far, only {listed([one.name for one in schema.columns])}: "
+            "to offer more, give the whole dictionary with --schema (a network's is config/schema.toml in the home)"
+        )
     kept, warnings = offered(schema, source.columns, source.exclude), []
     known = recorded if before is None else {column.name for column in before.columns}
     new = [column.name for column in kept.columns if column.name not in known]

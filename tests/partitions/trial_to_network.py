@@ -212,7 +212,7 @@ def main(root, mode, *options):
             consortium.check_models(1)
             return
         assert consortium.counts == {"north": 5, "south": 3, "east": 3, "west": 3, "coast": 3}
-        assert 'Count them as "other"?' in consortium.outputs["west", "start --join"]
+        assert "Count them as " in consortium.outputs["west", "start --join"]
         consortium.check_models(0)
         if mode == "retrain":
             retrain(consortium, parties[-1])

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, printable
+from bflnode.fl.tables.schemas._finding_kinds import AbsentFinding
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable
 from bflnode.fl.tables.schemas.derived import operands
 from bflnode.fl.tables.schemas.findings import Finding, counts_text, mapping_line, rows_text
@@ -173,7 +174,7 @@ def _about_lost(lost: Mapping[str, str], unused: Sequence[str], schema: Schema) 
             text = (
                 f"is not in the file. If another column has it, write {mapping_line('column', name, '…')}, else {line}"
             )
-            yield Finding(name, text, is_serious=True)
+            yield AbsentFinding(name, text, is_serious=True)
         else:
             text = "is not in the file. Should it count as missing in all rows?"
             yield Finding(name, text, (line,), is_serious=True, is_safe=not any(lost.values()))

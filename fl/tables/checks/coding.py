@@ -8,7 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import printable
-from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding
+from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding, UnmatchedFinding
 from bflnode.fl.tables.schemas._unlisted import unanswered
 from bflnode.fl.tables.schemas.columns import CategoryColumn, comparable
 from bflnode.fl.tables.schemas.findings import (
@@ -28,16 +28,11 @@ from bflnode.fl.tables.values.numerals import number_in
 from bflnode.fl.tables.values.table import MIN_PERSONS, Column, Table
 
 from . import guessing
+from ._other_values import OtherValues, listed
 from .losses import unread_counts
 
 MAX_OTHER_SHARE = 0.1
 """An unlisted value in more of the rows, while a level has none, is probably that level under another name."""
-
-_MAX_OTHER_LINES = 5000
-"""Mapping lines that one answer adds, for the most frequent values. They stay well within a mapping's size limit."""
-
-_MAX_LISTED_CHARACTERS = 100
-"""The maximum length of a list of values or levels in a message, without its first item."""
 
 
 def shifted_codes(values: Collection[str], levels: Collection[str]) -> dict[str, str]:
@@ -117,7 +112,7 @@ class CodingCheck:
             if not known:
                 yield Finding(name, "is empty here, and counts as missing in all rows")
             return
-        named = _listed(column.levels)
+        named = listed(column.levels)
         if meant := guessing.values(strange, column.levels):
             text = f"has {counts_text(strange)}, but the schema has {named}. Do they mean the same?"
             is_serious = lacks_level or not has_other or self._recurs(own, strange)
@@ -138,34 +133,17 @@ class CodingCheck:
             # A task may list fewer levels than a site's dictionary, so training may have had these values too.
             is_serious = False
         is_mistyped = not self._answers.value.get(name, {}).keys().isdisjoint(strange)  # mapped, but to no level
-        if is_serious and known and not is_mistyped:
-            yield self._ask_about_other(column, unlisted, unread)
+        if is_serious and not is_mistyped:
+            yield _about_other(OtherValues(column, unlisted, unread, self._table.rows), has_match=bool(known))
             return
         if len(strange) > SHOWN_VALUES:
             fate += f", in {share_text(rows / self._table.rows)} of the rows"
+        outcome = "" if is_serious else f": they count as {fate}"
         text = (
-            f"has {counts_text(strange)}, which the schema does not list ({named}): they count as {fate}. To map a "
+            f"has {counts_text(strange)}, which the schema does not list ({named}){outcome}. To map a "
             f'value, write {mapping_line("value", name, "…", next(iter(strange)))} with a level, or with "" for missing'
         )
         yield Finding(name, text, is_serious=is_serious)
-
-    def _ask_about_other(
-        self, column: CategoryColumn, unlisted: Mapping[str, int], unread: Mapping[str, int]
-    ) -> UnlistedFinding:
-        """Offer to confirm how the values count now: unlisted ones as `other`, and unreadable ones as missing."""
-        counts = {**unlisted, **unread}
-        values, name = sorted(counts, key=lambda value: -counts[value]), column.name
-        share = share_text(sum(counts.values()) / self._table.rows)
-        text = (
-            f"has {len(values)} value{'s' * (len(values) > 1)} that the schema does not list, in {share} of the rows: "
-            f"{_listed([repr(printable(value)) for value in values])}. The schema has {_listed(column.levels)}. Map "
-            f"other spellings of those as in {mapping_line('value', name, '…', printable(values[0]))}; the rest can "
-            f'count as "{OTHER}"'
-        )
-        if OTHER not in map(comparable, column.levels):
-            text += ", which is a missing value in tasks without that level"
-        meant = {value: "" if value in unread else OTHER for value in values[:_MAX_OTHER_LINES]}
-        return UnlistedFinding(name, f"{text}.", _lines(name, meant), is_serious=True)
 
     def _shift(self, name: str, own: Column, levels: Sequence[str]) -> Finding | None:
         """Ask about shifted codes until each is mapped: mapping only the unknown code would merge two levels."""
@@ -191,11 +169,17 @@ class CodingCheck:
         return likely_persons(self._table)
 
 
-def _listed(texts: Sequence[str]) -> str:
-    shown = list(texts[:SHOWN_VALUES])
-    while len(", ".join(shown[1:])) > _MAX_LISTED_CHARACTERS:
-        shown.pop()
-    return ", ".join(shown) + ", …" * (len(texts) > len(shown))
+def _about_other(other: OtherValues, *, has_match: bool) -> Finding:
+    name = other.column.name
+    line = mapping_line("value", name, "…", printable(other.values[0]))
+    if has_match:
+        text = f"{other.partial_text()} Map other spellings as in {line}; the rest can count as {other.fate}."
+        return UnlistedFinding(name, text, other.lines(), is_serious=True)
+    text = (
+        f"{other.unmatched_text()} If that is another coding, write {line} with a level for each value. To count the "
+        f"column as missing at this site, write {mapping_line('column', name, '')}"
+    )
+    return UnmatchedFinding(name, text, is_serious=True)
 
 
 def _lines(name: str, meant: Mapping[str, str]) -> tuple[str, ...]:

@@ -7,7 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.tables.readers.gaps import CODE_QUESTION, codes_among, missing_line
-from bflnode.fl.tables.schemas._finding_kinds import WeakUnitFinding
+from bflnode.fl.tables.schemas._finding_kinds import WeakUnitFinding, ZeroFinding
 from bflnode.fl.tables.schemas.columns import DATE, NumberColumn, text_of
 from bflnode.fl.tables.schemas.derived import operands
 from bflnode.fl.tables.schemas.findings import (
@@ -72,7 +72,11 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
     if zeros and is_zero_far and "0" not in mapped and 0 not in column.suspect and (is_isolated or is_frequent):
         text = f"is 0 in {rows_text(zeros)}, far from the typical value {text_of(column.centre)}. "
         lines: tuple[str, ...] = (mapping_line("value", name, "", "0"),)
-        yield Finding(name, f"{text}Is 0 {CODE_QUESTION}", lines, is_frequent, is_zero_safe)
+        keep = f"write {mapping_line('value', name, '0', '0')}" if is_frequent else "change nothing"
+        text += f"Is 0 {CODE_QUESTION} The schema treats it as a real value. If it is one, {keep}. "
+        yield ZeroFinding(
+            name, f"{text}Otherwise the column mapping file needs this line:", lines, is_frequent, is_zero_safe
+        )
         numbers = numbers[numbers != 0]
     is_open = own.numbers is not None and not own.is_date and answers.reading.missing_in(own.name) is None
     outliers, listed = codes_among(own) if is_open else [], (*column.missing, *column.suspect)

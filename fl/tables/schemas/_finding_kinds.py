@@ -9,6 +9,24 @@ class UnlistedFinding(Finding):
     __slots__ = ()
 
 
+class UnmatchedFinding(Finding):
+    """A categorical column without any listed value. It may have another coding, so no flag or suggestion covers it."""
+
+    __slots__ = ()
+
+
+class AbsentFinding(Finding):
+    """An input column that the file lacks, unless one of the file's unused columns has it."""
+
+    __slots__ = ()
+
+
+class ZeroFinding(Finding):
+    """Zeros that the schema treats as real values. Its `answers` count them as missing."""
+
+    __slots__ = ()
+
+
 class WeakUnitFinding(UnitFinding):
     """A distribution that another population explains as well as another unit. Training accepts it."""
 

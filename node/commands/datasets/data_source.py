@@ -8,7 +8,7 @@ import click
 
 from bflnode.node.commands.console.options import Function, OwnPath
 
-from ._unlisted_values import unlisted_consent, unlisted_option
+from ._unlisted_values import MappingQuestions, unlisted_option
 from .tables import known_table, table_options
 
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ def parse_source(data: tuple[str, Path | None] | None, classes: str | None, near
         raise click.UsageError("--labels and --image-column apply only to images: give them as imagefolder:FOLDER.")
     table = TableOptions(**given) if text else known_table(kind == TABLE, near, **given)
     if kind == TABLE and not text:
-        table = replace(table, accepts_unlisted=unlisted_consent(is_given=accepts_unlisted))
+        table = MappingQuestions(accept_unlisted=accepts_unlisted).for_import(table)
     names = None if classes is None else tuple(name.strip() for name in classes.split(","))
     return Source(data=data, class_names=names, table=table, text=text, labels=labels)
 

@@ -1,6 +1,5 @@
 """The verbs about tables: `data schema` drafts what all sites share, `data check` holds a site's table against it."""
 
-import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -22,14 +21,13 @@ from bflnode.node.commands.console.options import (
 from bflnode.node.commands.console.output import emit, printable, reading_bar
 from bflnode.node.commands.console.spellings import RenamedOption
 
-from ._unlisted_values import unlisted_consent, unlisted_option
+from ._unlisted_values import MappingQuestions, unlisted_option
 from .text_check import check_texts, class_counts
 
 if TYPE_CHECKING:
     from bflnode.fl.tables.draft.draft_options import DraftOptions
     from bflnode.fl.tables.draft.drafting import Draft
     from bflnode.fl.tables.loading import TableOptions
-    from bflnode.fl.tables.schemas.findings import Finding
     from bflnode.fl.tables.schemas.schema import Schema
     from bflnode.fl.tables.values.table import Table
     from bflnode.node.config.home import Home
@@ -320,40 +318,24 @@ def data_check(
     from bflnode.fl.data.repeats import repeats_warning
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.tables.encoding import encoded
-    from bflnode.fl.tables.loading import TableOptions, read_site
+    from bflnode.fl.tables.loading import SiteTable, TableOptions
     from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding
     from bflnode.fl.tables.schemas.findings import Finding
     from bflnode.fl.tables.schemas.mapping import add_answers, answers_beside
 
     if check_texts(file, place, answers, unit, as_json=as_json):
         return
-    kept, consents = answers or answers_beside(file), unlisted_consent(is_given=accept_unlisted)
-    asked, accepted = set[tuple[str, ...]](), list[str]()
+    kept, accepted = answers or answers_beside(file), list[str]()
+
+    def save(_site: SiteTable, lines: list[str]) -> TableOptions:
+        add_answers(kept, lines)
+        accepted.extend(lines)
+        return options
+
     try:
         schema = _schema(place)
-        while True:  # an answer can lead to the next question
-            with reading_bar() as progress:
-                site = read_site(file, TableOptions(schema=schema, answers=answers, unit=unit), progress)
-            found = site.check(schema)
-            suggested = [finding for finding in found.findings if finding.answers and finding.answers not in asked]
-            unlisted = [one for one in suggested if isinstance(one, UnlistedFinding)]
-            suggested = [one for one in suggested if one not in unlisted and (one.is_safe or not accept)]
-            lines, rejected = list[str](), set[str]()
-            for one in suggested:
-                asked.add(one.answers)
-                if accept or (not as_json and one.column not in rejected and _is_right(one)):
-                    lines += one.answers
-                elif one.answers[0].startswith("column."):
-                    rejected.add(one.column)  # Further suggestions are about the wrong column.
-            if not lines and (accept_unlisted or not accept):  # last, since other answers may change these values
-                for one in unlisted:
-                    if one.column in site.table.parsed:  # not a column whose name is only guessed
-                        asked.add(one.answers)
-                        lines += one.answers if consents(f"{one.column} {one.text}") else ()
-            if not lines:
-                break
-            add_answers(kept, lines)
-            accepted += lines
+        options = TableOptions(schema=schema, answers=answers, unit=unit)
+        site, found = MappingQuestions(accept_unlisted=accept_unlisted, accept_safe=accept).resolve(file, options, save)
         if found.fits and (warning := repeats_warning(encoded(site.table, schema, site.answers))):
             found = replace(found, findings=(*found.findings, Finding("", warning)))
     except DatasetError as error:
@@ -397,14 +379,6 @@ def _settled(genesis: Path) -> "Schema | None":
 
     founding = read_founding_file(genesis)
     return None if founding is None else founding.schema or founding.dictionary
-
-
-def _is_right(finding: "Finding") -> bool:
-    """Ask whether a suggestion is right, where there is somebody to ask."""
-    if not (sys.stdin.isatty() and sys.stdout.isatty()):
-        return False
-    lines = "".join(f"\n    {printable(line)}" for line in finding.answers)
-    return click.confirm(f"{printable(f'{finding.column} {finding.text}'.strip())}{lines}\n  Accept?", default=None)
 
 
 def _remarks(table: "Table") -> dict[str, Any]:
@@ -459,4 +433,4 @@ def _render_check(answer: dict[str, Any], *, has_unlisted: bool = False) -> None
         remedy = f"add the correct mappings to {answer['answers_file']}{', or give --accept' if is_suggested else ''}"
         click.echo(f"Resolve the findings marked with ! first: {remedy}.")
         if has_unlisted:
-            click.echo('--accept-unlisted counts the values that the schema does not list as "other".')
+            click.echo('--accept-unlisted counts the values that the schema does not list as "other", or as missing.')

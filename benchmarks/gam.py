@@ -52,6 +52,7 @@ from benchmarks.scorecard.large import served_model, table_task
 from bflnode.fl.data.samples import LabelledData, Shard, concatenated, save_shard
 from bflnode.fl.dp.accounting import cost_at, epsilon_at
 from bflnode.fl.models._gam import GAM, cells
+from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.model_file import read_model
 from bflnode.fl.sums._gam.budget import DEFAULT_ROUNDS
 from bflnode.fl.sums._gam.engine import gam_engine
@@ -59,7 +60,7 @@ from bflnode.fl.sums._table_outputs import OUTPUTS
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables._gam_columns import gam_columns
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.storage.durable import atomic_file
 
 CONFIRMATION = {"shoppers": 1900, "churn": 1100, "beans": 2100, "homes": 3300, "power": 1500}
@@ -252,7 +253,8 @@ def real_nodes(table: Table, seed: int, program: Path | None) -> Iterator[Row]:
     cost = trial(GAM, scratch, "--architecture", GAM)
     export = ["model", "export", "--home", str(scratch / GAM / "site0"), "--which", "global", "-o", str(file)]
     nodes.run_command(export, scratch / "export.log")
-    yield cost | global_scores(GAM, table, read_model(file.read_bytes())[0])
+    model = parse(read_model(file.read_bytes())[0], architecture(table.network(GAM)).table)
+    yield cost | global_scores(GAM, table, model)
     yield trial("trees", scratch, "--architecture", "auto")
     for draw in range(seed * NOISE_DRAWS, (seed + 1) * NOISE_DRAWS):
         shards = table.shards([np.random.default_rng(draw).permutation(rows) for rows in table.split.sites.values()])

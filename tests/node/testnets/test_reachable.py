@@ -224,10 +224,10 @@ async def test_the_host_learns_of_readable_rows_and_the_guest_of_a_consent_that_
         await trio.to_thread.run_sync(join_by_invitation, home, replace(request, reading={"unit": "person"}))
     screen = " ".join("".join(capsys.readouterr()).split())
     assert "you approve nothing yet" in screen
-    async with running([home], **IDLE):
+    async with running([home], **IDLE) as (guest,):
         advised = re.findall("review it with `bflnode (.*?)`", screen)[0].split()
-        refusal = complaint(await trio.to_thread.run_sync(run, *advised), 1)
-        assert "--exact" in refusal, refusal
+        refusal = complaint(await by_program(guest, lambda: run(*advised)), 1)
+        assert "task rows: this node does not train" in refusal  # the command has found the idle guest's task
 
 
 @pytest.mark.release

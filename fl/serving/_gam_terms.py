@@ -1,6 +1,6 @@
 """The terms of a `gam` model in the units of its columns: importances, curves and pairs. No torch.
 
-Everything follows from the model and the schema. Averages and ranges use the model's noisy shares, never a site's rows.
+Everything follows from the model and the schema. Averages use the model's noisy shares, never a site's rows.
 """
 
 from dataclasses import dataclass, replace
@@ -15,12 +15,18 @@ from bflnode.fl.tables.schemas.columns import NumberColumn, SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensors
 
-TAIL = 0.01
-"""The share of the rows that a figure leaves out at each end of a number, where the curve is mostly noise."""
+USUAL_REACH, HEAVY_TAIL_REACH = 2.0, 2.5
+"""An axis spans the encoded values up to this far from the centre, without and with a transform."""
 
-NOISE_FACTOR = 10
-"""Noise in empty cells would stretch an axis far beyond the real values. The smallest share is a fifth of its standard
-error, so this many times that share is taken off every cell, but at most a third of the largest share."""
+TAIL = 0.01
+"""An axis is not extended for a smaller share of the rows."""
+
+EMPTY_SHARE, CLEAR_EXCESS = 3.0, 15.0
+"""In multiples of a column's smallest share, which is a fifth of the noise's standard deviation: the mean share of an
+empty cell, and five standard deviations of that share."""
+
+ZERO_CENTRE_EXCESS = 0.1
+"""A column whose centre is 0 may well be half negative, so this estimated share of negative values is enough."""
 
 MIN_SHARE = 1e-30
 """Makes all cells count alike in a model whose shares are 0."""
@@ -58,6 +64,7 @@ class Curve(Term):
         levels: their names.
         values: for each output, a value per interval or level.
         missing: for each output, the value for a missing value.
+        expects_missing: whether the schema gives the column an indicator or missing value codes.
         shown: the intervals or levels that figures draw, by their positions.
     """
 
@@ -66,6 +73,7 @@ class Curve(Term):
     levels: list[str]
     values: list[list[float]]
     missing: list[float]
+    expects_missing: bool
     shown: list[int]
 
 
@@ -132,6 +140,7 @@ def model_curves(model: Tensors, schema: Schema) -> Curves:
                 "levels": [] if isinstance(column, NumberColumn) else list(column.levels),
                 "values": values[grid.cells].T.tolist(),
                 "missing": values[CELLS // 2 if is_number and not column.has_indicator else -1].tolist(),
+                "expects_missing": column.has_indicator or bool(column.missing),
                 "shown": grid.shown.tolist(),
             }
         )
@@ -206,11 +215,26 @@ def _grid(column: SchemaColumn, shares: Array, clip: float) -> _Grid:
     first, last = EDGES.searchsorted(inputs[:, 0], side="right")
     inner = _in_units(column, EDGES[first:last].astype(np.float64)).clip(*ends)
     reached = np.arange(first, last + 1)
-    noise = min(NOISE_FACTOR * shares[:CELLS].min(), shares[reached].max() / 3)
-    excess = np.maximum(shares[reached] - noise, 0)
-    below = np.cumsum(excess) / excess.sum()
-    shown = np.arange(below.searchsorted(TAIL), below.searchsorted(1 - TAIL) + 1)
-    return _Grid(reached, [float(ends[0]), *inner.tolist(), float(ends[1])], shown)
+    low, high = np.clip(_axis_cells(column, shares[:CELLS]), first, last)
+    return _Grid(reached, [float(ends[0]), *inner.tolist(), float(ends[1])], np.arange(low, high + 1) - first)
+
+
+def _axis_cells(column: NumberColumn, shares: Array) -> tuple[int, int]:
+    """The first and the last cell of a number's axis. Only tails that clearly exceed their noise extend it."""
+    floor = shares.min()
+    excess = shares - EMPTY_SHARE * floor
+    margins = TAIL + CLEAR_EXCESS * floor * np.sqrt(np.arange(1, CELLS + 1))
+    below, above = np.cumsum(excess), np.cumsum(excess[::-1])
+    reach = HEAVY_TAIL_REACH if column.transform else USUAL_REACH
+    low, high = EDGES.searchsorted([-reach, reach]).tolist()
+    low = min([low, *np.flatnonzero(below > margins).tolist()])
+    high = max([high, *(CELLS - 1 - np.flatnonzero(above > margins)).tolist()])
+    negative = int(_in_units(column, EDGES.astype(np.float64)).searchsorted(0, side="right"))
+    if column.centre >= 0 and negative > low and (column.low is None or column.low >= 0):
+        needed = margins if column.centre else np.minimum(margins, ZERO_CENTRE_EXCESS)
+        if (below <= needed)[:negative].all():
+            low = negative
+    return low, high
 
 
 def _in_units(column: NumberColumn, encoded: Array) -> Array:

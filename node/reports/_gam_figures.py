@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import date, timedelta
 from itertools import groupby, pairwise
+from math import copysign, sqrt
 from typing import TYPE_CHECKING
 
 from bflnode.fl.tables.schemas.columns import DATE
@@ -20,9 +21,23 @@ MAX_LABEL_WIDTH, MISSING_WIDTH = 120, 48
 SHOWN_PAIRS = 6
 """Weaker pairs are mostly noise."""
 
+MIN_PAIR_SPREAD = 0.05
+"""A pair is negligible if its spread is at most this fraction of the strongest term's."""
+
 CAUTION = (
     "These figures show how a prediction model with privacy noise uses each column. They are not causal effects: "
     "correlated columns share their part, and small wiggles, rare values and rare combinations are mostly noise."
+)
+
+RANGE_NOTE = (
+    "A number's axis is not the range of the data. It spans the schema's centre plus and minus about twice its scale "
+    "(six times with asinh), within any low and high. It goes further where noisy counts clearly show rows, and can "
+    "stop near 0 if they show no negative values. It can omit real values and include impossible ones."
+)
+
+PAIR_NOTE = (
+    "A pair adds to its two curves, and is drawn without missing values. Full colour is the largest value in any "
+    "figure; colour follows the square root of the value."
 )
 
 _COLOURS = (ACCENT, "#d55e00", "#009e73", "#cc79a7", "#000", "#e69f00", "#56b4e9")
@@ -52,7 +67,7 @@ class _Panel:
 
 
 class Figures:
-    """The figures of a model. All curves have the same scale, and so have all pairs.
+    """The figures of a model. All curves and pairs have the same scale, and negligible pairs are left out.
 
     Args:
         found: the model's terms.
@@ -63,13 +78,16 @@ class Figures:
         self._found = found
         self._by_name = {curve["columns"][0]: curve for curve in found["curves"]}
         self.curves = [self._by_name[name] for name in dict.fromkeys(columns)] or found["curves"]
-        self.pairs = [pair for pair in found["pairs"] if not columns or {*pair["columns"]} & {*columns}][:SHOWN_PAIRS]
+        pairs = [pair for pair in found["pairs"] if not columns or {*pair["columns"]} & {*columns}]
+        notable = [pair for pair in pairs if not is_negligible(pair, [*found["curves"], *found["pairs"]])]
+        self.pairs = notable[:SHOWN_PAIRS]
+        self._left_out = {"negligible": len(pairs) - len(notable), "weaker": len(notable) - len(self.pairs)}
         values = [value for curve in self.curves for line in _lines(curve) for value in line]
+        values += [value for pair in self.pairs for row in pair["values"][_strongest(pair)] for value in row]
         low, high = min(0.0, *values), max(0.0, *values)
         padding = 0.04 * (high - low) if high - low > 1e-200 else 1.0
         self._range = low - padding, high + padding
-        sizes = (abs(value) for pair in self.pairs for row in pair["values"][_strongest(pair)] for value in row)
-        self._reach = max(sizes, default=0.0) or 1.0
+        self._reach = max(-low, high) or 1.0
 
     @property
     def notes(self) -> list[str]:
@@ -80,11 +98,16 @@ class Figures:
             "log-odds": f"the log-odds that {found['target']} is {found['outputs'][0]}",
             "logit": f"the logit of each class of {found['target']}",
         }[found["scale"]]
-        return [
-            f"A curve is a column's contribution to {meaning}, relative to the average row. A pair adds to the curves "
-            "of its two columns, and is drawn without missing values. Percentages are shares of the importance.",
-            "A number's axis spans its usual values, as estimated from noisy counts. It can reach beyond real ones.",
+        notes = [
+            f"A curve is a column's contribution to {meaning}, relative to the average row. Percentages are shares of "
+            "the importance.",
+            RANGE_NOTE,
         ]
+        if self.pairs:
+            notes.append(PAIR_NOTE)
+        if counts := [f"{count} {kind}" for kind, count in self._left_out.items() if count]:
+            notes.append(f"Pairs that are not drawn: {' and '.join(counts)}.")
+        return notes
 
     def panel(self, term: "Curve | Surface") -> str:
         """The SVG document of one term."""
@@ -123,26 +146,30 @@ class Figures:
         drawing, borders = panel.drawing, _borders(curve)
         down = Axis(*self._range, panel.top + PLOT_HEIGHT, panel.top, linear_ticks(*self._range))
         left = panel.left + MARGIN + 28 + max(map(text_width, down.ticks.values()))
-        across, apart = _number_axis(curve, left, panel.right - MISSING_WIDTH - 10), panel.right - MISSING_WIDTH / 2 + 6
+        across = _number_axis(curve, left, panel.right - (MISSING_WIDTH + 10 if curve["expects_missing"] else 10))
+        apart = panel.right - MISSING_WIDTH / 2 + 6
         drawing.line([(left, down(0)), (panel.right, down(0))], _GRID)
-        for output, (*values, missing) in enumerate(_lines(curve)):
-            steps = zip(pairwise(borders), values, strict=True)
+        for output, values in enumerate(_lines(curve)):
+            steps = zip(pairwise(borders), values, strict=False)
             points = [(across(end), down(value)) for ends, value in steps for end in ends]
             drawing.line(points, _colour(output), stroke_width=1.6, stroke_dasharray=_dashes(output))
-            _draw_dot(drawing, apart, down(missing), output)
+            if curve["expects_missing"]:
+                _draw_dot(drawing, apart, down(values[-1]), output)
         drawing.y_axis(down, left, self._value_title)
-        drawing.text(apart, down.start + 17, "missing", "middle", fill=FAINT, font_size=SMALL_SIZE)
+        if curve["expects_missing"]:
+            drawing.text(apart, down.start + 17, "missing", "middle", fill=FAINT, font_size=SMALL_SIZE)
         return _draw_x_axis(drawing, across, down.start, _with_unit(curve))
 
     def _draw_levels(self, panel: _Panel, curve: "Curve") -> float:
         drawing, labels, lines = panel.drawing, _labels(curve), _lines(curve)
         left = panel.left + MARGIN + max(map(text_width, [*labels, "missing"])) + 8
-        height = max(ROW_HEIGHT, min(2 * ROW_HEIGHT, PLOT_HEIGHT / (len(labels) + 1)))
+        rows = len(lines[0])
+        height = max(ROW_HEIGHT, min(2 * ROW_HEIGHT, PLOT_HEIGHT / rows))
         across = Axis(*self._range, left, panel.right, linear_ticks(*self._range, 5))
-        bottom = panel.top + max(PLOT_HEIGHT, height * (len(labels) + 1))
+        bottom = panel.top + max(PLOT_HEIGHT, height * rows)
         drawing.line([(across(0), panel.top), (across(0), bottom)], _GRID)
         for index, values in enumerate(zip(*lines, strict=True)):
-            y = (panel.top + bottom) / 2 + height * (index - len(labels) / 2)
+            y = (panel.top + bottom) / 2 + height * (index - (rows - 1) / 2)
             if index < len(labels):
                 drawing.text(left - 8, y + MIDDLE, labels[index], "end")
             else:
@@ -183,7 +210,8 @@ class Figures:
         left = panel.left + MARGIN + 28 + max(map(text_width, down.ticks.values()))
         across = _axis(horizontal, left, panel.right)
         xs, ys = list(map(across, _borders(horizontal))), list(map(down, _borders(vertical)))
-        _draw_cells(drawing, xs, ys, [[value / self._reach for value in row] for row in rows])
+        roots = [[copysign(sqrt(abs(value) / self._reach), value) for value in row] for row in rows]
+        _draw_cells(drawing, xs, ys, roots)  # on a linear scale, one steep curve would leave all pairs blank
         title = shortened(_with_unit(vertical), bottom - panel.top)
         drawing.y_axis(down, left, "")
         turned = f"translate({panel.left + MARGIN + 11:.1f} {(panel.top + bottom) / 2:.1f}) rotate(-90)"
@@ -201,7 +229,13 @@ class Figures:
         drawing.text(right + 5, y + 8, f"+{reach}", font_size=SMALL_SIZE)
         title = self._value_title + f" of {outputs[output]}, where this pair is strongest" * (len(outputs) > 1)
         drawing.text(middle, y + 22, shortened(title, PANEL_WIDTH), "middle", font_size=SMALL_SIZE)
-        return y + 22
+        drawing.text(middle, y + 34, "square-root colour scale", "middle", fill=FAINT, font_size=SMALL_SIZE)
+        return y + 34
+
+
+def is_negligible(term: "Term", terms: Sequence["Term"]) -> bool:
+    """Whether `term` is a pair that hardly changes predictions, compared with the model's `terms`."""
+    return len(term["columns"]) == 2 and term["spread"] <= MIN_PAIR_SPREAD * max(one["spread"] for one in terms)
 
 
 def term_name(term: "Term") -> str:
@@ -217,9 +251,12 @@ def _heading(term: "Term") -> str:
 
 
 def _lines(curve: "Curve") -> list[list[float]]:
-    """For each output, the drawn values, and lastly that for a missing value."""
+    """For each output, the drawn values, and lastly that for a missing value if the schema expects any."""
     each = zip(curve["values"], curve["missing"], strict=True)
-    return [[*(values[index] for index in curve["shown"]), missing] for values, missing in each]
+    return [
+        [*(values[index] for index in curve["shown"]), *[missing] * curve["expects_missing"]]
+        for values, missing in each
+    ]
 
 
 def _labels(curve: "Curve") -> list[str]:

@@ -79,11 +79,13 @@ def _inspected(found: "Model", inspect: "Callable[[Tensors, Schema], _Result]") 
 
 def _render_terms(answer: dict[str, Any]) -> None:
     from bflnode.fl.serving.predictions import rounded_text
-    from bflnode.node.reports._gam_figures import term_name
+    from bflnode.node.reports._gam_figures import is_negligible, term_name
 
-    terms = answer["terms"]
+    terms = [one for one in answer["terms"] if not is_negligible(one, answer["terms"])]
     rows = [(printable(term_name(one)), f"{one['importance']:.1%}", rounded_text(one["spread"], 3)) for one in terms]
     table(["term", "importance", "spread"], rows)
+    if rest := [one["importance"] for one in answer["terms"] if is_negligible(one, answer["terms"])]:
+        click.echo(f"Negligible pairs: {len(rest)}, with {sum(rest):.1%} of the importance in all. --json lists them.")
     click.echo(with_home(f"\n`bflnode model curves --task {answer['task'][:12]}` draws these noisy terms."))
 
 

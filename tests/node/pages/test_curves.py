@@ -39,6 +39,16 @@ def test_importance_lists_columns_and_pairs(found):
     assert "age \N{MULTIPLICATION SIGN} income" in run("model", "importance").stdout
 
 
+def test_importance_sums_up_negligible_pairs(found):
+    model = random_model(schema_of(2))
+    model["pairs.cores"][2:] *= 0.001
+    Path("model").write_bytes(serialize(model))
+    text = run("model", "importance").stdout
+    assert "Negligible pairs: 18, with 0.1% of the importance in all" in text
+    assert text.count("\N{MULTIPLICATION SIGN}") == 2
+    assert len(read("model", "importance")["terms"]) == len(COLUMNS) + 20
+
+
 def test_the_command_writes_one_figure_and_replaces_it_only_by_force(found):
     assert len(read("model", "curves")["curves"]) == len(COLUMNS)
     assert not Path("curves.svg").exists()

@@ -8,8 +8,9 @@ from xml.etree import ElementTree
 import numpy as np
 import pytest
 
-from bflnode.fl.models._gam import MIDDLES, Gam, Pair, gam_outputs
+from bflnode.fl.models._gam import CELLS, MIDDLES, Gam, Pair, cells, gam_outputs
 from bflnode.fl.serving._gam_terms import model_curves, ranked_terms
+from bflnode.fl.sums._gam.first_step import _shares
 from bflnode.fl.tables._gam_columns import gam_columns
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from bflnode.fl.tensors.weights import parse
@@ -64,17 +65,64 @@ def test_spreads_weigh_cells_by_their_shares():
 def test_a_curve_is_drawn_against_its_axes_where_the_noisy_counts_lie():
     schema = schema_of(1, COLUMNS[1:2])
     incomes = np.append(30_000 + 8_000 * np.sinh(MIDDLES), 0)
-    shares = np.where((incomes > 20_000) & (incomes < 60_000), 0.025, 0.002)
+    shares = np.where((incomes > 20_000) & (incomes < 120_000), 0.025, 0.0001)
     model = Gam(gam_columns(schema), [(incomes[:, None] > 40_000) * 1.0], [], [shares]).tensors(1, np.zeros(1), 0, 200)
     figures = Figures(model_curves(model, schema))
     root = ElementTree.fromstring(figures.panel(figures.curves[0]))
-    texts = {one.text: (float(one.get("x")), float(one.get("y"))) for one in root.iter(f"{SVG}text")}
+    texts = {one.text: (float(one.get("x")), float(one.get("y"))) for one in [*root.iter(f"{SVG}text")][::-1]}
     line = max((one.get("points") for one in root.iter(f"{SVG}polyline")), key=len)
     xs, ys = np.array([point.split(",") for point in line.split()], float).T
-    drawn = 30_000 + 20_000 * (xs - texts["30000"][0]) / (texts["50000"][0] - texts["30000"][0])
-    assert drawn[[0, np.abs(np.diff(ys)).argmax(), -1]] == pytest.approx([20_000, 40_000, 60_000], rel=0.07)
+    drawn = 50_000 + 50_000 * (xs - texts["50000"][0]) / (texts["100000"][0] - texts["50000"][0])
+    assert drawn[[0, np.abs(np.diff(ys)).argmax(), -1]] == pytest.approx([0, 40_000, 120_000], rel=0.1, abs=4000)
     assert 100 * (ys[-1] - ys[0]) / (texts["100"][1] - texts["0"][1]) == pytest.approx(200, rel=0.01)
     assert {"EUR", "income", "missing"} <= set(texts)
+
+
+def drawn_range(column, values, noise, seed):
+    """The ends of an axis, with shares as the first round estimates them under this noise per cell."""
+    schema = schema_of(2, (column,))
+    (found,) = cells(columns := gam_columns(schema), inputs_of(schema, values[:, None]))
+    counts = np.bincount(found, minlength=CELLS + 1) / len(values)
+    shares = _shares(columns[0], np.random.default_rng(seed).normal(counts, noise), noise)
+    model = Gam(columns, [np.zeros((CELLS + 1, 1))], [], [shares]).tensors(2, np.zeros(1))
+    (curve,) = model_curves(model, schema)["curves"]
+    return curve["borders"][curve["shown"][0]], curve["borders"][curve["shown"][-1] + 1]
+
+
+@pytest.mark.parametrize(
+    ("settings", "data", "noise", "ends"),
+    [
+        ({"centre": 20, "scale": 20}, (0, 64), 0.015, (0, 62)),
+        ({"centre": 80, "scale": 20, "high": 100}, (40, 100), 0.015, (38, 100)),
+        ({"centre": 0, "scale": 10}, (-20, 20), 0.015, (-21, 21)),
+        ({"centre": 0, "scale": 10}, (0, 20), 0.001, (0, 21)),
+        ({"centre": 5, "scale": 10, "low": -10}, (0, 20), 0.015, (-10, 26)),
+        ({"centre": 5, "scale": 10}, (-35, 45), 0.001, (-35, 45)),
+    ],
+)
+def test_an_axis_follows_the_schema_and_only_clear_counts(settings, data, noise, ends):
+    column = NumberColumn(name="x", **settings)
+    for seed in range(5):
+        found = drawn_range(column, np.linspace(*data, 1000), noise, seed)
+        assert found == pytest.approx(ends, abs=0.5 * column.scale)
+
+
+@pytest.mark.parametrize(("size", "drawn"), [(0.002, 0), (0.2, 1)])
+def test_a_weak_pair_is_pale_and_a_negligible_one_is_only_counted(size, drawn):
+    schema = schema_of(2, tuple(CategoryColumn(name=name, levels=("no", "yes")) for name in "ab"))
+    signs, shares = np.array([[-1.0], [1], [0]]), [np.array([0.5, 0.5, 0])] * 2
+    gam = Gam(gam_columns(schema), [signs, signs], [Pair((0, 1), (signs, signs), np.full((1, 1, 1), size))], shares)
+    figures = Figures(model_curves(gam.tensors(2, np.zeros(1)), schema))
+    shades = {one.get("fill") for one in ElementTree.fromstring(figures.sheet("x")).iter(f"{SVG}path")}
+    assert (len(figures.pairs), shades) == (drawn, {"#b0d4e7", "#f9c0a4"} if drawn else set())
+    assert ("Pairs that are not drawn: 1 negligible." in figures.notes) == (not drawn)
+
+
+def test_missing_is_drawn_only_where_the_schema_expects_it():
+    schema = schema_of(2, (*COLUMNS, NumberColumn(name="coded", missing=(-9,))))
+    figures = Figures(model_curves(random_model(schema), schema))
+    drawn = {curve["columns"][0] for curve in figures.curves if ">missing<" in figures.panel(curve)}
+    assert drawn == {"income", MARKUP, "coded"}
 
 
 @pytest.mark.parametrize("classes", [1, 20])

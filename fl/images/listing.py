@@ -217,9 +217,13 @@ def _from_folders(listing: ImageListing, names: Sequence[PurePosixPath], layout:
         except UnreadableImage as error:
             listing.unread[file.path] = file.fault or str(error)
             continue
+        # Files at another depth are misplaced for another reason, which the same refusal should show.
+        by_depth = {len(name.parts): name for name in sorted(astray - listing.unread.keys(), reverse=True)}
+        others = [name for depth, name in sorted(by_depth.items()) if depth != len(file.path.parts)]
         raise DatasetError(
             f"{listing.path}: {examples([file.path])} doesn't fit the layout {layout}: move or remove it"
             + (f" and {len(astray) - 1} more" if len(astray) > 1 else "")
+            + (f", including {examples(others)}" if others else "")
             + _training_folder_advice(listing.path, placed, astray)
             + (f"; {hint}" if tables or not placed else "")
         )

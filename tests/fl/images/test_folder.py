@@ -138,6 +138,10 @@ def test_images_of_one_size_keep_it_in_a_new_model(tmp_path: Path) -> None:
         ({"README.txt": b"x"}, "has no images in class folders"),
         ({"0.png": picture(0)}, r"0\.png doesn't fit the layout <class>/<image>: move or remove it"),
         ({"a/0.png": picture(0), "a/b/0.png": picture(0)}, r"a/b/0\.png doesn't fit the layout <class>/<image>"),
+        (
+            {"0.png": picture(0), "a/b/0.png": picture(0), **{f"a/{one}.png": picture(one) for one in range(3)}},
+            r"and 1 more, including (a/b/)?0\.png",
+        ),
         ({"train/a/0.png": picture(0), "b/0.png": picture(0)}, r"b/0\.png doesn't fit the layout train/<class>"),
         ({"train/a/0.png": picture(0)}, "has only one of train and test"),
         (dict.fromkeys(("train/a/0.png", "test/a/0.png"), picture(0)), r"1 copy: train/a/0\.png of test/a/0\.png"),

@@ -1,6 +1,7 @@
 """The questions that complete a table's column mapping, for `data check` and for imports, and `--accept-unlisted`."""
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -86,7 +87,7 @@ class MappingQuestions:
     def _next_lines(
         self, site: "SiteTable", schema: "Schema", findings: Sequence["Finding"], asked: set[object]
     ) -> list[str]:
-        from bflnode.fl.tables.schemas._finding_kinds import AbsentFinding, UnlistedFinding, UnmatchedFinding
+        from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding, UnmatchedFinding
 
         unlisted = [one for one in findings if isinstance(one, UnlistedFinding | UnmatchedFinding)]
         lines, rejected = list[str](), set[str]()
@@ -103,10 +104,10 @@ class MappingQuestions:
                 rejected.add(one.column)  # Further suggestions are about the wrong column.
         if lines:
             return lines
-        for one in findings:  # after the guesses, which take some of the unused columns
-            if self._may_ask and isinstance(one, AbsentFinding):
+        for one in findings if self._may_ask else ():  # after the guesses, which take some of the unused columns
+            if not one.answers and one not in unlisted:
                 if one not in self._answered:
-                    self._answered[one] = _ask_for_column(one.column, site)
+                    self._answered[one] = _ask_without_suggestion(one, site)
                 lines += self._answered[one]
         if lines:
             return lines
@@ -158,14 +159,42 @@ class MappingQuestions:
         if is_unlisted:
             text, question = other.partial_text(), f"Count them as {other.fate}?"
         else:
-            text = f"{other.unmatched_text()} That is expected of a column such as the site's region."
-            question = f"Count the whole column as {other.fate} at this site?"
-        text += " If some are the schema's levels under other names, answer no"
+            text, question = other.unmatched_text(), f"Count the whole column as {other.fate} at this site?"
+        text += " If some are the schema's levels under other names or codes, answer no"
         text += " to assign them one by one." if is_few else ", and map them in the column mapping file."
+        if not is_unlisted:
+            text += " Answer yes only for a column such as the site's region, and never for an outcome."
         prompt = f"{printable(f'{finding.column} {text}')}\n  {question}"
         if click.confirm(prompt, default=None if is_unlisted else False, err=True):
             return other.lines()
         return list(_ask_for_levels(finding.column, other.values, other.column.levels)) if is_few else ()
+
+
+def _ask_without_suggestion(finding: "Finding", site: "SiteTable") -> Sequence[str]:
+    """The mapping lines that only the owner knows; empty if the finding has no question, or the owner skips it."""
+    from bflnode.fl.tables.schemas._finding_kinds import AbsentFinding
+    from bflnode.fl.tables.schemas.findings import UnitFinding
+
+    if isinstance(finding, AbsentFinding):
+        return _ask_for_column(finding.column, site)
+    if isinstance(finding, UnitFinding) and finding.is_serious and finding.column in site.table.parsed:
+        return _ask_for_factor(finding)
+    return ()
+
+
+def _ask_for_factor(finding: "Finding") -> Sequence[str]:
+    from bflnode.fl.tables.schemas.findings import mapping_line
+    from bflnode.fl.tables.schemas.mapping import MAX_NUMBER
+
+    notify(printable(f"{finding.column} {finding.text}"))
+    notify("  Type the factor on your values (such as 1000 or 1/60), 1 if the unit is the same, or only Enter to skip.")
+    while typed := click.prompt("  The factor is", "", show_default=False, err=True).strip():
+        dividend, slash, divisor = typed.partition("/")
+        with suppress(ValueError, ZeroDivisionError):
+            if 0 < abs(factor := float(dividend) / float(divisor if slash else 1)) < MAX_NUMBER:
+                return (mapping_line("factor", finding.column, factor),)
+        notify(f"  {printable(typed)} is not a factor: type a number other than 0, with a decimal point.")
+    return ()
 
 
 def _ask_for_column(name: str, site: "SiteTable") -> Sequence[str]:

@@ -174,6 +174,20 @@ def test_a_column_that_cannot_be_guessed_is_asked_for(tmp_path, dictionary, home
 
 
 @pytest.mark.parametrize("dictionary", [""], indirect=True)
+def test_a_unit_that_cannot_be_guessed_is_asked_for(tmp_path, dictionary, home, monkeypatch):
+    monkeypatch.setattr(_unlisted_values, "has_terminal", lambda: True)
+    path = csv_of(tmp_path / "south.csv", dest=["BOS", "ORD"] * 40, hour=(np.arange(80) / 8 + 8) * 60)
+    path.with_suffix(".toml").unlink()
+    add = ("data", "add", "flights", path, "--schema", dictionary, *home)
+    assert run(*add, typed="\n").exit_code == 1
+
+    done = run(*add, typed="0\n1/0\n0,5\nnan\n1/60\n")
+
+    assert (done.exit_code, done.output.count("is not a factor")) == (0, 4), done.output
+    assert path.with_suffix(".toml").read_text().splitlines()[1:] == [f"factor.hour = {1 / 60}"]
+
+
+@pytest.mark.parametrize("dictionary", [""], indirect=True)
 def test_offering_a_withheld_column_names_the_missing_option(tmp_path, dictionary, home):
     add = ("data", "add", "flights", flights(tmp_path, "BOS ORD"), "--force", *home)
     read(*add, "--schema", dictionary, "--exclude", "dest")

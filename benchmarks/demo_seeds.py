@@ -1,6 +1,6 @@
 """Run the demo on real nodes with several seeds, and print the groups found and the gain over training alone.
 
-    python -m benchmarks.demo_seeds [--seeds N...] [--options "OPTIONS OF TESTNET RUN"]
+    python -m benchmarks.demo_seeds [--seeds N...] [--options "OPTIONS OF TESTNET RUN"] [--output FILE]
 
 The default options are those of `make demo`. The demo's data and epochs were chosen on seeds 1 to 6. Groups count as
 found if the last round's clusters are the planted groups. Accuracies are means over the honest sites: of the default
@@ -15,6 +15,7 @@ import sys
 from pathlib import Path
 from statistics import fmean, stdev
 from tempfile import TemporaryDirectory
+from typing import Any
 
 from bflnode.node.config.home import Home
 from bflnode.node.state.journal import Journal
@@ -23,8 +24,8 @@ from bflnode.node.testnets.demo_summary import found_groups
 DEMO_OPTIONS = "--rule paa --faulty 1"
 
 
-def run_seed(options: str, seed: int) -> tuple[bool, float]:
-    """Print one seed's line; returns whether the groups were found, and the gain in points."""
+def run_seed(options: str, seed: int) -> dict[str, Any]:
+    """Print one seed's line, and return its figures. `found` says for each round whether it has the groups."""
     command = [sys.executable, "-P", "-m", "bflnode.node.cli", "testnet", "run", *shlex.split(options)]
     with TemporaryDirectory() as folder:
         command += ["--seed", str(seed), "--json", "--keep", f"{folder}/net"]
@@ -47,15 +48,19 @@ def run_seed(options: str, seed: int) -> tuple[bool, float]:
         f"together {together:.1f}, alone {alone:.1f}, gain {together - alone:+.1f}{faulty}",
         flush=True,
     )
-    return found[-1], together - alone
+    return {"seed": seed, "found": found, "together": together, "alone": alone, "screening": report["screening"]}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seeds", nargs="+", type=int, default=list(range(101, 111)))
     parser.add_argument("--options", default=DEMO_OPTIONS)
+    parser.add_argument("--output", type=Path, help="also write each seed's figures to this JSON file")
     arguments = parser.parse_args()
-    found, gains = zip(*(run_seed(arguments.options, seed) for seed in arguments.seeds), strict=True)
+    runs = [run_seed(arguments.options, seed) for seed in arguments.seeds]
+    if arguments.output:
+        arguments.output.write_text(json.dumps(runs, indent=1))
+    found, gains = [run["found"][-1] for run in runs], [run["together"] - run["alone"] for run in runs]
     spread = f", standard deviation {stdev(gains):.1f}" if len(gains) > 1 else ""
     print(f"groups found in {sum(found)} of {len(found)} seeds; mean gain {fmean(gains):+.1f} points{spread}")
 

@@ -136,6 +136,9 @@ def show(results: list[Measured]) -> None:
 @click.option("--loss-percent", type=click.FloatRange(0, 100), help="Packet loss; needs --delay-ms.")
 @click.option("--congestion", type=click.Choice(list(CONGESTION)), help="Needs --delay-ms; default: bbr.")
 @click.option("--keep", type=click.Path(path_type=Path), help="Keep testnets and logs below this new folder.")
+@click.option(
+    "--output", type=click.Path(dir_okay=False, path_type=Path), help="Also write the runs to this JSON file."
+)
 def main(
     *,
     python: Path,
@@ -145,6 +148,7 @@ def main(
     repeats: int,
     mbit: int | None,
     keep: Path | None,
+    output: Path | None,
     **distance: Any,
 ) -> None:
     given = {key: value for key, value in distance.items() if value is not None}
@@ -167,6 +171,8 @@ def main(
             for one in compare(model, list(sides), rounds, python.absolute(), folder, hosts):
                 click.echo(json.dumps({**asdict(one), "load": round(os.getloadavg()[1], 1)}), err=True)
                 results.append(one)
+    if output:
+        output.write_text(json.dumps(results, default=asdict, indent=1))
     show(results)
 
 

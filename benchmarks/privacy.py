@@ -14,8 +14,9 @@ models that the hospital received in the real rounds. Some of them serve as targ
 hospitals. For private models the direction is known without shadow models.
 """
 
+import json
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from math import ceil
 from pathlib import Path
 from statistics import mean, stdev
@@ -343,7 +344,12 @@ def _right_by_row(ratios: NDArray[np.float64], is_member: NDArray[np.bool_]) -> 
 @click.option("--attacks", default=1, show_default=True, help="In how many of them hospitals are attacked.")
 @click.option("--edition", default=4, show_default=True, help="Consensus edition whose noise and delta are used.")
 @click.option("--private-only", is_flag=True, help="Skip ordinary training, whose attacks take longest.")
-def main(data: Path, repetitions: int, attacks: int, edition: int, private_only: bool) -> None:
+@click.option(
+    "--output",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Also write each split's results to this JSON file.",
+)
+def main(data: Path, *, repetitions: int, attacks: int, edition: int, private_only: bool, output: Path | None) -> None:
     """Print the table of stored/summaries/membership-inference.csv."""
     hospitals, started = read_hospitals(data), process_time()
     splits = [[split(own, np.random.default_rng(seed)) for own in hospitals] for seed in range(repetitions)]
@@ -352,7 +358,9 @@ def main(data: Path, repetitions: int, attacks: int, edition: int, private_only:
     click.echo(f"Hospitals train on {', '.join(map(str, sizes))} patients, with delta {deltas}.\n")
     click.echo("| | accuracy | log loss | right in 100 cases | most exposed tenth | at most |")
     click.echo("|---|---|---|---|---|---|")
-    show("linear, each hospital alone", [learnt_alone(own, seed) for seed, own in enumerate(splits)], "")
+    alone = "linear, each hospital alone"
+    outcomes = {alone: [learnt_alone(own, seed) for seed, own in enumerate(splits)]}
+    show(alone, outcomes[alone], "")
     kinds = (
         (kind, epsilon) for kind in LAYERS for epsilon in (None, *reversed(EPSILONS)) if epsilon or not private_only
     )
@@ -360,6 +368,9 @@ def main(data: Path, repetitions: int, attacks: int, edition: int, private_only:
         count = SHADOWS[way.kind] if way.epsilon is None else PRIVATE_SHADOWS
         found = [learnt(way, own, seed, count if seed < attacks else 0) for seed, own in enumerate(splits)]
         show(way.name, found, most_right(way, min(sizes)))
+        outcomes[way.name] = found
+    if output:
+        output.write_text(json.dumps(outcomes, default=asdict, indent=1))
     click.echo(f"\n{process_time() - started:.0f} s of a processor")
 
 

@@ -23,6 +23,7 @@ The last lines time one site's sums. Recorded for rows as privacy units: 50 MB b
 5.8 to 7.6 CPU seconds (three runs, two AMD EPYC cores at a load of 10, numpy 2.4, scikit-learn 1.9).
 """
 
+import json
 import tracemalloc
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
@@ -167,9 +168,17 @@ def speed(rows: int = 1_000_000, columns: int = 100) -> Iterator[str]:
 )
 @click.option("--splits", default=10, type=click.IntRange(2), help="Random splits, with seeds from 0.")
 @click.option("--rounds", default=DEFAULT_ROUNDS, type=click.IntRange(1), help="Learning rounds per task.")
-def main(folder: Path, tables: Sequence[str], noises: Sequence[Noise], splits: int, rounds: int) -> None:
+@click.option(
+    "--output",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Also write each split's scores to this JSON file.",
+)
+def main(
+    folder: Path, *, tables: Sequence[str], noises: Sequence[Noise], splits: int, rounds: int, output: Path | None
+) -> None:
     """Print means and standard deviations over splits, and the targets that a mean misses."""
     click.echo(f"| table (sites, rows, inputs) | noise | {' | '.join(COLUMNS)} | missed |\n{'|---' * 9}|")
+    runs = []
     for table in tables or (*TUNED, *UNTUNED):
         if not any(folder.glob(SOURCES[table].files)):
             click.echo(f"{table} is skipped: {folder} has no {SOURCES[table].files}", err=True)
@@ -177,11 +186,19 @@ def main(folder: Path, tables: Sequence[str], noises: Sequence[Noise], splits: i
         schema, sites = load(folder, SOURCES[table])
         possible = [noise for noise in noises if noise != "shared" or len(sites) >= COLLUDERS + 2]
         found = np.array([measure(schema, split(sites, seed), possible, seed, rounds) for seed in range(splits)])
-        title = f"{table} ({len(sites)}, {sum(map(len, sites))}, {schema.features})"
+        sizes = {"sites": len(sites), "rows": sum(map(len, sites)), "inputs": schema.features}
+        runs += [
+            {"table": table, **sizes, "split": seed, "noise": noise, **dict(zip(COLUMNS, row, strict=True))}
+            for seed, rows in enumerate(found.tolist())
+            for noise, row in zip(possible, rows, strict=True)
+        ]
+        title = f"{table} ({', '.join(map(str, sizes.values()))})"
         for noise, means, spreads in zip(possible, found.mean(axis=0), found.std(axis=0, ddof=1), strict=True):
             cells = [f"{mean:.3f} ± {spread:.3f}" for mean, spread in zip(means, spreads, strict=True)]
             missed = ", ".join(missed_targets(table, noise, dict(zip(COLUMNS, means, strict=True))))
             click.echo(f"| {' | '.join([title, noise, *cells, missed])} |")
+    if output:
+        output.write_text(json.dumps(runs, indent=1))
     click.echo("\n".join(["", *(() if tables else speed()), f"{process_time():.0f} CPU s in all"]))
 
 

@@ -114,9 +114,9 @@ def missing_inputs(steps: Sequence[Step], data: Path) -> list[str]:
 
 
 def git(clone: Path, *words: str) -> str:
-    done = subprocess.run(
-        ["git", "--no-optional-locks", *words], cwd=clone, capture_output=True, text=True, check=False
-    )
+    """Its own session keeps Ctrl-C from ending git while a finished step is being recorded."""
+    command = ["git", "--no-optional-locks", *words]
+    done = subprocess.run(command, cwd=clone, capture_output=True, text=True, check=False, start_new_session=True)
     if done.returncode:
         raise click.ClickException(f"cannot read the commit of {clone} ({done.stderr.strip()}): use a Git clone")
     return done.stdout.rstrip()

@@ -153,9 +153,9 @@ def task_approve(
 ) -> None:
     """Let a task use one dataset, and do everything that it needs at this site.
 
-    A terminal lists the consents and steps, and asks once: privacy, exact sums, named risks, the task's code, an
-    encoder's download, and embedding the images that this home has imported. Otherwise, one refusal prints the command
-    with all missing options. Nothing is downloaded, run or embedded before that.
+    If the task needs further consents or steps, a terminal lists them and asks once: privacy, exact sums, named risks,
+    the task's code, an encoder's download, and embedding the images that this home has imported. Without a terminal,
+    one refusal prints the command with all missing options. Nothing is downloaded, run or embedded before that.
 
     Approval never overrides `--privacy required`, a budget, or a dataset's other restrictions. It reserves the privacy
     cost, and the node registers as soon as it runs and the task is open. A recipe with frozen weights runs once, and

@@ -68,13 +68,12 @@ def wait_for_end(
         time.sleep(POLL_S)
 
 
-def wait_for_model(home: "Home", reference: str, which: str) -> str:
-    """Wait until a task has ended and the site has its models; returns the reference with which to export them.
+def wait_for_model(home: "Home", reference: str) -> str:
+    """Wait until a task has ended and the site has scored its models; returns the reference for the export.
 
     Without a reference, this is the newest training task that the owner has published or approved.
     """
     from bflnode.node.api.pending.work import BASELINE, FINAL_SCORES, PERSONALISATION, Kind
-    from bflnode.node.api.site_model_types import GLOBAL
     from bflnode.node.operations.local_models import wait_at_home
 
     with reading(home) as reader:
@@ -83,7 +82,7 @@ def wait_for_model(home: "Home", reference: str, which: str) -> str:
             wait_for_end(reader, task)
         else:
             wait_through_restarts(home, task)
-            kinds: list[Kind] = [PERSONALISATION] if which == GLOBAL else [PERSONALISATION, BASELINE, FINAL_SCORES]
+            kinds: list[Kind] = [PERSONALISATION, BASELINE, FINAL_SCORES]  # the export warns of a useless model
             for kind in kinds:
                 wait_at_home(home, task, kind, notify, FIRST_LINE_S)
     with reading(home) as reader:

@@ -365,7 +365,7 @@ def model_export(
     which = which_for_rates(class_rates, which, False, {})
     if wait:
         require_free(output, force)
-        task = wait_for_model(home, task, which)
+        task = wait_for_model(home, task)
     found = find_model(home, identifier="", client="", cluster=None, number="", task=task)
     _check_format(found, form, prior=False)
     options = ["-o", str(output), *["--format", form] * (form != "safetensors"), *["--force"] * force]

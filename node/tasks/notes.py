@@ -125,8 +125,8 @@ def _sum_notes(specification: TaskSpecification, terms: Terms) -> Iterator[str]:
     elif fewest < expected:
         yield (
             f"The task may start with only {fewest} of {expected} sites, and none can join after its first round. "
-            f"To require all of them, add --set min_participants={expected}, or set that in the task file or "
-            "network.toml."
+            f"To require all of them, give a trial --min-participants {expected}, or publish with "
+            f"--set min_participants={expected}."
         )
 
 

@@ -38,9 +38,9 @@ async def test_an_approval_names_no_pay_if_the_task_ends_during_the_review(tmp_p
     (tmp_path / "task.toml").write_text('name = "late"\narchitecture = "mlp/1x8x8/10"\nreward = 0.1\nparticipants = 2')
     (home,), record = small_network(tmp_path, validators=1).homes, PreparedApproval.record
 
-    def cancel_and_record(prepared):
+    def cancel_and_record(prepared, reviewed=None):
         trio.from_thread.run(send, node, TaskCancel(prepared.task.id))
-        record(prepared)
+        record(prepared, reviewed)
 
     async with running([home]) as (node,):
         await until_done([node])

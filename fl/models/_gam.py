@@ -36,7 +36,7 @@ GAM = "gam"
 """The name of the architecture, and of its method."""
 
 CELLS = 63
-"""Of a number, without the cell for missing values."""
+"""The number of cells in a numeric column, without the cell for missing values."""
 
 PAIRS, FUNCTIONS = 20, 12
 """The most pairs, and the most functions of each paired column."""

@@ -33,7 +33,7 @@ INTERIM_SHARE = 0.04
 """Its share for the calibration sums if persons have several rows, in case the last round fails."""
 
 CALIBRATION_CURVATURE_SHARE = 0.05
-"""Of the calibration sums' share. The curvature only scales a correction that is small already."""
+"""The curvature's part of the calibration sums' share. It only scales a correction that is small already."""
 
 ALLOCATION_ITERATIONS = 20
 """Each at least halves the error in the logarithm of the threshold."""

@@ -283,6 +283,8 @@ RETIRED = {
         "journal": "node.commands.training.journal",
     },
     "node.commands.operations.testnet": {
+        "DATASETS": "node.commands.operations._testnet_setup",
+        "MAX_NODES": "node.commands.operations._testnet_setup",
         "MICRO": "_compat.names.commands.operations_testnet",
         "MILLE": "_compat.names.commands.operations_testnet",
     },
@@ -298,6 +300,9 @@ RETIRED = {
     },
     "node.commands.training.models": {
         "SHOWN_PREDICTIONS": "node.commands.training.predictions",
+        "copy_model": "node.commands.training._model_files",
+        "export_model": "node.commands.training._model_files",
+        "mention_export": "node.commands.training._model_files",
         "model_predict": "node.commands.training.predictions",
     },
     "node.commands.training.predictor": {

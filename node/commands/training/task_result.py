@@ -126,9 +126,9 @@ def task_result(
     from bflnode.node.operations.local_models import recipe_cautions, wait_at_home
     from bflnode.node.queries.reader import open_reader
 
+    from ._model_files import copy_model, export_model, mention_export, warn_of_local_tensors
     from .analysis_output import FileRequest
     from .class_rates import announce_rates, export_command
-    from .models import _warn_of_local_tensors, copy_model, export_model, mention_export
 
     if terms and figures is None:
         raise click.UsageError("--term chooses the rows of forest plots: add --figures DIR")
@@ -194,7 +194,7 @@ def task_result(
     for caution in found["cautions"]:
         if as_json or caution not in proven["proven"].get("cautions", ()):
             click.echo(printable(f"? {with_names(caution, label.names)}"), err=True)
-    _warn_of_local_tensors(home, found)
+    warn_of_local_tensors(home, found)
     answer = {**found, "status": status, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
     answer |= announce_rates(found, command=export_command(found))
     answer["absent"] = _absent(task)

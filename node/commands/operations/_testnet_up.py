@@ -1,0 +1,230 @@
+"""The command `testnet up`, which starts a testnet in the background, and first creates it if necessary."""
+
+import json
+import shlex
+from collections.abc import Mapping
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+from click.core import ParameterSource
+
+from bflnode.node.commands.console.option_groups import GroupedCommand, OptionGroups
+from bflnode.node.commands.console.options import CommandError, examples
+from bflnode.node.commands.console.output import facts, notify, paragraph, reading_bar, table
+from bflnode.node.config.default_home import DEFAULT_TESTNET
+from bflnode.node.wait_notices import long_step
+
+from ._testnet_guests import announce_address, with_address
+from ._testnet_setup import (
+    MAX_NODES,
+    chosen_names,
+    directory_argument,
+    name_argument,
+    open_testnet,
+    reporting_errors,
+    show_counts,
+    with_outcome,
+)
+
+if TYPE_CHECKING:
+    from bflnode.node.testnets.folder import Testnet, TestnetOptions
+    from bflnode.node.testnets.processes import NodeStatus
+
+
+def _live_option_groups() -> OptionGroups:
+    from .testnet_options import data_option_groups, live_option_groups
+
+    return {**live_option_groups(), **data_option_groups(MAX_NODES)}
+
+
+@click.command(
+    cls=GroupedCommand,
+    groups=_live_option_groups,
+    common=("rule", "election", "dataset_path", "target", "architecture"),
+    epilog=examples(
+        "bflnode testnet up",
+        "bflnode testnet up --address 192.0.2.7",
+        "bflnode testnet up --rule paa",
+        "bflnode testnet up --election race",
+        "bflnode testnet up --data patients.csv --outcome diagnosis",
+        "bflnode testnet up net",
+        "bflnode testnet up net node2",
+    ),
+)
+@directory_argument
+@name_argument
+@click.option(
+    "--address",
+    metavar="HOST",
+    help="This machine's IP address or host name, at which invited guests on other machines reach a new testnet.",
+)
+def up(directory: Path, name: str | None, address: str | None = None, **values: Any) -> None:
+    """Start all nodes, or node NAME, in the background.
+
+    DIR is ./testnet by default. If that is absent, this creates it: four nodes in two planted groups, which run
+    successive tasks on handwritten digits until you stop them. With --data, it creates DIR with one task on your data
+    instead. `bflnode testnet init` creates other testnets.
+
+    With --address, it creates DIR so that `bflnode invite NAME --home DIR` can admit guests from other machines. Such a
+    testnet has a pre-shared key and serves only members. A testnet that was created without an address cannot get one.
+
+    Returns once the nodes respond to RPC requests.
+    """
+    from bflnode.node.testnets import processes
+    from bflnode.node.testnets.folder import remember_testnet
+
+    if address == "":
+        raise click.UsageError("--address is empty: give this machine's IP address or host name.")
+    is_default = directory == Path(DEFAULT_TESTNET)
+    is_absent = name is None and not (directory / "testnet.json").exists()
+    wanted, settings = _wanted_data(values), {key: values[key] for key in ("rule", "election")}
+    is_new = is_absent and (is_default or address is not None) and wanted is None
+    with reporting_errors():
+        if is_new:
+            _make_live(directory, settings, address or "")
+        elif is_absent and wanted is not None:
+            _make_of_data(directory, replace(wanted, address=address or ""))
+        elif wanted is not None:
+            _require_data(open_testnet(directory), wanted)
+        loaded = open_testnet(directory)
+        _require_settings(loaded, settings)
+        if address is not None:
+            loaded = with_address(loaded, address)
+        if loaded.options.address and name is None:
+            announce_address(loaded)
+        if is_default:
+            remember_testnet(loaded)
+        with long_step(notify, "waiting for the nodes to start"):
+            found = processes.up(loaded, chosen_names(name))
+    quoted = shlex.quote(str(directory))
+    invite = f"bflnode invite NAME --home {quoted}"
+    if is_new:
+        step = invite if address else f"bflnode start --join {quoted}"
+        click.echo(f"next: {step}, or in a browser {found[0].rpc}/")
+        return
+    table(("node", "pid", "rpc", "height"), ((node.name, node.pid, node.rpc, _height(node)) for node in found))
+    click.echo(f"next: bflnode testnet status {quoted}, or in a browser {found[0].rpc}/")
+    facts(
+        [
+            ("  join it", f"bflnode start --join {quoted}" + " --data PATH" * loaded.options.is_founded),
+            *[("  invite a guest", invite)] * bool(loaded.options.address),
+            ("  inspect it", f"bflnode rounds --home {quoted}"),
+            *[("  export its model", f"bflnode model export --home {quoted}")] * bool(loaded.options.data),
+            ("  stop it", f"bflnode testnet down {quoted}"),
+        ]
+    )
+    if name is None:  # a single node that has just started may not have caught up
+        _show_end(loaded, found[0])
+
+
+def _wanted_data(values: Mapping[str, Any]) -> "TestnetOptions | None":
+    """The testnet that the data options of `up` describe; None without them."""
+    from .testnet_options import parse_options
+
+    context = click.get_current_context()
+    given = [key for key in values if context.get_parameter_source(key) is not ParameterSource.DEFAULT]
+    if not (others := [key for key in given if key not in ("rule", "election")]):
+        return None
+    if "dataset_path" not in others:
+        flag = next(option.opts[-1] for option in context.command.params if option.name == others[0])
+        raise click.UsageError(f"{flag} needs --data; `bflnode testnet init` creates other testnets.")
+    return parse_options(values)
+
+
+def _make_of_data(directory: Path, options: "TestnetOptions") -> None:
+    from bflnode.node.testnets.homes import make_testnet
+
+    _require_new(directory)
+    options = with_outcome(options)
+    with reading_bar() as progress:
+        made = make_testnet(directory, options, progress, notify)
+    paragraph(f"made {directory}: {len(made.nodes)} nodes with one task of {made.options.rounds} rounds")
+    show_counts(made)
+
+
+def _require_data(loaded: "Testnet", wanted: "TestnetOptions") -> None:
+    """Refuse data options that differ from those of an existing testnet."""
+    from bflnode.node.tasks.task_file import AUTO
+    from bflnode.node.testnets.auto.resolution import with_settings
+    from bflnode.node.testnets.folder import TestnetOptions
+
+    if wanted.agreed.get("architecture") == AUTO:
+        wanted = with_settings(wanted, loaded.options.auto_settings)
+    stored, default = asdict(loaded.options), asdict(TestnetOptions())
+    given = {key: value for key, value in asdict(wanted).items() if value != default[key]}
+    if any(
+        json.dumps(value, sort_keys=True) != json.dumps(stored[key], sort_keys=True) for key, value in given.items()
+    ):
+        raise CommandError(
+            f"{loaded.directory} was created with other data or options: leave them out, or name a new folder, as in "
+            "`bflnode testnet up NEW-FOLDER --data PATH`"
+        )
+    notify("The testnet exists, and its nodes keep the data that they got when it was created.")
+
+
+def _show_end(loaded: "Testnet", node: "NodeStatus") -> None:
+    """Say that a testnet's tasks have ended, or when a live testnet's only task will."""
+    from bflnode.node.queries.reader import open_reader
+
+    with open_reader(loaded.home(node.name)) as reader:
+        tasks = reader.tasks()
+    anew = "To start anew, stop the testnet, delete its folder and create it again."
+    if tasks and all(task["status"] in ("done", "cancelled") for task in tasks):
+        paragraph(f"All tasks have ended; `bflnode task publish` adds one. {anew}")
+    elif loaded.options.is_live and not loaded.options.repeats:
+        paragraph(f"Its task ends after {loaded.options.rounds:,} rounds. {anew}")
+
+
+def _require_settings(loaded: "Testnet", values: Mapping[str, str]) -> None:
+    """Refuse an option that differs from the testnet's setting, which its genesis has fixed."""
+    context = click.get_current_context()
+    for key, value in values.items():
+        if context.get_parameter_source(key) is ParameterSource.DEFAULT:
+            continue
+        if value != (actual := _genesis_settings(loaded)[key]):
+            raise CommandError(
+                f"{loaded.directory} was created with --{key} {actual}: leave out --{key}, or run this command in "
+                "another folder to create a new testnet"
+            )
+
+
+def _genesis_settings(loaded: "Testnet") -> dict[str, str]:
+    from bflnode.consensus.chain.terms import Election
+    from bflnode.node.workers.aggregation_jobs import choice_name
+
+    task = loaded.homes[0].load_genesis().tasks[0]
+    election = Election.CACC if task.terms is None else task.terms.election
+    return {"rule": choice_name(task.specification.rule.name), "election": choice_name(election.name)}
+
+
+def _require_new(directory: Path) -> None:
+    from bflnode.node.config.home import HomeError
+    from bflnode.node.testnets.folder import require_unused
+
+    try:
+        require_unused(directory.absolute())
+    except HomeError as error:
+        cause = str(error).rpartition(": ")[0]  # its advice is for `testnet init -o`
+        remains = ", or delete the remains of that testnet" if any(directory.glob("node[0-9]*")) else ""
+        raise CommandError(f"{cause}: run this command in another folder{remains}") from error
+
+
+def _make_live(directory: Path, values: Mapping[str, str], address: str) -> None:
+    from bflnode.fl.data.planted_groups import GROUPS
+    from bflnode.node.testnets.demo import LIVE_DISK_MB_PER_HOUR, founders_in, live_options
+    from bflnode.node.testnets.homes import make_testnet
+
+    _require_new(directory)
+    made = make_testnet(directory, replace(live_options(**values), address=address))
+    nodes, options = len(made.nodes), made.options
+    groups = (f"{' and '.join(founders_in(group, nodes))} have {group} digits" for group in GROUPS)
+    paragraph(f"made {directory}: {nodes} nodes that restart the task {options.dataset} every {options.rounds} rounds")
+    facts(zip(("planted groups:", ""), groups, strict=True))
+    down = "bflnode testnet down" + f" {shlex.quote(str(directory))}" * (directory != Path(DEFAULT_TESTNET))
+    paragraph(f"It runs until `{down}`, and grows by about {LIVE_DISK_MB_PER_HOUR} MB per hour.")
+
+
+def _height(node: "NodeStatus") -> object:
+    return None if node.status is None else node.status["height"]

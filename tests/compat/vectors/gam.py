@@ -52,6 +52,24 @@ def gam_rounds(_folder: object = None) -> Iterator[bytes]:
         yield b"".join(outputs)
 
 
+def valued_rounds() -> Iterator[tuple[SumTask, RoundStart, list[np.ndarray]]]:
+    """For each kind of target: the rounds of the counts, a step with pairs and the calibration, with sites' vectors.
+
+    The first site's gradient is long enough to be shortened.
+    """
+    for classes in (1, 2, 3):
+        task = _task(classes, 3, 7)
+        engine, start = engine_for(task), RoundStart(1, {}, b"")
+        for number in range(1, task.rounds + 1):
+            scores = engine.design.scores if start.state else None
+            sizes = (3000, 1000, 700)
+            vectors = [size * _values(f"{classes} {number} {size}", engine.length, scores) for size in sizes]
+            result = engine.advance(start, Total(vectors[0] + vectors[1] + vectors[2], len(sizes), 0.0))
+            if number in (1, 5, task.rounds):
+                yield task, RoundStart(number, start.model or result.model, start.state), vectors
+            start = RoundStart(number + 1, result.model, result.state)
+
+
 def _values(seed: str, length: int, scores: int | None) -> np.ndarray:
     """Uneven counts, some of them negative; or positive curvatures and scalars among small residuals."""
     values = dense(seed, length)

@@ -40,7 +40,7 @@ from tests.consensus.economy.contract_harness import TERMS, accept, network, pub
 from tests.consensus.rounds.test_selection import in_edition, metrics, play, play_history
 from tests.fl.recipes.modules import module_recipe
 
-from .gam import gam_rounds
+from .gam import gam_rounds, valued_rounds
 from .inputs import dense, integers, scaled, uneven, whole
 from .rounds import group_bases, queue_and_pay, stable_groups
 from .screening import (
@@ -427,6 +427,21 @@ def newton_coalitions(folder: Path) -> Iterator[int]:
     yield from _run(replace(job, sums=jobs.SumRound(task, 1, base))).losses
 
 
+def gam_coalitions(folder: Path) -> Iterator[int]:
+    """The same for the vectors of `gam`."""
+    members = tuple(bytes([mask]) for mask in range(8))
+    for task, start, vectors in valued_rounds():
+        files = Files(folder, dense, task.architecture_id)
+        shape, classes = files.task_model.network.input_shape, files.task_model.classes
+        inputs = (4 * dense("inputs", 30 * shape[2])).astype(np.float32).reshape(-1, *shape)
+        targets = (1100 + 1500 * dense("targets", 30)).astype(np.float32) if classes == 1 else None
+        samples = files.write(serialize_samples(inputs, np.arange(30) % classes, targets))
+        base, state = files.write(serialize(start.model)), files.write(start.state)
+        clients = tuple(jobs.ValuedClient(files.write(encode(vector).tobytes()), base) for vector in vectors)
+        job = jobs.CoalitionsJob(task.architecture_id, clients, samples, members, time_s=3600)
+        yield from _run(replace(job, sums=jobs.SumRound(task, start.number, base, state))).losses
+
+
 EXACT: dict[str, Callable[[Path], Iterator[bytes]]] = {
     **{f"{one} of {other}": partial(aggregation, one, other) for one, other in product(STRATEGIES, COMBINATIONS)},
     **{f"{name} with batch statistics": partial(statistics, name) for name in COMBINATIONS},
@@ -469,6 +484,7 @@ APPROXIMATE = {
     "coalitions": coalitions,
     "coalitions with size allowances": coalitions_with_allowances,
     "Newton coalitions": newton_coalitions,
+    "gam coalitions": gam_coalitions,
     **WITH_RECIPE,
 }
 

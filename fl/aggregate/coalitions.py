@@ -60,6 +60,7 @@ class Coalitions:
         before: Sequence[Tensors] = (),
         statistics: Collection[str] | None = None,
         allowances: Sequence[float] = (),
+        apart: Collection[str] = (),
     ) -> None:
         """Measure and add up the steps.
 
@@ -70,8 +71,9 @@ class Coalitions:
             before: what they had received for that.
             statistics: see `statistics_among`.
             allowances: each client's limit for the norm of its weights' step, in median norms; by default 1.
+            apart: tensors in other units than the weights. Like statistics, they are shortened separately.
         """
-        self._statistics = statistics_among(sent[0], statistics)
+        self._apart = statistics_among(sent[0], statistics).union(apart)
         self._started, self._sent, self._received, self._before = started, sent, received, before
         self._sizes = sizes(sent[0], floats_only=True)
         self._kept: dict[tuple[int, str, int], _Values] = {}
@@ -104,7 +106,7 @@ class Coalitions:
     def _measured(self) -> tuple[list[list[float]], float]:
         """Measures of each client's step, and the squared length of the known step.
 
-        The measures are its length in weights and in BatchNorm's statistics, and its product with the known step.
+        The measures are its length in the weights and in the other tensors, and its product with the known step.
         """
         sums, length = [[0.0, 0.0, 0.0] for _ in self._sent], 0.0
         for name, size in self._sizes.items():
@@ -113,7 +115,7 @@ class Coalitions:
                 length += 0.0 if known is None else float(known @ known)
                 for client, own in enumerate(sums):
                     step = self._step(client, name, chunk)
-                    own[name in self._statistics] += float(step @ step)
+                    own[name in self._apart] += float(step @ step)
                     own[2] += 0.0 if known is None else float(step @ known)
         return [[sqrt(weights), sqrt(statistics), product] for weights, statistics, product in sums], length
 
@@ -126,7 +128,7 @@ class Coalitions:
         """The sum of some clients' shortened steps."""
         total = np.zeros(chunk.stop - chunk.start)
         for client in clients:
-            total += self._shares[client][name in self._statistics] * self._step(client, name, chunk)
+            total += self._shares[client][name in self._apart] * self._step(client, name, chunk)
         return total
 
     def _everybody(self, name: str, chunk: slice) -> _Values:
@@ -140,7 +142,7 @@ class Coalitions:
         return self._shared(2, name, chunk, lambda: _mean(now, name, chunk) - _mean(before, name, chunk))
 
     def _is_known(self, name: str) -> bool:
-        return bool(self._before) and name not in self._statistics
+        return bool(self._before) and name not in self._apart
 
     def _shared(self, rank: int, name: str, chunk: slice, compute: Callable[[], _Values]) -> _Values:
         """Part of a sum that all coalitions need. The sums of the lowest ranks cost most, and are kept first."""

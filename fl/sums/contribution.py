@@ -6,15 +6,15 @@ import numpy as np
 
 from bflnode.fl.aggregate.coalitions import Coalitions
 from bflnode.fl.data.samples import LabelledData
-from bflnode.fl.models._gam import GAM, gam_outputs
+from bflnode.fl.models._gam import GAM
 from bflnode.fl.scoring.evaluation import MICRONATS
 from bflnode.fl.tensors.weights import Tensors
 
 from ._gam.engine import gam_engine
+from ._table_outputs import OUTPUTS
 from .engine import RoundStart
 from .newton import newton_engine
 from .ring import SpoiltSumError, total
-from .scoring import linear_outputs
 from .task import SumTask
 
 WORST_LOSS = 8.0
@@ -34,16 +34,19 @@ def newton_coalitions(task: SumTask, start: RoundStart, vectors: Sequence[bytes]
         summed = total(vectors, engine.length)
         idle, _ = engine.site_models(start, summed, [np.zeros(engine.length), summed.values])
         # Only a gam's bias is in the target's units. Measured with the curves, it would hide their length.
-        apart = ("decision.bias",) if task.method == GAM else None
-        return Coalitions([idle] * len(own), engine.site_models(start, summed, own), statistics=apart)
+        apart = ("decision.bias",) if task.method == GAM else ()
+        return Coalitions([idle] * len(own), engine.site_models(start, summed, own), apart=apart)
     except SpoiltSumError:
         unchanged = [start.model] * len(vectors)
         return Coalitions(unchanged, unchanged)
 
 
-def validation_loss(model: Tensors, data: LabelledData) -> int:
-    """The mean bounded loss in micro-nats: log loss, or half the squared error in the targets' standard deviations."""
-    outputs = (gam_outputs if "curves" in model else linear_outputs)(model, data.inputs)
+def validation_loss(model: Tensors, data: LabelledData, kind: str = "linear") -> int:
+    """The mean bounded loss in micro-nats: log loss, or half the squared error in the targets' standard deviations.
+
+    `kind` is the name of the model's architecture.
+    """
+    outputs = OUTPUTS[kind](model, data.inputs)
     if data.targets is None:
         losses = np.logaddexp.reduce(outputs, axis=1) - outputs[np.arange(len(outputs)), data.labels]
     else:

@@ -144,9 +144,9 @@ def run_sum_coalitions(job: CoalitionsJob, current: SumRound) -> CoalitionsResul
     data = read_samples(Path(job.data_path), task_model(job.architecture_id))
     vectors = [Path(client.model_path).read_bytes() for client in job.clients]
     coalitions, end_s = newton_coalitions(current.task, round_start(current), vectors), monotonic() + job.time_s
-    losses = []
+    kind, losses = job.architecture_id.partition("/")[0], []
     for members in job.coalitions:
-        losses.append(validation_loss(coalitions.model(int.from_bytes(members, "little")), data))
+        losses.append(validation_loss(coalitions.model(int.from_bytes(members, "little")), data, kind))
         if monotonic() >= end_s:
             break
     return CoalitionsResult(tuple(losses))

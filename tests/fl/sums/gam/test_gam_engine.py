@@ -264,7 +264,7 @@ def test_cheats_gain_little_or_nothing_in_contribution_pay(classes, cheat, facto
     players, losses = [tuple(range(len(sites)))] * len(rounds), []
     while not is_complete(players, packed(losses)):
         wanted = coalitions(players, packed(losses))[len(losses) :]
-        losses += [validation_loss(rounds[one.round].model(one.members), validation) for one in wanted]
+        losses += [validation_loss(rounds[one.round].model(one.members), validation, "gam") for one in wanted]
 
     *honest, cheating = worth(players, packed(losses)).values()
     assert min(honest) > 0

@@ -158,10 +158,7 @@ class TaskProfile:
     chooses_group: bool = False
     """A site may publish which group's model has the lowest exact loss on its data. No epsilon covers that choice."""
     scales_sums: bool = False
-    """A testnet's `--faulty` works without local training, because `training.update_scale` multiplies the sums.
-
-    Never with shared noise: the other sites' shares would not grow with this site's sums.
-    """
+    """A testnet's `--faulty` works without local training, because `training.update_scale` multiplies the sums."""
 
     @property
     def omits_class_rates(self) -> bool:
@@ -240,8 +237,13 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         takes_imported_data=not has_recipe or training is RecipeTraining.MODULE_ON_IMPORTS,
         has_error_feedback=compresses(terms) and not is_second_version,
         chooses_group=has_group_models(terms) and not (is_private or is_masked),
-        scales_sums=sums is not None and method is Method.GAM and not sums.shares_noise,
+        scales_sums=sums is not None and _scales_sums(method, shares_noise=sums.shares_noise),
     )
+
+
+def _scales_sums(method: Method, *, shares_noise: bool) -> bool:
+    """`TaskProfile.scales_sums`. Never with shared noise: the other sites' shares would not grow with a site's sums."""
+    return method is Method.GAM and not shares_noise
 
 
 def site_training(specification: TaskSpecification, terms: Terms | None) -> SiteTraining:

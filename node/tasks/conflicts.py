@@ -66,7 +66,7 @@ class Scope(Enum):
     MODEL = auto()
     """Everywhere, before any data is read."""
     TREES = auto()
-    """Everywhere, before the rows of `METHOD`, whose advice suits neither boosted trees nor `gam`."""
+    """Everywhere, before the rows of `METHOD`, whose advice does not suit boosted trees."""
     METHOD = auto()
     """Everywhere, before the method is chosen, which changes defaults."""
     NEWTON = auto()
@@ -93,6 +93,8 @@ class Scope(Enum):
     """In experiments."""
     TRIAL = auto()
     """Where a testnet is founded on a user's data, before any of it is read."""
+    GAM = auto()
+    """Like `TREES`, for `gam`."""
 
 
 def _only_for_analyses(setting: tuple[Condition, ...], key: str) -> Conflict:
@@ -188,6 +190,7 @@ _SINGLE_UPDATES: tuple[tuple[Condition, str], ...] = (
 _FOR_NEWTON = "{setting} uses Newton's method, which "
 _FOR_CLASS_MEANS = "{setting} builds the head from class means, which "
 _LEAVE_OTHER = "{setting} cannot be combined with {other}, because {reason}: leave that out"
+_FOR_TABLES = "{setting} is for tables: give their schema, which `bflnode data schema` drafts"
 _GAM_ROUNDS = (
     "{setting} cannot be used with {other}, because {reason}: "
     f"leave out <rounds> for the default of {gam_budget.DEFAULT_ROUNDS}"
@@ -270,12 +273,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "noise removes their advantage over additive models",
             "{setting} has no differential privacy, because {reason}: leave out {other}, or use <architecture=gam>",
         ),
-        Conflict(
-            (_TREES, _GAM),
-            (without(_SCHEMA),),
-            "",
-            "{setting} is for tables: give their schema, which `bflnode data schema` drafts",
-        ),
+        Conflict((_TREES,), (without(_SCHEMA),), "", _FOR_TABLES),
         Conflict(
             (_TREES,),
             (without(_MASKED),),
@@ -302,6 +300,9 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "each round after the first adds a tree, which the learning rate shrinks",
             "{setting} cannot be used with {other}, because {reason}: change that",
         ),
+    ),
+    Scope.GAM: (
+        Conflict((_GAM,), (without(_SCHEMA),), "", _FOR_TABLES),
         Conflict(
             (_GAM,),
             (without(_EPSILON),),

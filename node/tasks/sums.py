@@ -47,7 +47,7 @@ def resolve_method(
     Raises:
         OrderError: names a setting that the method cannot honour.
     """
-    refuse(CONFLICTS[Scope.TREES] + CONFLICTS[Scope.METHOD], settings, spell)
+    refuse(CONFLICTS[Scope.TREES] + CONFLICTS[Scope.GAM] + CONFLICTS[Scope.METHOD], settings, spell)
     if not settings.analysis and _uses_class_means(settings, has_class_means, spell):
         settings = settings.model_copy(update={"solver": "class-means", "rounds": CLASS_MEANS_ROUNDS})
     is_open = settings.solver != "class-means" and not (settings.analysis or settings.grows_trees or settings._fits_gam)
@@ -85,6 +85,12 @@ def _uses_newton(settings: TaskSettings, has_sums: bool, spell: Spelling) -> boo
     return is_possible and bool(settings.epsilon) and (has_sums or settings.secure_aggregation)
 
 
+def _method_of(resolved: TaskSettings) -> Method:
+    """The method of resolved settings; a plan of analyses replaces it with that of its first analysis."""
+    named = resolved.analysis or resolved.solver or resolved.model_kind
+    return Method["MEAN" if resolved.trains_locally else choice_value(named)]
+
+
 def with_sum_terms(
     settings: TaskSettings,
     specification: TaskSpecification,
@@ -101,9 +107,8 @@ def with_sum_terms(
     """
     if settings.trains_locally and not settings.secure_aggregation:
         return terms
-    named = settings.analysis or settings.solver or settings.model_kind
     sums = SumTerms(
-        method=Method["MEAN" if settings.trains_locally else choice_value(named)],
+        method=_method_of(settings),
         update_bytes=1,  # the method computes it from the other fields
         is_masked=settings.secure_aggregation,
         colluders=settings.colluders,

@@ -14,8 +14,10 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.founding.sites import model_settings
 from bflnode.node.state.next_step import tree_depth, trees_obstacle
+from bflnode.node.task_profile import _scales_sums
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import with_default_participants
+from bflnode.node.tasks.sums import _method_of
 from bflnode.node.tasks.task_file import flatten, nest
 from bflnode.node.tasks.venues import TRIAL
 from bflnode.node.testnets.task import flag_spelling
@@ -101,7 +103,9 @@ def settings_conflict(settings: Mapping[str, Any], sites: int, faulty: int = 0) 
         resolved = resolve_settings(parsed, TRIAL, rules_of(LATEST_EDITION), flag_spelling)
     except HomeError as error:
         return str(error)
-    if faulty and not (resolved.trains_locally or (resolved._fits_gam and not resolved.shared_noise)):
+    if not faulty or resolved.trains_locally:
+        return ""
+    if not _scales_sums(_method_of(resolved), shares_noise=resolved.shared_noise):
         remedy = "leave it out" if resolved.grows_trees else "leave it out, or give --solver gradient"
         return f"--faulty changes model updates, but the sites would send sums: {remedy}"
     return ""

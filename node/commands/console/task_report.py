@@ -13,7 +13,14 @@ from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_labels import named_account
 from bflnode.node.formatting import duration, moment, natural_order, plain_tokens, task_label
 from bflnode.node.operations.quote import BY_CLUSTERS, PARTS, Plan, plan_text
-from bflnode.node.reports.statement import Statement, deposit_text, participant_status, sorted_sites, statement_table
+from bflnode.node.reports.statement import (
+    _NOISY_COUNTS,
+    Statement,
+    deposit_text,
+    participant_status,
+    sorted_sites,
+    statement_table,
+)
 
 from ._waiting_text import sooner_text
 from .measures import class_list
@@ -28,7 +35,7 @@ MAX_SHOWN_PARTICIPANTS = 6
 """Rows of the summary's table, which leave room on one screen for the other lines."""
 
 ELECTIONS = {
-    "cacc": "the packing queue aggregates (CACC)",
+    "cacc": "clients take turns to aggregate (the packing queue)",
     "race": "all validators may aggregate, in an order drawn by stake and reputation",
     "stake": "validators drawn by stake aggregate",
 }
@@ -115,7 +122,7 @@ def render_task(
             more += "how to get a group's model, "
         is_noisy = paid is None and answer["publishes_count"] and epsilon_heading(shown)
         paragraph(
-            f"{'Sample counts include privacy noise. ' if is_noisy else ''}--full adds {more}all settings and cautions."
+            f"{f'{_NOISY_COUNTS} ' if is_noisy else ''}--full adds {more}all settings and cautions."
             + f" `bflnode reward --task {answer['number']}` has the pay." * (statement is None)
         )
 

@@ -100,6 +100,7 @@ class LoadedModel(nn.Module):
     _logit_offsets: torch.Tensor | None = None
     _file_warning = ""
     _warnings_given: frozenset[str] = frozenset()
+    _last_input_warnings: tuple[str, ...] = ()
 
     def __init__(
         self,
@@ -310,8 +311,11 @@ class LoadedModel(nn.Module):
         if takes_images and is_list and len(source) and all(map(is_path, source)):
             return np.concatenate([self._read(path, text, mapping) for path in source])
         samples = self._samples(source, text, mapping)
-        for warning in sample_warnings(samples):
-            _log.warning("%s: %s", source if is_path(source) else IN_MEMORY, warning)
+        lines = tuple(f"{source if is_path(source) else IN_MEMORY}: {one}" for one in sample_warnings(samples))
+        if lines != self._last_input_warnings:  # `predict` and `predict_proba` often read the same table in turn
+            for line in lines:
+                _log.warning("%s", line)
+        self._last_input_warnings = lines
         return samples.inputs
 
     def _samples(self, source: Any, text: str, mapping: str) -> Unlabelled:

@@ -206,6 +206,18 @@ def test_levels_that_a_task_has_left_out_are_read_as_in_training(rest, fate, tmp
             model.read(frame[2::3])
 
 
+def test_a_tables_warnings_are_not_repeated_by_the_next_call(caplog):
+    column = CategoryColumn(name="dest", levels=("ATL", "BOS", "other"))
+    model = bflnode.load_model(model_file(Schema(target="ill", classes=ILL, columns=(column,), version=2)))
+    frame = pd.DataFrame({"dest": ["ATL", "BOS", "CAK"]})
+
+    model.predict_labels(frame)
+    model.predict_proba(frame)
+    model.predict_proba(frame.replace("CAK", "MKE"))
+
+    assert [caplog.text.count(f"row 3: dest {value!r} counts as other") for value in ("CAK", "MKE")] == [1, 1]
+
+
 def test_following_each_error_gives_the_files_predictions(patients, caplog):
     frame, model = pd.read_csv(patients), bflnode.load_model(model_file())
     expected, array = pytest.approx(model.predict_proba(patients)), frame.to_numpy()

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from bflnode.node.api._dataset_choice import ChoiceFacts, choice_text
-from bflnode.node.api.comparison_text import score, steps_text, verdict_text, worth
+from bflnode.node.api.comparison_text import score, side_by_side, steps_text, verdict_text, worth
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.named_metrics import (
     TRAINING,
@@ -51,6 +51,9 @@ SHOWN_ROUNDS, SHOWN_TASKS = 8, 3
 
 SHOWN_TABLE_ROUNDS = 4
 """A tabular task needs more lines for its headings, its verdict and the privacy cost of trees."""
+
+_TRAINING_KEYS = ("loss", "global_accuracy")
+"""An entry's figures beside its test metrics. A round that only sends sums has neither."""
 
 _NO_ROUNDS = "this node has no learning round to show yet: a round appears after its training and personalisation"
 
@@ -168,11 +171,17 @@ def _render_summary(
     shown = _evenly_spaced(rounds, SHOWN_TABLE_ROUNDS if compared else SHOWN_ROUNDS - caution_lines)
     paragraph(f"task {titles[task]}, {len(shown)} of {len(rounds)} measured rounds (--full shows everything)")
     if compared:
-        print_rounds(shown)
+        _render_compared(shown)
     else:
         _render_main_metric(shown)
     if verdict := worth(own, verdicts.get(task)):
         paragraph(verdict)
+
+
+def _render_compared(entries: "list[learning_types.JournalEntry]") -> None:
+    print_rounds(entries)
+    if any("-" in side_by_side(found).values() for entry in entries if (found := entry["comparison"])):
+        paragraph("A dash marks a model without scores, or a metric that these rows do not define.")
 
 
 def _evenly_spaced(entries: "list[learning_types.JournalEntry]", count: int) -> "list[learning_types.JournalEntry]":
@@ -206,13 +215,18 @@ def _render_journal(
         _render_accuracies([])
     for task in dict.fromkeys(entry["task"] for entry in classifiers):
         paragraph(f"task {titles[task]}")
-        _render_accuracies([entry for entry in classifiers if entry["task"] == task])
+        own = [entry for entry in classifiers if entry["task"] == task]
+        if metric_names(own) or any(entry[key] is not None for entry in own for key in _TRAINING_KEYS):
+            _render_accuracies(own)
+        else:
+            count = len({entry["number"] for entry in own})
+            paragraph(f"This node took part in {count} round{'s' * (count > 1)}, and has no test metrics of them.")
     for task in recipes:
         paragraph(f"task {titles[task]}")
         _render_metrics([entry for entry in entries if entry["task"] == task])
     for task in (task for task in compared if task in newton):
         paragraph(f"task {titles[task]}")
-        print_rounds([entry for entry in entries if entry["task"] == task])
+        _render_compared([entry for entry in entries if entry["task"] == task])
     for task, last in compared.items():
         assert last["comparison"] is not None, "the entry was chosen for it"
         print_comparison(last["comparison"], f"task {titles[task]}, round {last['number']}")

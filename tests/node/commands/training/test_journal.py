@@ -1,8 +1,12 @@
 """`journal` and `model` fit one screen after several tasks, and `--full` shows the rest."""
 
+import os
+from pathlib import Path
+
 import pytest
 
 from bflnode.consensus.chain.transaction import Slot
+from bflnode.node.config.home import Home
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.served_task import write_choice
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
@@ -57,6 +61,15 @@ def test_the_full_list_of_models_has_every_file():
     listed = run("model", "--full").stdout
 
     assert [line["id"] for line in read("model") if line["id"][:12] not in listed] == []
+
+
+@pytest.mark.usefixtures("here")
+def test_rounds_without_any_metric_get_a_sentence_instead_of_a_table_of_dashes():
+    journal = Journal(Home(Path(os.environ["BFLNODE_HOME"])).rounds)
+    for number in (1, 2):
+        journal.update(Slot(b"s" * 32, number, 0), base="ab" * 32, training_s=0.2)
+
+    assert "This node took part in 2 rounds, and has no test metrics of them." in run("journal", "--full").stdout
 
 
 @pytest.mark.usefixtures("here")

@@ -65,7 +65,7 @@ from bflnode.node.state.journal import Journal
 from bflnode.node.state.privacy_ledger import Entry, Event, bound_dataset
 
 from ._missing_consents import MissingConsentsError
-from .descriptions import ABSTAINED, MAX_REASON, NEXT_ROUND
+from .descriptions import _AT_START, ABSTAINED, MAX_REASON, NEXT_ROUND
 from .model_origins import model_origins, split_sources
 
 _UNCHECKED_BASE = (
@@ -143,7 +143,8 @@ class PreparedApproval:
         """The result of `descriptions.next_step`, or the sites that the node is going to wait for."""
         if _has_left(self.task):
             return _advice_to_return(self.task, self.entry.dataset)
-        if not when.startswith(NEXT_ROUND) or not self.choices.consent or OTHER_SITES in self.choices.accepted:
+        takes_part = when.startswith((NEXT_ROUND, _AT_START))
+        if not takes_part or not self.choices.consent or OTHER_SITES in self.choices.accepted:
             return when
         return _awaited_sites(self.gate, self.context, self.task, self.entry.dataset) or when
 

@@ -429,6 +429,11 @@ def _render_published(answer: dict[str, Any], *, is_approving: bool = False) -> 
             f"validators have until {moment(found['closes_ms'])} to accept it; keep this node running until then: "
             f"`bflnode task show {short(found['id'])}` lists the missing validators"
         )
+    elif found["status"] == "done":
+        click.echo(with_home(f"the task has finished: get the result with `bflnode task result {short(found['id'])}`"))
+    elif found["status"] == "valuing":
+        click.echo("training has ended; keep this node running until it has opened the validation set")
+        click.echo(with_home(f"wait for the result with `bflnode task result {short(found['id'])} --wait`"))
     else:
         click.echo("validators have accepted the task and have its files: this node may go offline")
         if found["pay"] == "shapley":
@@ -439,7 +444,7 @@ def _render_published(answer: dict[str, Any], *, is_approving: bool = False) -> 
             click.echo(f"waiting for {missing}: each runs `bflnode task approve {found['number']}`")
         if sooner := sooner_text(found):
             click.echo(with_home(f"to start sooner, {sooner}"))
-        click.echo(with_home(f"get the result with `bflnode task result {short(found['id'])}`"))
+        click.echo(with_home(f"wait for the result with `bflnode task result {short(found['id'])} --wait`"))
 
 
 @task.command("cancel", epilog=examples("bflnode task cancel digits", "bflnode task cancel 3 --json"))
@@ -509,7 +514,7 @@ def _registration(
     from bflnode.node.privacy.owner._binding import choose_dataset, require_usable
     from bflnode.node.privacy.owner.enrolment import register
     from bflnode.node.state.privacy_ledger import Approval
-    from bflnode.node.stewardship.descriptions import is_too_late
+    from bflnode.node.stewardship.descriptions import _AT_START, is_too_late
 
     gate, context = open_gate(home, reader)
     view = context.task(found["id"])
@@ -536,7 +541,7 @@ def _registration(
         click.echo(choice_text(choice.facts), err=True)
     if warning := shape_warning(gate.store, view, name):
         click.echo(f"Warning: {warning}.", err=True)
-    if (when := next_step(found, view, has_account=True)) != NEXT_ROUND:
+    if (when := next_step(found, view, has_account=True)) not in (NEXT_ROUND, _AT_START):
         click.echo(f"Warning: {when}.", err=True)
     return body, choice
 

@@ -72,7 +72,8 @@ def test_a_task_that_would_refuse_the_registration_is_not_pending(tmp_path):
         (2_000, {"is_cancelled": True}, "last round has begun without this node"),
         (2_000, {"status": "proposed"}, "once the validators have accepted"),
         (0, {}, "which pins the cohort, has begun without this node"),
-        (0, {"status": "registration"}, NEXT_ROUND),
+        (0, {"status": "registration"}, "takes part once the task starts"),
+        (2_000, {"status": "registration", "round": 2}, NEXT_ROUND),
     ],
 )
 def test_an_approval_says_when_no_further_round_is_open_to_the_node(epsilon_milli, changes, expected):

@@ -103,6 +103,7 @@ async def test_one_command_publishes_and_approves():
 
     assert (printed.exit_code, "your own" in printed.stdout) == (0, False), printed.output
     assert "other sites with manual approval must approve it" in printed.stdout
+    assert "wait for the result with `bflnode task result" in printed.stdout
     assert "bflnode data add NAME rows.csv" in complaint(unregistered, 1)
     assert json.loads(approved.stdout)["approval"]["dataset"] == "shard", approved.output
     assert "nothing is published, because this site cannot approve the task: it would take" in complaint(refused, 1)

@@ -60,6 +60,7 @@ from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import TRIAL
 
+from ._other_warnings import other_warnings_combined
 from ._reachable import open_to_guests, without_admission_key
 from .faulty_nodes import make_faulty
 from .folder import (
@@ -95,7 +96,8 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress, 
     stated = stated_settings(folder, wish)
     named = named_validators(options.clients, [site.name for site in sites], stated)
     settings = checked_before_reading(options, folder, stated, sites)
-    with founding_in(directory), TemporaryDirectory(dir=directory) as scratch:
+    combining = other_warnings_combined(directory / NETWORK_FILE)
+    with founding_in(directory), TemporaryDirectory(dir=directory) as scratch, combining:
         agreed, sites = agreed_by(folder, sites, wish, progress)
         agreed = {**agreed, **named, **drafted_intensity(site.read for site in sites if site.read is not None)}
         if settings.needs_code_approval:

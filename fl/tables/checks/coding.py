@@ -8,7 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import printable
-from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding, UnmatchedFinding
+from bflnode.fl.tables.schemas._finding_kinds import OtherFinding, UnlistedFinding, UnmatchedFinding
 from bflnode.fl.tables.schemas._unlisted import unanswered
 from bflnode.fl.tables.schemas.columns import CategoryColumn, comparable
 from bflnode.fl.tables.schemas.findings import (
@@ -132,18 +132,23 @@ class CodingCheck:
         if self._table.reading.for_prediction and (has_other or known):
             # A task may list fewer levels than a site's dictionary, so training may have had these values too.
             is_serious = False
-        is_mistyped = not self._answers.value.get(name, {}).keys().isdisjoint(strange)  # mapped, but to no level
-        if is_serious and not is_mistyped:
+        mapped = self._answers.value.get(name, {})
+        mistyped = [value for value in strange if value in mapped]  # mapped, but to no level
+        if is_serious and not mistyped:
             yield _about_other(OtherValues(column, unlisted, unread, self._table.rows), has_match=bool(known))
             return
         if len(strange) > SHOWN_VALUES:
             fate += f", in {share_text(rows / self._table.rows)} of the rows"
         outcome = "" if is_serious else f": they count as {fate}"
-        text = (
-            f"has {counts_text(strange)}, which the schema does not list ({named}){outcome}. To map a "
-            f'value, write {mapping_line("value", name, "…", next(iter(strange)))} with a level, or with "" for missing'
+        example = max(mistyped or strange, key=strange.__getitem__)
+        text = f"has {counts_text(strange)}, which the schema does not list ({named}){outcome}. "
+        if mistyped:
+            text += f"The mapping's {mapping_line('value', name, mapped[example], example)} names none of these. "
+        text += (
+            f'To map a value, write {mapping_line("value", name, "…", example)} with a level, or with "" for missing'
         )
-        yield Finding(name, text, is_serious=is_serious)
+        is_only_other = has_other and not (is_serious or unread or mistyped)
+        yield (OtherFinding if is_only_other else Finding)(name, text, is_serious=is_serious)
 
     def _shift(self, name: str, own: Column, levels: Sequence[str]) -> Finding | None:
         """Ask about shifted codes until each is mapped: mapping only the unknown code would merge two levels."""
@@ -174,6 +179,7 @@ def _about_other(other: OtherValues, *, has_match: bool) -> Finding:
     line = mapping_line("value", name, "…", printable(other.values[0]))
     if has_match:
         text = f"{other.partial_text()} Map other spellings as in {line}; the rest can count as {other.fate}."
+        text += "" if other.has_other else f' Without that level, a mapping to "{OTHER}" means missing.'
         return UnlistedFinding(name, text, other.lines(), is_serious=True)
     text = (
         f"{other.unmatched_text()} If that is another coding, write {line} with a level for each value. To count the "

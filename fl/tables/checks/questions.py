@@ -43,5 +43,7 @@ def _line(finding: Finding) -> str:
 
 def log_questions(table: Table, findings: Iterable[Finding] = ()) -> None:
     """Log the reader's notes and the open questions as warnings, which commands print on standard error."""
-    for line in (*table.notes, *open_questions(table, findings)):
+    for line in (*table.notes, *open_questions(table)):
         _log.warning("%s: %s", table.path, line)
+    for finding in findings:
+        _log.warning("%s: %s", table.path, _line(finding), extra={"finding": finding, "table_path": table.path})

@@ -9,6 +9,12 @@ class UnlistedFinding(Finding):
     __slots__ = ()
 
 
+class OtherFinding(Finding):
+    """Unlisted values that count as the column's level `other`, and need no answer."""
+
+    __slots__ = ()
+
+
 class UnmatchedFinding(Finding):
     """A categorical column without any listed value. It may have another coding, so no flag or suggestion covers it."""
 

@@ -167,7 +167,7 @@ def _convention(value: object) -> str:
 def _value(value: object) -> str:
     if isinstance(value, str | int | float):
         return text_of(value)
-    raise DatasetError(f'{printable(repr(value))} should be a value, such as "male" or 1')
+    raise DatasetError(f"{printable(repr(value))} should be a value: one text in quotes, or one number")
 
 
 def _number(value: object) -> float:

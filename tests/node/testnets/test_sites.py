@@ -1,5 +1,6 @@
 """Testnets of sites: which they are, what they agree on, and that their data stay where they are."""
 
+import shlex
 import shutil
 from pathlib import Path
 from typing import Any
@@ -130,6 +131,21 @@ def test_classes_are_the_same_ones_at_all_sites_where_only_the_model_is_said(tmp
 
     assert [load_shard(home.shard).train.class_names for home in homes] == [("healthy", "ill", "well")] * 2
     assert [load_shard(home.shard).train.histogram() for home in homes] == [(2, 2, 0), (0, 2, 2)]
+
+
+def test_rare_values_of_several_sites_get_one_warning_with_a_command_that_lists_them(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    (sites := tmp_path / "sites").mkdir()
+    for site in ("north", "south"):
+        wards = [f"{site}-annex"] * 2 + ["east", "west", "centre"] * 40
+        rows = (f"{20 + row * 7 % 61},{ward},{row % 2}" for row, ward in enumerate(wards))
+        (sites / f"{site}.csv").write_text("\n".join(["age,ward,ill", *rows]))
+    homes.make_testnet(tmp_path / "net", homes.TestnetOptions(sites=str(sites), target="ill"))
+
+    (message,) = (one for one in caplog.messages if "count as other" in one)
+    assert message.startswith("ward has values that the schema does not list at 2 sites")
+    assert "'north-annex' in 2 rows" in run(*shlex.split(message.split("`")[1])[1:]).output
 
 
 def test_classes_that_one_site_alone_has_are_named(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -107,6 +107,7 @@ def test_a_question_comes_with_the_lines_that_settle_it(
             "'8' in 20 rows, which the schema does not list (1, 2, 3, other): they count as other",
             True,
         ),
+        ({"pain": [1, 2, 3, 7] + [1, 2, 3, 8] * 14}, 'write value.pain.8 = "…"', True),
         ({"chol": [None] * ROWS}, "is empty here", True),
         ({"sex": [None] * ROWS}, "is empty here", True),
         ({"age": [540, *AGE[1:]]}, "has 1 of 60 numbers outside 0 to 120", True),
@@ -123,6 +124,13 @@ def test_what_only_a_person_can_settle_is_said(changed: dict[str, object], text:
     assert found.fits is fits
     assert [finding for finding in found.findings if text in finding.text]
     assert not [finding.answers for finding in found.findings if finding.answers]
+
+
+def test_a_mapping_to_an_unlisted_level_is_quoted(tmp_path: Path) -> None:
+    answers = add_answers(tmp_path / "site.toml", ['value.sex.homme = "mael"'])
+    (finding,) = check(answers, sex=["diverse"] + ["homme", "female"] * 29 + ["female"]).findings
+    assert """The mapping's value.sex.homme = "mael" names none of these""" in finding.text
+    assert 'write value.sex.homme = "…"' in finding.text
 
 
 def test_a_code_for_missing_comes_with_the_line_that_settles_it(tmp_path: Path) -> None:

@@ -287,11 +287,10 @@ def exposure(
 
 
 WITHOUT_PRIVACY = (
-    "the task trains on tables without differential privacy, so members can find out who is in yours: on hospital "
-    "data, membership inference between two patients succeeded in 60 to 65 of 100 cases, and for unusual patients in "
-    "up to 93"
+    "the task trains on tables without differential privacy, so members can find out who is in yours (membership "
+    "inference), most easily for persons with unusual values"
 )
-"""What members could find out; the figures are those of `benchmarks/privacy.py`."""
+"""The warning for a task without noise. `benchmarks/privacy.py` measures this attack."""
 
 
 EXACT = (

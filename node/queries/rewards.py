@@ -348,13 +348,16 @@ def _derivation(settled: SettledRound, task: Task, position: int) -> list[str]:
     own, rho = payout.clients[earning.index(position)], task.specification.rho
     weight = " + ".join(f"{labels.count(label)}^{rho}" for label in sorted(set(labels)))
     one_cluster = " The task has no clusters, so the formula counts all clients as one."
+    reward, unit, earned = plain_tokens(payout.reward), _rounded_tokens(payout.kappa), _rounded_tokens(own.gamma)
     return [
-        f"The round's reward is R = {plain_tokens(payout.reward)} tokens."
-        + one_cluster * (not profile_of(task).has_clusters),
-        f"kappa = R / ({weight}) = {_rounded_tokens(payout.kappa)} tokens (eq. 8 of BFLN), so the client's cluster "
-        f"earned Gamma({own.cluster_size}) = kappa * {own.cluster_size}^{rho} = {_rounded_tokens(own.gamma)} tokens "
-        f"(eq. 7) and each member Gamma / {own.cluster_size} = {plain_tokens(own.gross)}, rounded down.",
-        f"The aggregation fee is kappa / {len(labels)} = {plain_tokens(own.fee)} (eq. 9).",
+        f"The round's reward is {reward} tokens." + one_cluster * (not profile_of(task).has_clusters),
+        f"A cluster's weight is its size to the power of {rho}, so the pay per unit of weight is {reward} / ({weight}) "
+        f"= {unit} tokens.",
+        f"The client's cluster earned {own.cluster_size}^{rho} * {unit} = {earned} tokens, and each member {earned} / "
+        f"{own.cluster_size} = {plain_tokens(own.gross)}, rounded down.",
+        f"The aggregation fee is the pay per unit divided by the number of clients: {unit} / {len(labels)} = "
+        f"{plain_tokens(own.fee)}.",
+        "The BFLN paper calls the pay per unit kappa, and a cluster's pay Gamma (equations 7 to 9).",
     ]
 
 

@@ -183,7 +183,7 @@ def start_testnet(
         dictionary: the file of the tables' data dictionary.
         unit: the column or key that identifies a person, whose samples then stay on one side of the split.
         config: settings of every node by section, such as `{"training": {"sandbox": True}}`. There,
-            `"control": False` turns off the local-only baselines, over a third of a long task's CPU time.
+            `"control": False` turns off the local-only baselines, a large part of a long task's CPU time.
         directory: a new folder in which the homes are kept; by default a temporary one.
         report: as for `connect`.
 

@@ -9,7 +9,7 @@ from bflnode.consensus.codec.types import TOKEN, Amount
 from bflnode.fl.data.planted_groups import GROUPS
 from bflnode.node.formatting import listed, percent, short
 from bflnode.node.reports.statement import statement_table
-from bflnode.node.tasks.task_file import MICRO, flatten
+from bflnode.node.tasks.task_file import DEFAULTS, MICRO, flatten
 
 from .faulty_nodes import UPDATE_SCALE
 
@@ -45,9 +45,10 @@ def setup_text(report: Json, samples: int) -> str:
     )
     tasks = f"{options['tasks']} tasks of " * (options["tasks"] > 1)
     screen = flatten(options["agreed"]).get("screen")
+    strategy = options["rule"] + f" (BFLN's method; the default is {DEFAULTS.rule})" * (options["rule"] == "paa")
     return (
         f"{len(groups)} nodes learn handwritten digits from {samples} samples each. {constructed} "
-        f"Strategy {options['rule']}, {clusters}, {tasks}{options['rounds']} rounds of {options['epochs']} epochs, "
+        f"Strategy {strategy}, {clusters}, {tasks}{options['rounds']} rounds of {options['epochs']} epochs, "
         f"learning rate {options['learning_rate_micro'] / MICRO:g}, {f'screen {screen}, ' if screen else ''}"
         f"seed {options['seed']}."
     )
@@ -96,7 +97,7 @@ def groups_text(report: Json) -> str:
     """How often the clusters were the planted groups."""
     found = [found_groups(report, line) for line in report["rounds"]]
     last = "also in the last" if found[-1] else "but not in the last"
-    return f"The clusters are the planted groups in {sum(found)} of {len(found)} rounds{f', {last}' * any(found)}."
+    return f"The clusters match the two groups in {sum(found)} of {len(found)} rounds{f', {last}' * any(found)}."
 
 
 def node_table(report: Json) -> Table:

@@ -133,7 +133,7 @@ class _Progress:
             self._step = step
             self._notify(printable(line))
         if kind == BASELINE and self._switch:
-            self._notify(f"the baseline takes over a third of a long task's CPU time; to turn it off, {self._switch}")
+            self._notify(f"the baseline takes a large part of a long task's CPU time; to turn it off, {self._switch}")
             self._switch = ""
         detail = line if slowest.progress is None else phase_text(slowest.progress, slowest.name)
         self._lines.update(step, partial(printable, detail))

@@ -352,7 +352,7 @@ def _render_rounds(rounds: "list[learning_types.RoundLine]", label: Labels, task
 def clusters(number: str, home: "Home", as_json: bool, task: str) -> None:
     """Show a learning round's clusters, centroids and models.
 
-    With --json the output also has the similarity matrix.
+    A centroid is the most typical member of its cluster. With --json the output also has the similarity matrix.
     """
     with reading(home) as reader:
         task, title = chosen_task(reader, task)

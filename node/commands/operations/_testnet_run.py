@@ -65,9 +65,9 @@ from ._testnet_setup import (
 def run(keep: Path | None, as_json: bool, is_full: bool = False, **values: Any) -> None:
     """Create a testnet, run its task, verify it and report.
 
-    Without options about data, model, training or size, this is the demo: five nodes in two planted groups, with 30
-    upright or rotated digits each. They train for 30 epochs per round, or 100 with --rule paa. Its report fits one
-    screen.
+    Without options about data, model, training or size, this is the demo: five nodes with 30 handwritten digits each.
+    One group of nodes sees the digits upright, and the other rotated. They train for 30 epochs per round, or 100 with
+    --rule paa, the BFLN paper's method. The demo's report fits one screen.
 
     With --data, the nodes found a network on random parts of your dataset; images train for 10 rounds. The report
     names any trial to run next, and ends with the command that exports the model.

@@ -63,9 +63,10 @@ def _live_option_groups() -> OptionGroups:
 def up(directory: Path, name: str | None, address: str | None = None, **values: Any) -> None:
     """Start all nodes, or node NAME, in the background.
 
-    DIR is ./testnet by default. If that is absent, this creates it: four nodes in two planted groups, which run
-    successive tasks on handwritten digits until you stop them. With --data, it creates DIR with one task on your data
-    instead. `bflnode testnet init` creates other testnets.
+    DIR is ./testnet by default. If that is absent, this creates it: four nodes, which run successive tasks on
+    handwritten digits until you stop them. Two nodes see the digits upright and two see them rotated, so that there are
+    two groups to find. With --data, it creates DIR with one task on your data instead. `bflnode testnet init` creates
+    other testnets.
 
     With --address, it creates DIR so that `bflnode invite NAME --home DIR` can admit guests from other machines. Such a
     testnet has a pre-shared key and serves only members. A testnet that was created without an address cannot get one.
@@ -221,7 +222,7 @@ def _make_live(directory: Path, values: Mapping[str, str], address: str) -> None
     nodes, options = len(made.nodes), made.options
     groups = (f"{' and '.join(founders_in(group, nodes))} have {group} digits" for group in GROUPS)
     paragraph(f"made {directory}: {nodes} nodes that restart the task {options.dataset} every {options.rounds} rounds")
-    facts(zip(("planted groups:", ""), groups, strict=True))
+    facts(zip(("two groups:", ""), groups, strict=True))
     down = "bflnode testnet down" + f" {shlex.quote(str(directory))}" * (directory != Path(DEFAULT_TESTNET))
     paragraph(f"It runs until `{down}`, and grows by about {LIVE_DISK_MB_PER_HOUR} MB per hour.")
 

@@ -217,7 +217,7 @@ def _print_learning(report: dict[str, Any]) -> None:
 
 
 def _data_text(options: dict[str, Any]) -> str:
-    partition = "two planted groups" if options.get("has_planted_groups") else f"alpha {options['alpha']}"
+    partition = "upright and rotated groups" if options.get("has_planted_groups") else f"alpha {options['alpha']}"
     return f"{options['dataset']}, {partition}"
 
 

@@ -172,8 +172,9 @@ def _rule_option() -> click.Option:
 def _election_option() -> click.Option:
     return _setting(
         "election",
-        "Aggregator election. cacc: the packing queue. race: validators drawn by stake and reputation. stake: "
-        "validators drawn by stake. Blocks always use BFT consensus.",
+        "How the validator that aggregates a round is elected. cacc: validators take turns, starting with the most "
+        "typical member of each cluster (the BFLN paper's packing queue). race: a draw by stake and reputation. stake: "
+        "a draw by stake alone. Blocks always use BFT consensus.",
         alias="--consensus",
     )
 

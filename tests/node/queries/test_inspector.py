@@ -276,7 +276,7 @@ def test_reward_is_explained_with_the_formula_and_the_transactions(faulty: Case)
     assert "20.000000 tokens were divided among 7 clients" in text
     assert "larger share: this client's is 3.200000 tokens" in text
     assert not any(symbol in text for symbol in ("kappa", "Gamma", "eq."))
-    assert "kappa = R / (4^2 + 3^2) = 0.800000 tokens" in " ".join(found["derivation"])
+    assert "20.000000 / (4^2 + 3^2) = 0.800000 tokens" in " ".join(found["derivation"])
 
 
 def test_aggregator_is_told_its_fees(faulty: Case) -> None:

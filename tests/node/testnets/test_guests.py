@@ -103,7 +103,7 @@ def test_start_without_a_home_prints_the_two_commands():
 def test_guests_join_are_paid_and_return(monkeypatch, capsys):
     monkeypatch.setattr(homes, "LIVE_BLOCK_INTERVAL_MS", 200)
     made = run("testnet", "up").stdout.splitlines()
-    assert (len(made), made[1]) == (5, "planted groups:  node0 and node2 have upright digits")
+    assert (len(made), made[1]) == (5, "two groups:  node0 and node2 have upright digits")
     Path("table.csv").write_text("a,b\n1,2\n")
     assert "Leave out --data" in complaint(run(*JOIN, "mine", "--data", "table.csv"), 1)
     assert not Path("mine").exists()

@@ -5,7 +5,7 @@
 FOLDER has lossless images in train/CLASS/ and test/CLASS/. Install Debian's dataset-fashion-mnist, and fetch the
 encoders `resnet18` and `minilm`; `--parts` needs only its own data. The command resumes, and repeats only the run that
 was interrupted. Use a new OUTPUT after a change to training. To publish, copy OUTPUT/*.csv to benchmarks/stored, and
-run `python benchmarks/results.py write`.
+run `python -m benchmarks.evidence_pages`.
 
 Methods   The default is a task on a ledger, once at a tuned and once at its preset learning rate. FedRoD and IFCA had
           the highest mean POST of the published methods that ran in all seven settings of a comparison with bflnode

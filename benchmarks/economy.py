@@ -1,19 +1,15 @@
 """Measure contribution evaluation: its error, its cost, and the rewards of attackers.
 
     python -m benchmarks.economy [values] [cost] [cheats] [--seeds 3] [--json FILE]
-    OMP_NUM_THREADS=1 python -m benchmarks.economy sizes [--data FOLDER] [--runs FILE]
+    OMP_NUM_THREADS=1 python -m benchmarks.economy sizes --runs FILE [--data FOLDER]
 
 Ten clients train with the chain's aggregation strategies, and their rounds are evaluated as a computing centre does it.
 `values` compares the result with exact Shapley values over all 1,024 coalitions, on digits, digits with feature shift,
 and a table. `cost` measures the time, and `cheats` compares rewards. Together they take some minutes on one core.
 
-`sizes` reports the pay of five sites of unequal size, and of cheats on the size allowance; see `economy_runs`. It reads
-the stored runs. With `--data`, the folder of `prepare_data SOURCES FOLDER groups banking77 large`, it first adds the
-missing ones, so a new `--runs` file measures everything again, in about 20 CPU minutes.
-
-Results that stored/summaries lacks: evaluating one round of 64 clients on 200 samples takes one core 0.2 s
-for an MLP, 1.8 s for a small CNN, and 43 s for ResNet-18. Under `paa`, a client without data was credited with 1.06
-times an honest client's contribution (0.70 to 1.29 over three seeds).
+`sizes` reports the pay of five sites of unequal size, and of cheats on the size allowance; see `economy_runs`. With
+`--data`, the folder of `prepare_data SOURCES FOLDER groups banking77 large`, it first adds the missing runs to the file
+of `--runs`, in about 20 CPU minutes.
 """
 
 import argparse
@@ -34,6 +30,7 @@ from rich.table import Table
 
 from benchmarks.economy_runs import DATASETS, LAST, PRIVATE, SCENARIOS, UNEQUAL
 from benchmarks.economy_runs import measure as measure_scenario
+from benchmarks.result_tables import estimate
 from bflnode._compat.names.shapley import Game, exact
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.specification import PERMILLE
@@ -67,9 +64,8 @@ POT = 10**9
 MEASURED = 5
 """Losses that are timed."""
 
-RUNS = Path(__file__).parent / "stored" / "pay-by-size.csv"
 FIGURES = ("value", "value_before", "exact", "pay", "lost", "lost_to_labels")
-"""Columns of `RUNS`, with a number for each site. `value_before` is the contribution without the size allowance."""
+"""Columns of the runs, with a number for each site. `value_before` is the contribution without the size allowance."""
 
 Row = dict[str, Any]
 
@@ -441,63 +437,52 @@ def add_missing_runs(file: Path, folder: Path, seeds: int) -> None:
                 csv.writer(output, lineterminator="\n").writerow([dataset, name, seed, *cells])
 
 
-def sizes(seeds: int, file: Path = RUNS) -> list[Row]:
-    """Unequal sites and cheats: mean ± standard error, and in brackets the mean without the size allowance."""
+def sizes(seeds: int, file: Path) -> list[Row]:
+    """Unequal sites and cheats: mean ± standard error."""
+    return [*size_rows(file, seeds, share_cells), *size_rows(file, seeds, cheat_cells)]
+
+
+def size_rows(file: Path, seeds: int, cells: Callable[[dict[str, list[Row]]], Iterator[tuple[str, str]]]) -> list[Row]:
+    """A row for each title of `cells`, with a column for each dataset."""
     runs, rows = stored_runs(file), {}
     for dataset in DATASETS:
         own: dict[str, list[Row]] = {}
         for name in SCENARIOS:
             found = [runs.get((dataset, name, seed)) for seed in range(1, seeds + 1)]
             own |= {name: found} if all(found) else {}
-        for title, cell in _size_cells(own) if {"equal", "unequal"} <= own.keys() else ():
-            rows.setdefault(title, {"measure": title} | dict.fromkeys(DATASETS, ""))[dataset] = cell
+        for title, cell in cells(own) if {"equal", "unequal"} <= own.keys() else ():
+            rows.setdefault(title, {"measure": title} | dict.fromkeys(DATASETS, "-"))[dataset] = cell
     if not rows:
         raise SystemExit(f"{file} has no runs for {seeds} seeds: give --data to measure them")
     return list(rows.values())
 
 
-def _size_cells(runs: dict[str, list[Row]]) -> Iterator[tuple[str, str]]:
-    def shares(name: str, key: str) -> np.ndarray:
-        return 100 * np.array([pay(run[key]) for run in runs[name]])
+def _shares(runs: Sequence[Row], key: str = "value") -> np.ndarray:
+    """In percent, (seeds, sites)."""
+    return 100 * np.array([pay(run[key]) for run in runs])
 
-    def both(name: str, site: int = LAST) -> np.ndarray:
-        return np.array([shares(name, key)[:, site] for key in ("value", "value_before")])
 
-    for site, size in enumerate(UNEQUAL):
-        yield f"{size} samples: % of the pool", _estimate(*both("unequal", site), digits=1)
-    for name in ("unequal", "unequal, pay by cluster"):
-        if name in runs and runs[name][0]["pay"]:
-            yield f"{name}: % of the sites' pay", " ".join(f"{one:.0f}" for one in shares(name, "pay").mean(axis=0))
+def share_cells(runs: dict[str, list[Row]]) -> Iterator[tuple[str, str]]:
+    for size, shares in zip(UNEQUAL, _shares(runs["unequal"]).T, strict=True):
+        yield f"site with {size:,} samples, % of the pool", estimate(shares, ".1f")
+    if by_cluster := runs.get("unequal, pay by cluster"):
+        yield "largest site under pay by cluster size, %", estimate(_shares(by_cluster, "pay")[:, LAST], ".1f")
     valued = [name for name in runs if SCENARIOS[name].pay == "shapley"]
-    for name in valued:
-        honest = both("unequal" if SCENARIOS[name].sizes == UNEQUAL else "equal")
-        if SCENARIOS[name].is_dishonest:
-            yield f"{name}: over the honest share", _estimate(*both(name) / honest)
-        if SCENARIOS[name].shuffled or not SCENARIOS[name].scale:
-            yield f"{name}: % of the pool", _estimate(*both(name), digits=1)
-        if SCENARIOS[name].data < 1:
-            yield f"{name}: share with all data over this", _estimate(*honest / both(name))
-    errors = [[100 * misdirected(run["value"], run["exact"]) for run in runs[name]] for name in valued]
-    yield "% of the pool misplaced: unequal", _estimate(errors[0])
-    yield "% of the pool misplaced: worst scenario", _estimate(max(errors, key=mean))
-    now, before = (
-        [
-            one <= 0
-            for name in valued
-            for run in runs[name]
-            for one in run[key][: LAST + 1 - SCENARIOS[name].is_dishonest]
-        ]
-        for key in ("value", "value_before")
-    )
-    yield "honest sites without contribution", f"{sum(now)} of {len(now)} ({sum(before)})"
-    if runs["unequal"][0]["lost_to_labels"]:
-        lost = [run["lost_to_labels"][LAST] for run in runs["unequal"]]
-        yield "rounds that the large site lost to the label check, by seed", " ".join(map(str, lost))
+    errors = {name: [100 * misdirected(run["value"], run["exact"]) for run in runs[name]] for name in valued}
+    yield "misplaced, % of the pool", estimate(errors["unequal"], ".1f")
+    yield "misplaced in the worst scenario, %", estimate(max(errors.values(), key=mean), ".1f")
+    honest = [
+        one for name in valued for run in runs[name] for one in run["value"][: LAST + 1 - SCENARIOS[name].is_dishonest]
+    ]
+    yield "honest sites without a contribution", f"{sum(one <= 0 for one in honest)} of {len(honest)}"
 
 
-def _estimate(found: Sequence[float], before: Sequence[float] = (), digits: int = 2) -> str:
-    error = f" ± {np.std(found, ddof=1) / len(found) ** 0.5:.{digits}f}" if len(found) > 1 else ""
-    return f"{np.mean(found):.{digits}f}{error}" + (f" ({np.mean(before):.{digits}f})" if len(before) else "")
+def cheat_cells(runs: dict[str, list[Row]]) -> Iterator[tuple[str, str]]:
+    """The last site's share of the pool, as a multiple of its share when it is honest and uses all of its data."""
+    for name, own in runs.items():
+        if SCENARIOS[name].is_dishonest or SCENARIOS[name].data < 1:
+            honest = runs["unequal" if SCENARIOS[name].sizes == UNEQUAL else "equal"]
+            yield name, estimate(_shares(own)[:, LAST] / _shares(honest)[:, LAST], ".2f")
 
 
 def spread(found: Sequence[float], pattern: str = "{:.1f}") -> str:
@@ -512,11 +497,11 @@ PARTS: dict[str, Callable[..., list[Row]]] = {"values": values, "cost": cost, "c
 def main() -> None:
     """Measure, and print tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; all by default")
+    parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; by default all but sizes")
     parser.add_argument("--seeds", type=int, default=3, help="tasks that are learned for each row (default: 3)")
     parser.add_argument("--json", type=Path, help="also write the rows there")
     parser.add_argument("--data", type=Path, help="sizes: measure the missing runs on this folder's datasets")
-    parser.add_argument("--runs", type=Path, default=RUNS, help="sizes: the file of runs (default: the stored one)")
+    parser.add_argument("--runs", type=Path, help="sizes: the CSV file of the runs")
     parser.add_argument(
         "--edition",
         type=int,
@@ -529,13 +514,15 @@ def main() -> None:
         parser.error(f"there is no part {', '.join(sorted(unknown))}: use {', '.join(PARTS)}")
     if options.seeds < 1:
         parser.error(f"--seeds {options.seeds}: at least one task has to be learned")
+    if ("sizes" in options.parts) != bool(options.runs) or (options.data and not options.runs):
+        parser.error("sizes needs --runs FILE, and only sizes takes --runs and --data")
     if options.data:
         add_missing_runs(options.runs, options.data, options.seeds)
-    elif not options.runs.exists():
+    elif options.runs and not options.runs.exists():
         parser.error(f"{options.runs} does not exist: give --data to measure its runs")
     arguments = {"values": [options.edition], "cheats": [options.edition], "cost": [], "sizes": [options.runs]}
     measured = {}
-    for part in options.parts or PARTS:
+    for part in options.parts or ("values", "cost", "cheats"):
         measured[part] = rows = PARTS[part](options.seeds, *arguments[part])
         table = Table(*rows[0], title=(PARTS[part].__doc__ or "").splitlines()[0])
         for row in rows:

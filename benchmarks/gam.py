@@ -20,7 +20,6 @@ Parts:
 The tables in FOLDER/gam only confirm: choose no constant by their scores.
 """
 
-import os
 import platform
 from collections import deque
 from collections.abc import Iterator, Sequence
@@ -34,7 +33,8 @@ import pandas as pd
 from scipy.special import softmax
 
 from benchmarks import tabular_network, trial_cost
-from benchmarks.result_tables import TABLES
+from benchmarks.result_tables import case_title, estimate, median_range
+from benchmarks.result_tables import table as markdown
 from benchmarks.scorecard import nodes, references, scores, serving
 from benchmarks.scorecard.__main__ import current_commit, use_one_thread
 from benchmarks.scorecard.cases import (
@@ -91,9 +91,6 @@ PARTS = {
 MODELS, DELTA, NOISE_DRAWS, SCALE = ("linear", GAM), 1e-5, 8, 10
 DIED_IN_HOSPITAL = 11
 """The code in the diabetes table's column `discharge_disposition_id`."""
-
-MIN_GAP, MIN_EVENTS = 2.0, 500
-"""A smaller gap makes the ratio of gaps unstable, and with fewer events noise dominates the mean risk."""
 
 RUN = ["part", "case", "split"]
 COLUMNS = [*RUN, "model", "points", "served", "events", "rate", "risk", "cpu_s", "memory_mib", "commit"]
@@ -301,86 +298,71 @@ def by_model(rows: pd.DataFrame, parts: Sequence[str], column: str) -> pd.DataFr
     return rows[rows["part"].isin(parts)].pivot_table(column, ["case", "split"], "model", sort=False)
 
 
-def paired(differences: pd.Series) -> str:
-    """The mean and its standard error over the splits, after averaging over the cases."""
-    means = differences.groupby("split").mean()
-    return f"{means.mean():+.1f} ± {means.sem():.1f}"
+def title(name: str) -> str:
+    return case_title(name, is_tuned=name not in CONFIRMATION)
 
 
-def listed(values: pd.Series, digits: int = 2) -> str:
-    return ", ".join(f"{value:.{digits}f}" for value in values)
+def large_table(rows: pd.DataFrame) -> str:
+    lines = []
+    for name, points in by_model(rows, ("large", "ebm"), "points").groupby("case", sort=False):
+        means = points.mean()
+        means["pooled"] = means.filter(like="pooled").max()
+        shown = ("-" if np.isnan(one) else f"{one:.1f}" for one in means.reindex(["linear", "DP-EBM", GAM, "pooled"]))
+        gains = points.reindex(columns=MODELS).diff(axis=1)[GAM].dropna()
+        lines.append([title(name), *shown, estimate(gains) if len(gains) else "-"])
+    return markdown(["case", "linear", "DP-EBM", "`gam`", "pooled, no noise", "`gam` - linear"], lines)
 
 
-def markdown(table: pd.DataFrame) -> str:
-    lines = [[table.index.name, *table.columns], ["---"] * (1 + len(table.columns))]
-    lines += [[f"{one:.1f}" if isinstance(one, float) else str(one) for one in row] for row in table.itertuples()]
-    return "\n".join(f"| {' | '.join(line)} |".replace(" nan ", " ") for line in lines)
-
-
-def large_summary(rows: pd.DataFrame) -> Iterator[str]:
-    points = by_model(rows, ("large", "ebm"), "points")
-    means = points.groupby("case", sort=False).mean()
-    means["pooled"] = means.filter(like="pooled").max(axis=1)
-    gaps = means[list(MODELS)].rsub(means["pooled"], axis=0)
-    ratios = (gaps[GAM] / gaps["linear"])[gaps["linear"] >= MIN_GAP]
-    means["gam minus linear"] = (points[GAM] - points["linear"]).groupby("case").apply(paired)
-    means["ratio of gaps"] = ratios.map("{:.2f}".format)
-    yield markdown(means.filter(["linear", "DP-EBM", GAM, "pooled", "gam minus linear", "ratio of gaps"])) + "\n"
-    yield f"Where the linear model trails pooled training by {MIN_GAP:g} points or more, the median ratio of the two"
-    yield f"models' gaps is {ratios.median():.2f}."
-
-
-def small_summary(rows: pd.DataFrame) -> Iterator[str]:
-    table = {}
-    for kind, column in (("global", "points"), ("served", "served")):
+def small_table(rows: pd.DataFrame) -> str:
+    """In the last row, each split is first averaged over the cases."""
+    lines: dict[str, list[str]] = {}
+    for column in ("points", "served"):
         points = by_model(rows, ("small",), column)
-        gains = points[GAM] - points["linear"]
-        for name in MODELS:
-            table[f"{kind} {name}"] = {**points[name].groupby("case", sort=False).mean(), "mean": points[name].mean()}
-        table[f"{kind} difference"] = {**gains.groupby("case").apply(paired), "mean": paired(gains)}
-    yield markdown(pd.DataFrame(table).rename_axis("case"))
+        parts = {title(name): own for name, own in points.groupby("case", sort=False)}
+        for name, own in (parts | {"mean": points.groupby("split").mean()}).items():
+            lines.setdefault(name, [name]).extend([f"{own['linear'].mean():.1f}", estimate(own[GAM] - own["linear"])])
+    titles = ["case", "global model: linear", "`gam` - linear", "served model: linear", "`gam` - linear"]
+    return markdown(titles, list(lines.values()))
 
 
-def risk_summary(rows: pd.DataFrame) -> Iterator[str]:
-    rows = rows[rows["part"].isin(("large", "risk"))].assign(ratio=rows["risk"] / rows["rate"]).dropna(subset="risk")
-    table = rows.groupby("case", sort=False).agg(events=("events", "mean"), rate=("rate", "mean"))
-    for name in MODELS:
-        ratios = rows[rows["model"] == name].groupby("case")["ratio"]
-        table[name] = ratios.apply(listed)
-    yield "The mean predicted risk, divided by the true rate (in %), in each split:\n"
-    yield markdown(table.astype({"events": int}))
+def risk_table(rows: pd.DataFrame) -> str:
+    """The mean predicted risk over the true rate, as a range over the splits."""
+    lines = []
+    for name, own in rows[rows["part"].isin(("large", "risk"))].dropna(subset="risk").groupby("case", sort=False):
+        ratios = [(own["risk"] / own["rate"])[own["model"] == model] for model in MODELS]
+        facts = [title(name), f"{own['events'].mean():,.0f}", f"{own['rate'].mean():.1f}"]
+        lines.append([*facts, *(f"{one.min():.2f} to {one.max():.2f}" for one in ratios)])
+    return markdown(["case", "events in training", "true rate, %", "risk ratio: linear", "risk ratio: `gam`"], lines)
 
 
-def nodes_summary(rows: pd.DataFrame) -> Iterator[str]:
-    trials = rows.dropna(subset="cpu_s")
-    names = trials["model"].where(trials["part"] == "nodes", f"{GAM}, {SCALE} times the rows").rename("trial")
-    costs = trials.groupby(names, sort=False)[["cpu_s", "memory_mib"]].agg(listed, digits=0)
-    yield markdown(costs.set_axis(["CPU seconds of each run", "peak MiB of each run"], axis=1)) + "\n"
+def trial_table(rows: pd.DataFrame) -> str:
+    lines = []
+    for (part, model), own in rows.dropna(subset="cpu_s").groupby(["part", "model"], sort=False):
+        size = sum(ADULT["adult"].sizes) * (SCALE if part == "scale" else 1)
+        costs = median_range(own["cpu_s"], ".0f"), median_range(own["memory_mib"] / 1024, ".1f")
+        lines.append([f"`{model}`", f"{size:,}", str(len(own)), *costs])
+    return markdown(["model", "rows", "runs", "CPU, s", "peak memory, GiB"], lines)
+
+
+def agreement_table(rows: pd.DataFrame) -> str:
     points = rows[rows["part"] == "nodes"].groupby("model")["points"]
-    real, simulated = points.get_group(GAM), points.get_group("one process")
-    by_split = simulated.groupby(rows["split"])
-    yield f"Real nodes reach an AUC of {listed(real)}. On the same splits, one process reaches"
-    yield f"{listed(by_split.mean())}, with a standard deviation of {by_split.std().mean():.2f} between runs."
+    lines = [
+        [where, str(points.count()[model]), median_range(points.get_group(model), ".2f")]
+        for model, where in {GAM: "on real nodes", "one process": "in one process"}.items()
+    ]
+    return markdown(["`gam` on `adult`", "runs", "AUC: median (range)"], lines)
 
 
 def summary(rows: pd.DataFrame) -> str:
-    splits = ", ".join(map(str, sorted(set(rows["split"]))))
-    lines = [
-        "# The additive model `gam`\n",
-        "`python -m benchmarks.gam FOLDER` wrote this page; its `--help` has the method. Splits and noise have",
-        f"the seeds {splits}, and ± is the standard error over them. The machine has {os.cpu_count()} cores:",
-        f"{processor()}.",
-    ]
-    sections = {
-        "large": ("Tables of at least 5,000 rows", large_summary),
-        "small": ("Small tables", small_summary),
-        "risk": ("Calibration", risk_summary),
-        "nodes": ("Trials of 30,000 rows on five nodes", nodes_summary),
-    }
-    for part, (title, section) in sections.items():
-        if (rows["part"] == part).any():
-            lines += [f"\n## {title}\n", *section(rows)]
-    return "\n".join(lines) + "\n"
+    sections = (
+        ("Tables of at least 5,000 rows", {"large", "ebm"}, large_table),
+        ("Small tables", {"small"}, small_table),
+        ("Calibration", {"large", "risk"}, risk_table),
+        ("Trials on five nodes", {"nodes", "scale"}, trial_table),
+        ("Real nodes and one process", {"nodes"}, agreement_table),
+    )
+    found = [f"## {heading}\n\n{section(rows)}" for heading, parts, section in sections if parts & set(rows["part"])]
+    return "\n\n".join([*found, "± is the standard error over splits. A dagger marks a table that served for tuning."])
 
 
 def processor() -> str:
@@ -408,8 +390,7 @@ def processor() -> str:
 @click.option(
     "--output",
     type=click.Path(dir_okay=False, path_type=Path),
-    default=TABLES / "gam.csv",
-    help="CSV file for the runs; the summary goes beside it. Default: benchmarks/stored/gam.csv.",
+    help="CSV file for the runs. Default: FOLDER/gam-runs.csv.",
 )
 def main(
     folder: Path,
@@ -418,8 +399,9 @@ def main(
     names: tuple[str, ...],
     seeds: tuple[int, ...],
     linear_program: Path | None,
-    output: Path,
+    output: Path | None,
 ) -> None:
+    output = output or folder / "gam-runs.csv"
     if output.suffix != ".csv":
         raise click.UsageError(f"--output is {output}: give a name that ends in .csv")
     stored, commit = set(read_rows(output)[RUN].itertuples(index=False, name=None)), current_commit()
@@ -439,8 +421,7 @@ def main(
             found = pd.DataFrame(measure(run, folder, Path(scratch), linear_program))
         store(output, pd.concat([read_rows(output), found.assign(**dict(zip(RUN, run, strict=True)), commit=commit)]))
     if output.exists():
-        output.with_suffix(".md").write_text(text := summary(read_rows(output)), encoding="utf-8")
-        click.echo(text, nl=False)
+        click.echo(summary(read_rows(output)))
 
 
 if __name__ == "__main__":

@@ -350,7 +350,7 @@ def _right_by_row(ratios: NDArray[np.float64], is_member: NDArray[np.bool_]) -> 
     help="Also write each split's results to this JSON file.",
 )
 def main(data: Path, *, repetitions: int, attacks: int, edition: int, private_only: bool, output: Path | None) -> None:
-    """Print the table of stored/summaries/membership-inference.csv."""
+    """Print each model's accuracy, and the attack's success rate at each hospital."""
     hospitals, started = read_hospitals(data), process_time()
     splits = [[split(own, np.random.default_rng(seed)) for own in hospitals] for seed in range(repetitions)]
     sizes = [len(shard.train) for shard in splits[0]]

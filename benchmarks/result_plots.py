@@ -1,7 +1,7 @@
-"""The plots of docs/results.md."""
+"""The plots of docs/internals/papers.md."""
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from statistics import fmean
 from typing import Any
@@ -18,20 +18,19 @@ from .result_tables import (
     read_runs,
 )
 
+pyplot.switch_backend("Agg")
+
 WANG_PANELS = {"wang-figure-2-resnet": "ResNet-18, CIFAR-10", "wang-figure-2-cnn": "small CNN, Fashion-MNIST"}
 WANG_METHODS = {"fedavg": "federated", "centralised": "centralised"}
 
 
 def draw_all(folder: Path) -> None:
     """Draw each plot beside the tables of its experiments, if the folder has them."""
-    pyplot.switch_backend("Agg")
     stored = {path.stem for path in folder.glob("*.csv")}
-    if "bfln-paper" in stored:
-        draw_beside_paper(folder / "bfln-full-data.png")
     if "bfln-figure-2" in stored:
-        draw_rewards(folder / "bfln-figure-2.png", "bfln-figure-2")
+        draw_rewards(folder / "bfln-figure-2.png", "bfln-figure-2", folder)
     if names := [name for name in WANG_PANELS if name in stored]:
-        draw_losses(folder / "wang-figure-2.png", names)
+        draw_losses(folder / "wang-figure-2.png", dict.fromkeys(names, folder))
 
 
 def draw_beside_paper(path: Path) -> None:
@@ -62,11 +61,11 @@ def draw_beside_paper(path: Path) -> None:
     save(figure, path)
 
 
-def draw_losses(path: Path, names: Sequence[str]) -> None:
-    """Wang et al.'s figure 2: the mean loss over seeds by round, with one panel per experiment."""
-    figure, panels = pyplot.subplots(1, len(names), figsize=(6 * len(names), 4), squeeze=False)
-    for name, axes in zip(names, panels[0], strict=True):
-        for (method, _), seeds in read_runs(name, path.parent).items():
+def draw_losses(path: Path, folders: Mapping[str, Path]) -> None:
+    """Wang et al.'s figure 2: the mean loss over seeds by round, with one panel for each experiment's folder."""
+    figure, panels = pyplot.subplots(1, len(folders), figsize=(6 * len(folders), 4), squeeze=False)
+    for name, axes in zip(folders, panels[0], strict=True):
+        for (method, _), seeds in read_runs(name, folders[name]).items():
             rounds = [int(row["round"]) for row in next(iter(seeds.values()))]
             means = [fmean(float(rows[place]["loss"]) for rows in seeds.values()) for place in range(len(rounds))]
             axes.plot(rounds, means, marker=".", label=WANG_METHODS[method])
@@ -76,9 +75,9 @@ def draw_losses(path: Path, names: Sequence[str]) -> None:
     save(figure, path)
 
 
-def draw_rewards(path: Path, name: str) -> None:
+def draw_rewards(path: Path, name: str, folder: Path) -> None:
     """BFLN's figure 2: rewards over rounds, and the sum of the sizes of a client's clusters; one row per method."""
-    payouts = read_payouts(name, path.parent)
+    payouts = read_payouts(name, folder)
     figure, panels = pyplot.subplots(
         len(payouts), 2, figsize=(12, 4 * len(payouts)), squeeze=False, layout="constrained"
     )

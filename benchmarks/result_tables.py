@@ -1,9 +1,6 @@
 """Read the stored results of experiments, and format them as Markdown tables.
 
-A table in the manual stands between `<!-- KIND ARGUMENTS -->` and `<!-- end -->`:
-
-    rivals PART...   the default, its best rival and training alone, in parts of `benchmarks.baselines`
-    paper            the last stored round of each run of `FULL_DATA`, beside BFLN's table 2
+A table in the manual stands between `<!-- NAME ARGUMENTS -->` and `<!-- end -->`; `evidence_pages` has the names.
 """
 
 import csv
@@ -13,13 +10,16 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from math import sqrt
 from pathlib import Path
-from statistics import correlation, fmean, stdev
+from statistics import correlation, fmean, median, stdev
 
 from sklearn.metrics import adjusted_rand_score
 
 TABLES = Path(__file__).resolve().parent / "stored"
 
-BLOCK = re.compile(r"(<!-- (rivals|paper) ?([^\n]*) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
+EVIDENCE = TABLES / "evidence"
+"""The results of the finished steps of `benchmarks.evidence`."""
+
+BLOCK = re.compile(r"(<!-- (?!end )([a-z-]+) ?([^\n]*) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
 
 COMPARISONS: Mapping[str, Sequence[str]] = {
     "fashion-0.001": (
@@ -37,8 +37,6 @@ COMPARISONS: Mapping[str, Sequence[str]] = {
         "label-skew-cifar10-others",
         "label-skew-cifar10-others-seeds",
     ),
-    "uniform": ("default-uniform", "uniform-test", "uniform-test-rate-10"),
-    "parts": ("ablation",),
 }
 """Experiments whose methods belong together. The first method is the one that the others are compared with."""
 
@@ -85,11 +83,17 @@ Runs = Mapping[tuple[str, float], Mapping[int, Sequence[Mapping[str, str]]]]
 """Rows by round, of each seed, of each method and alpha."""
 
 
+def folder_of(experiment: str) -> Path:
+    """The folder with an experiment's stored tables."""
+    folder = EVIDENCE / "papers" / experiment / "stored"
+    return folder if folder.exists() else TABLES
+
+
 def read_runs(name: str, folder: Path | None = None) -> Runs:
     """The runs of a comparison, or of one experiment, in order of appearance."""
     runs: dict[tuple[str, float], dict[int, list[Mapping[str, str]]]] = defaultdict(lambda: defaultdict(list))
     for experiment in COMPARISONS.get(name, (name,)):
-        with ((folder or TABLES) / f"{experiment}.csv").open(newline="", encoding="utf-8") as file:
+        with ((folder or folder_of(experiment)) / f"{experiment}.csv").open(newline="", encoding="utf-8") as file:
             for row in csv.DictReader(file):
                 runs[row["method"], float(row["alpha"])][int(row["seed"])].append(row)
     return runs
@@ -188,18 +192,18 @@ def losses(*names: str) -> str:
     return table(("loss", *(f"round {number}" for number in shown), "largest rise"), rows)
 
 
-def rewards(name: str) -> str:
+def rewards(name: str, folder: Path | None = None) -> str:
     """Each method's total rewards per client, and their correlation with the client's summed cluster sizes."""
     rows = []
-    for method, clients in read_payouts(name).items():
+    for method, clients in read_payouts(name, folder or folder_of(name)).items():
         nets = [sum(net for net, _ in rounds) / TOKEN for rounds in clients.values()]
         sizes = [float(sum(size for _, size in rounds)) for rounds in clients.values()]
         figures = (min(nets), fmean(nets), max(nets), stdev(nets), correlation(nets, sizes))
         rows.append((method, *(f"{figure:.2f}" for figure in figures)))
-    return table(("method", "least", "mean", "most", "standard deviation", "correlation with sizes"), rows)
+    return table(("tokens per site", "least", "mean", "most", "standard deviation", "correlation with sizes"), rows)
 
 
-def read_payouts(name: str, folder: Path = TABLES) -> Mapping[str, Mapping[int, Sequence[tuple[int, int]]]]:
+def read_payouts(name: str, folder: Path) -> Mapping[str, Mapping[int, Sequence[tuple[int, int]]]]:
     """Net micro-tokens and cluster size in each round, by method and client."""
     found: dict[str, dict[int, list[tuple[int, int]]]] = defaultdict(lambda: defaultdict(list))
     with (folder / f"{name}-payouts.csv").open(newline="", encoding="utf-8") as file:
@@ -318,12 +322,30 @@ def baseline_rates(*parts: str, folder: Path = TABLES) -> str:
     return table(("learning rate", *BASELINE_COLUMNS.values()), rows)
 
 
-KINDS: Mapping[str, Callable[..., str]] = {"rivals": rivals, "paper": beside_paper}
+def written(page: str, content: Callable[..., str | None]) -> str:
+    """The page with each block's `content(NAME, *ARGUMENTS)`. A block stays as it is if that is None."""
+
+    def block(found: re.Match[str]) -> str:
+        text = content(found[2], *found[3].split())
+        return found[0] if text is None else f"{found[1]}\n{text}\n\n{found[5]}"
+
+    return BLOCK.sub(block, page)
 
 
-def written(page: str) -> str:
-    """The page with all of its tables made anew."""
-    return BLOCK.sub(lambda found: f"{found[1]}\n{KINDS[found[2]](*found[3].split())}\n\n{found[5]}", page)
+def estimate(values: Collection[float], shape: str = "+z.1f") -> str:
+    """The mean and its standard error."""
+    error = f" ± {stdev(values) / sqrt(len(values)):{shape.lstrip('+z')}}" if len(values) > 1 else ""
+    return f"{fmean(values):{shape}}{error}"
+
+
+def median_range(values: Collection[float], shape: str) -> str:
+    middle, least, most = (f"{measure(values):{shape}}" for measure in (median, min, max))
+    return middle if least == most else f"{middle} ({least}\N{EN DASH}{most})"
+
+
+def case_title(name: str, *, is_tuned: bool) -> str:
+    """A dagger marks a case that was used to choose defaults."""
+    return f"`{name}`" + " †" * is_tuned
 
 
 def spread(values: Collection[float], shape: str = ".3f") -> str:

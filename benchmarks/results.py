@@ -1,12 +1,12 @@
-"""The tables and plots of docs/results.md, from the committed tables of experiments in benchmarks/stored.
+"""Run the experiments of docs/internals/papers.md, and print their stored tables.
 
     python benchmarks/results.py run OUTPUT NAME... --cifar10 FOLDER   run or resume experiments
     python benchmarks/results.py show NAME...                          print stored runs, also as differences
     python benchmarks/results.py baselines                             print every method of `benchmarks.baselines`
-    python benchmarks/results.py write                                 write the page's tables and plots again
 
-`run` takes the names of files in examples/experiments/results, and writes their tables and plots to OUTPUT/stored. To
-publish them, copy them to benchmarks/stored, and run `write`. Plots average all seeds of each method.
+`run` takes the names of files in examples/experiments/results, and writes their tables and plots to OUTPUT/stored.
+Plots average all seeds of each method. `benchmarks.evidence` runs the small experiments. To publish a `full-*` one,
+copy its tables to benchmarks/stored, and run `python -m benchmarks.evidence_pages`.
 
 FOLDER has CIFAR-10 (Krizhevsky 2009), with one folder per class in `train/` and `test/`; README.md lists the sources.
 The files' `path` says whether the stored run used the lossless or the JPEG copy. The tables' seconds are wall-clock
@@ -35,24 +35,23 @@ from benchmarks.bfln_table import EXAMPLES, INTERRUPTED, show_progress
 from benchmarks.result_plots import draw_all
 from benchmarks.result_tables import (
     COMPARISONS,
+    EVIDENCE,
     FULL_DATA,
     METRICS,
     TABLES,
     accuracies,
     baselines,
     differences,
+    folder_of,
     groups,
     losses,
     rewards,
-    written,
 )
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.home import HomeError
 from bflnode.node.experiments.file import ExperimentError, parse_experiment
 from bflnode.node.experiments.run import Workers, run_experiment
 from bflnode.node.experiments.store import ExperimentFolder, make_folder
-
-PAGES = [Path(__file__).parent.parent / "docs" / name for name in ("results.md", "internals/papers.md")]
 
 EXPERIMENTS = EXAMPLES / "results"
 
@@ -125,20 +124,13 @@ def collect_clusters(clients: Path, target: Path) -> None:
         lines.writerows((*key, " ".join(clusters)) for key, clusters in found.items())
 
 
-def write() -> None:
-    """Make the pages' tables and plots anew."""
-    for page in PAGES:
-        page.write_text(written(page.read_text(encoding="utf-8")), encoding="utf-8")
-    draw_all(TABLES)
-
-
 def show(names: Sequence[str]) -> None:
     """Print every method of some comparisons, with what it lost and paid, and how well clusters are the true groups."""
     for metric in METRICS:
         print(accuracies(metric, *names), differences(metric, *names), sep="\n\n", end="\n\n")
     print(losses(*names), end="\n\n")
     for experiment in (experiment for name in names for experiment in COMPARISONS.get(name, (name,))):
-        if (TABLES / f"{experiment}-payouts.csv").exists():
+        if (folder_of(experiment) / f"{experiment}-payouts.csv").exists():
             print(f"Tokens earned in {experiment}:", rewards(experiment), sep="\n\n", end="\n\n")
         if (TABLES / f"{experiment}-clusters.csv").exists():
             print(f"Clusters of {experiment}, adjusted Rand index:", groups(experiment), sep="\n\n", end="\n\n")
@@ -148,7 +140,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     """Run a command."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     commands = parser.add_subparsers(dest="command", required=True)
-    known = {*COMPARISONS, *(path.stem for path in TABLES.glob("*.json"))}
+    known = {*COMPARISONS, *(path.stem for path in (*TABLES.glob("*.json"), *EVIDENCE.glob("papers/*")))}
     commands.add_parser("show").add_argument(
         "names", nargs="+", choices=sorted(known), metavar="NAME", help=f"an experiment, or {', '.join(COMPARISONS)}"
     )
@@ -159,16 +151,13 @@ def main(arguments: Sequence[str] | None = None) -> None:
     running.add_argument("--cifar10", type=Path, metavar="FOLDER", help="the images of CIFAR-10")
     running.add_argument("--cifar100", type=Path, metavar="FOLDER", help="the images of CIFAR-100")
     commands.add_parser("baselines")
-    commands.add_parser("write")
     options = parser.parse_args(arguments)
     if options.command == "show":
         show(options.names)
     elif options.command == "run":
         run(options.output, options.names, {"cifar10": options.cifar10, "cifar100": options.cifar100})
-    elif options.command == "baselines":
-        print(baselines(*sorted(path.stem.removeprefix("baselines-") for path in TABLES.glob("baselines-*.csv"))))
     else:
-        write()
+        print(baselines(*sorted(path.stem.removeprefix("baselines-") for path in TABLES.glob("baselines-*.csv"))))
 
 
 if __name__ == "__main__":

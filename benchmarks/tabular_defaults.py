@@ -2,7 +2,7 @@
 
     OMP_NUM_THREADS=1 python -m benchmarks.tabular_defaults FOLDER
 
-`tabular_data` lists the files in FOLDER, and stored/summaries has the results. All tables take about 30 CPU minutes;
+`tabular_data` lists the files in FOLDER, and docs/results.md has the results. All tables take about 30 CPU minutes;
 `--table` selects some. The benchmark runs the node's drafting, encoding, accounting, noise, solver and fine-tuning in
 one process. The privacy budget includes the published count. Shared noise tolerates one colluder, and needs three
 sites.
@@ -19,14 +19,13 @@ The defaults were chosen on synthetic tables, and on splits of the `TUNED` table
     risk ratio    the global model's mean risk of the rarest class, or mean value, over the observed one
     loss ratio    the global model's log loss, or squared error, over a constant predictor's
 
-The last lines time one site's sums. Recorded for rows as privacy units: 50 MB besides the data; for persons, 61 MB and
-5.8 to 7.6 CPU seconds (three runs, two AMD EPYC cores at a load of 10, numpy 2.4, scikit-learn 1.9).
+The last lines time one site's sums.
 """
 
 import json
 import tracemalloc
 import warnings
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from time import process_time
 
@@ -46,9 +45,6 @@ from bflnode.fl.sums.scoring import evaluate_linear, linear_outputs
 from bflnode.fl.tables.schemas.columns import NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensors
-
-MIN_GLOBAL_AUC = {"adult": 0.90, "diabetes-130": 0.60, "lending-club": 0.70}
-MIN_GAIN = {("stroke-hospitals", "local"): 0.02, ("stroke-hospitals", "shared"): 0.03}
 
 COLUMNS = ("alone", "global", "fine-tuned", "gain", "risk ratio", "loss ratio")
 
@@ -126,17 +122,6 @@ def measure(
     return rows
 
 
-def missed_targets(table: str, noise: str, means: Mapping[str, float]) -> Iterator[str]:
-    for column, is_met in (
-        ("global", means["global"] >= MIN_GLOBAL_AUC.get(table, -np.inf)),
-        ("gain", means["gain"] >= MIN_GAIN.get((table, noise), -0.01)),
-        ("risk ratio", abs(means["risk ratio"] - 1) <= 0.2),
-        ("loss ratio", means["loss ratio"] < 1),
-    ):
-        if not is_met:
-            yield column
-
-
 def speed(rows: int = 1_000_000, columns: int = 100) -> Iterator[str]:
     """CPU time and peak memory of one site's vector."""
     generator = np.random.default_rng(0)
@@ -176,8 +161,8 @@ def speed(rows: int = 1_000_000, columns: int = 100) -> Iterator[str]:
 def main(
     folder: Path, *, tables: Sequence[str], noises: Sequence[Noise], splits: int, rounds: int, output: Path | None
 ) -> None:
-    """Print means and standard deviations over splits, and the targets that a mean misses."""
-    click.echo(f"| table (sites, rows, inputs) | noise | {' | '.join(COLUMNS)} | missed |\n{'|---' * 9}|")
+    """Print means and standard deviations over splits."""
+    click.echo(f"| table (sites, rows, inputs) | noise | {' | '.join(COLUMNS)} |\n{'|---' * 8}|")
     runs = []
     for table in tables or (*TUNED, *UNTUNED):
         if not any(folder.glob(SOURCES[table].files)):
@@ -195,8 +180,7 @@ def main(
         title = f"{table} ({', '.join(map(str, sizes.values()))})"
         for noise, means, spreads in zip(possible, found.mean(axis=0), found.std(axis=0, ddof=1), strict=True):
             cells = [f"{mean:.3f} ± {spread:.3f}" for mean, spread in zip(means, spreads, strict=True)]
-            missed = ", ".join(missed_targets(table, noise, dict(zip(COLUMNS, means, strict=True))))
-            click.echo(f"| {' | '.join([title, noise, *cells, missed])} |")
+            click.echo(f"| {' | '.join([title, noise, *cells])} |")
     if output:
         output.write_text(json.dumps(runs, indent=1))
     click.echo("\n".join(["", *(() if tables else speed()), f"{process_time():.0f} CPU s in all"]))

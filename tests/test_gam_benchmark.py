@@ -30,7 +30,8 @@ def test_a_run_is_stored_summarised_and_not_repeated(tmp_path: Path) -> None:
     assert rows.loc["linear", "points"] < 70 < 90 < rows.loc["gam", "points"]
     assert rows.loc["gam", "risk"] == pytest.approx(rows.loc["gam", "rate"], rel=0.1)
     assert (first.stderr, second.stderr) == ("Run 1 of 1: part large, churn, split 0\n", "")
-    assert first.stdout == second.stdout == output.with_suffix(".md").read_text()
+    assert first.stdout == second.stdout
+    assert f"| `churn` | {rows.loc['linear', 'points']:.1f} | - | {rows.loc['gam', 'points']:.1f} |" in first.stdout
 
 
 def test_a_missing_table_is_named_before_any_run(tmp_path: Path) -> None:

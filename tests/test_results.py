@@ -1,4 +1,4 @@
-"""docs/results.md is what its committed tables say."""
+"""The stored experiments, and the tables that are made of them."""
 
 import re
 import tomllib
@@ -19,14 +19,6 @@ TABLES = ROOT / "benchmarks" / "stored"
 EXPERIMENTS = ROOT / "examples" / "experiments" / "results"
 
 HEADER = "method,alpha,seed,round,received,post,global,loss\n"
-
-
-@pytest.mark.parametrize("path", results.PAGES, ids=lambda path: path.name)
-def test_the_page_is_what_its_tables_say(path: Path) -> None:
-    page = path.read_text(encoding="utf-8")
-
-    assert result_tables.BLOCK.search(page)
-    assert result_tables.written(page) == page
 
 
 def test_published_experiments_are_there_to_run_again() -> None:

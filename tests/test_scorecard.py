@@ -24,7 +24,7 @@ def invoke(folder, *words):
 
 def invented_run(case, split=0, variant="default", **given):
     """The rows of two sites, whose scores lie one point on either side of the given ones."""
-    given = dict.fromkeys(report.SHOWN, 50.0) | given
+    given = dict.fromkeys(["served", "alone", "pooled", "result", "result_pooled_rates", "fedavg"], 50.0) | given
     rows = [{"site": f"site{shift}", **{key: one + shift for key, one in given.items()}} for shift in (-1, 1)]
     facts = {"metric": "accuracy", "architecture": "cnn/1x8x8/2", "missed_updates": 0, "cpu_s": 60, "commit": "abc"}
     return pd.DataFrame(rows).assign(case=case, variant=variant, split=split, **facts).reindex(columns=report.COLUMNS)
@@ -49,7 +49,7 @@ def test_small_image_case_is_scored_on_real_nodes(tmp_path, monkeypatch):
     assert sites[["partner_recall", "partner_recall_global", "partner_cost"]].notna().all(axis=None)
     assert (union["rounds"], union["training_samples"]) == (10, sites["training_samples"].sum())
     assert 225 <= union["training_samples"] <= 255, "the nodes hold out a fifth"
-    assert result.stdout == (tmp_path / "scores.md").read_text()
+    assert f"| `signs` † | accuracy | {sites['alone'].mean():.1f} |" in result.stdout
 
 
 @pytest.mark.slow
@@ -136,39 +136,21 @@ def test_reference_is_trained_again_only_for_other_arguments(tmp_path):
     assert (found, calls) == ([[2, 4], [2, 4], [2, 6], [3, 6]], [2, 2, 3])
 
 
-def test_every_target_is_computed_from_means_over_sites_and_splits():
-    runs = []
-    for split, shift in enumerate((-1, 0, 1)):
-        partners = {"partner_recall": 20, "partner_recall_global": 50 + 2 * shift, "partner_cost": 0.25}
-        runs += [
-            invented_run("signs", split, served=59 + shift, pooled=60, fedavg=52, **partners),
-            invented_run("banking77", split, served=48, pooled=60, result=55),
-            invented_run("chile", split, served=53, alone_boosting=52 + 3 * shift, result=60),
-            invented_run("chile", split, "0", served=50, alone_boosting=40, result=59),
-            invented_run("ames", split, served=47, alone_boosting=40),
-        ]
-    found = [one.text() for one in report.targets(report.run_means(pd.concat(runs)))]
-    assert found == [
-        "+35.0 ± 5.0: **missed**",
-        "-2.0 ± 0.0 (banking77): **missed**",
-        "-2.0 ± 0.0 (signs): **missed**",
-        "-3.0 ± 0.0 (ames): **missed**",
-        "-1.0 ± 1.5: **missed**",
-        "+0.0 ± 0.0 (chile): met",
-        "+0.0 ± 0.0: **missed**",
-        "-1.0 ± 0.0 (chile): met",
-        "-5.0 ± 1.0 (signs): **missed**",
-        "-0.2 ± 0.0 (signs): met",
+def test_gains_are_over_the_baseline_that_is_better_in_the_mean_and_count_losing_sites():
+    runs = [
+        invented_run("chile", split, served=53, alone_boosting=52 + 3 * shift) for split, shift in enumerate((-1, 0, 1))
+    ]
+    assert report.served_table(pd.concat(runs)).splitlines()[2:] == [
+        "| `chile` † | accuracy | 52.0 | 53.0 | 50.0 | +1.0 ± 1.7 | 2 of 6 | -2.0 |"
     ]
 
 
-def test_summary_separates_confirmation_cases_and_says_what_is_missing():
+def test_summary_marks_the_cases_for_tuning_and_says_what_is_missing():
     runs = [invented_run("signs", served=55), invented_run("solar", served=45).assign(missed_updates=1)]
     lines = report.summary(pd.concat(runs)).splitlines()
     assert set(lines) > {
-        "| solar (confirmation) | cnn | accuracy | 1 | 45.0 | 50.0 | 50.0 | 50.0 | 50.0 | 50.0 |",
-        "| images and text: served - alone, worst case | ≥ -1 | +5.0 (signs): met | -5.0 (solar): **missed** "
-        "| -5.0 (solar): **missed** |",
+        "| `signs` † | accuracy | 50.0 | 55.0 | 50.0 | +5.0 | 0 of 2 | +5.0 |",
+        "| `solar` | accuracy | 50.0 | 45.0 | 50.0 | -5.0 | 2 of 2 | -5.0 |",
         "Incomplete: these are 2 of 54 runs.",
         "Some sites' updates were not aggregated in: solar.",
         "Measured at commit abc, in 2 CPU minutes.",
@@ -192,7 +174,6 @@ def test_command_resumes_after_an_interrupt_or_a_failure_and_repeats_other_commi
         return invoke(tmp_path, "--case", "chile", *words).exit_code, list(measured)
 
     monkeypatch.setattr(command, "measure", measure)
-    monkeypatch.setattr(picture, "draw", lambda *_: None)
     assert run("01") == (130, [("default", 0), ("0", 0)])
     assert run("01") == (1, [("default", 1), ("default", 2), ("0", 2)])
     assert run("02") == (0, [("0", 1)])
@@ -216,7 +197,7 @@ def test_picture_shows_the_default_runs_with_losses_ties_and_confirmation_cases(
     for run in (*runs, invented_run("chile", variant="0", served=99)):
         report.store_run(tmp_path / "scores.csv", run.assign(commit="abc"))
 
-    assert CliRunner().invoke(report.main, [str(tmp_path / "scores.csv")]).exit_code == 0
+    report.draw(tmp_path / "scores.png", report.read_rows(tmp_path / "scores.csv"))
 
     numbers, bars = figures[0].axes
     served = [(text.get_text(), text.get_color()) for text in numbers.texts if text.get_weight() == "bold"]
@@ -257,27 +238,18 @@ def test_large_table_gets_the_model_that_auto_chooses(tmp_path, monkeypatch):
     assert largest.loc[["default", "0"], ["result", "alone"]].max(axis=None) < 60, "no linear model learns XOR"
 
 
-def test_large_targets_compare_with_the_largest_site_and_allow_for_the_standard_error():
+def test_large_cases_compare_with_the_largest_site_and_the_better_baseline():
     runs = []
     for split, shift in enumerate((-1, 0, 1)):
         unequal = invented_run("diamonds", split, "auto").assign(site=["site0", "site1"], alone=[52, 20])
         runs += [
-            unequal.assign(served=52, served_kind=["local-only", None]),
+            unequal.assign(served=52),
             invented_run("bikes", split, "auto", result=49 + shift, pooled=52),
             invented_run("covertype", split, "auto", result=62, alone_boosting=55, pooled=63),
         ]
-    rows = [line.strip("| ").split(" | ") for line in report.summary(pd.concat(runs)).splitlines()]
-    assert [row[-1] for row in rows if "equal sites:" in row[0]] == [
-        "-1.0 ± 0.6 (bikes): below, within the error",
-        "+60.0 ± 5.8: met",
-        "-3.0 ± 0.0 (diamonds): **missed**",
-    ]
-    assert ["diamonds", "-3.0 ± 0.0", "+0.0 ± 0.0", "local-only, local-only, local-only", "+31.0 ± 0.0"] in rows
-
-
-def test_stored_summary_is_that_of_the_complete_stored_runs():
-    stored = command.TABLES / "scorecard.csv"
-    text = report.summary(report.read_rows(stored))
-
-    assert stored.with_suffix(".md").read_text(encoding="utf-8") == text
-    assert "Incomplete" not in text
+    assert set(report.summary(pd.concat(runs)).splitlines()) > {
+        "| `covertype` † | 2,400 | accuracy | 55.0 | 62.0 | 63.0 | +7.0 ± 0.0 | -1.0 ± 0.0 |",
+        "| `bikes` † | 2,750 | accuracy | 50.0 | 49.0 | 52.0 | -1.0 ± 0.6 | -3.0 ± 0.6 |",
+        "| `diamonds` † | 24,000 to 1,200 | accuracy | 52.0 | 49.0 | 49.0 | -3.0 ± 0.0 | +0.0 ± 0.0 |",
+        "| `diamonds` † | +0.0 ± 0.0 | +31.0 ± 0.0 |",
+    }

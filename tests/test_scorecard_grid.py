@@ -1,4 +1,4 @@
-"""The grid of the rules for clusters: its data, events, targets and command, on scikit-learn's digits."""
+"""The grid of the rules for clusters: its data, events, report and command, on scikit-learn's digits."""
 
 from dataclasses import replace
 from itertools import islice
@@ -13,10 +13,11 @@ from benchmarks.scorecard.grid import __main__ as command
 from benchmarks.scorecard.grid import measure, report, sites
 from benchmarks.scorecard.grid.cells import CELLS, Cell, Drawn, Event
 from benchmarks.scorecard.grid.ledger import CellRun
-from benchmarks.scorecard.grid.measure import CURRENT, ONE_CLUSTER, RELEASED, RULES
+from benchmarks.scorecard.grid.measure import CURRENT, ONE_CLUSTER, RULES
 from bflnode.consensus.store.tables import PARTICIPANTS
 
 CENTRE = "fashion-3-2-centre/none"
+EDITION_9 = {"edition": 9, "task": {}}
 
 
 @pytest.fixture
@@ -37,7 +38,7 @@ def test_sites_share_no_sample_even_if_a_class_runs_out(folder):
     assert np.bincount(drawn.outside.labels, drawn.group_weights[0]) == pytest.approx([1, 1])
 
 
-def test_targets_count_only_runs_that_have_their_reference():
+def test_failures_count_only_runs_that_have_their_reference():
     results = {(1, CURRENT): 52, (1, ONE_CLUSTER): 80, (2, CURRENT): 78, (2, ONE_CLUSTER): 80, (3, CURRENT): 60}
     runs = {
         (CENTRE, seed, rules): {
@@ -51,16 +52,33 @@ def test_targets_count_only_runs_that_have_their_reference():
         for (seed, rules), result in results.items()
     }
 
-    found = list(report.targets(command.frame(runs), CURRENT).values())
+    assert report.failure_table(command.frame(runs)).splitlines()[2:] == [
+        "| no groups | the global model is over 3 points behind `clusters = 1` | 1 of 2 | 0 of 0 | 28.0 points |",
+        "| no groups | the global model is no better than guessing | 1 of 3 | 0 of 0 |  |",
+        "| no groups, `clusters = 1` | the global model is no better than guessing | 0 of 2 | 0 of 0 |  |",
+        "| no groups | an honest site earns under 0.8 of the best pay | 0 of 3 | 0 of 0 | 0.80 |",
+    ]
 
-    assert found == ["1 of 2, worst 28.0: **missed**", "1 of 3: **missed**", "0 of 3: met", *["-"] * 5]
+
+def test_a_fault_is_compared_with_the_same_layout_without_it():
+    results = {"two-classes-8/none": 90, "two-classes-10/sign": 60, "cifar-4-2-rates/late": 70}
+    results |= {"cifar-4-2-rates/sign": 72, "fashion-5-4-pairs/sign": 10}
+    runs = pd.DataFrame({"cell": results.keys(), "result": results.values(), "chance": [50, 50, 50, 50, 25]})
+
+    found = report.fault_table(runs.assign(seed=1, rules=CURRENT, faulty_pay=[0, 0.2, 0, 0.4, 1]))
+
+    assert found.splitlines()[2:] == [
+        "| sign flip | 2 | 2 | 0.30 | 0.40 | -14.0 ± 16.0 | -30.0 |",
+        "| sign flip | more | 1 | 1.00 | 1.00 | - | - |",
+    ]
 
 
 @pytest.mark.slow
-def test_an_outage_of_the_majority_changes_only_the_old_result_with_or_without_cached_training(folder):
+def test_an_outage_of_the_majority_changes_only_the_old_result_with_or_without_cached_training(folder, monkeypatch):
+    monkeypatch.setitem(RULES, "old", EDITION_9)
     cell = Cell(Drawn("fashion", "00011", 10, "equal", "labels"), Event(absent=(0, 1, 2), missed=4, rounds=11))
 
-    old, new = (measure.measure(cell, rules, 0, folder) for rules in (RELEASED, CURRENT))
+    old, new = (measure.measure(cell, rules, 0, folder) for rules in ("old", CURRENT))
 
     assert old["result_fall"] > 50 > 5 > new["result_fall"]
     assert new["clusters"].split()[5:] == ["00011", *["...00"] * 4, "00011"]
@@ -89,20 +107,19 @@ def test_the_command_resumes_reuses_references_and_lists_a_worse_cell(folder, mo
 
     assert "no cell matches" in invoke("--label", "new", "--cell", "centre").stderr
     assert "benchmarks.prepare_data" in invoke("--label", "new").stderr
-    assert invoke("--label", "new", "--cell", CENTRE, "--store").stderr.count("Run ") == 3
+    assert invoke("--label", "new", "--cell", CENTRE, "--store").stderr.count("Run ") == 2
     again = invoke("--label", "new", "--cell", CENTRE)
     assert (again.exit_code, again.stderr) == (0, "")
 
-    monkeypatch.setitem(RULES, CURRENT, RULES[RELEASED])
+    monkeypatch.setitem(RULES, CURRENT, EDITION_9)
     worse = invoke("--label", "old", "--cell", CENTRE)
 
     assert (worse.exit_code, worse.stderr.count("Run ")) == (1, 1)
     assert f"{CENTRE}, seed 21: pay 0.60, stored 1.00" in worse.stdout
 
 
-def test_the_stored_runs_have_the_present_cells_and_their_summary():
+def test_the_stored_runs_have_the_present_cells():
     stored = command.read(command.STORED)
 
     assert len(stored) == len(pd.read_csv(command.STORED))
     assert {name for name, _, _ in stored} == set(CELLS)
-    assert report.summary(command.frame(stored)) in command.STORED.with_suffix(".md").read_text()

@@ -72,21 +72,20 @@ def test_groups_are_found_from_the_round_after_which_the_clusters_equal_them(clu
     assert group_scores.found_round(rounds, (0, 0, 1, 1)) == found
 
 
-def test_targets_take_the_better_reference_by_its_mean_and_count_losses_without_a_gap():
+def test_tables_take_the_better_reference_by_its_mean_and_count_splits_and_false_alarms():
     runs = [
         invented_run("scripts", 0, served=58, fedavg_groups=64, fedavg_groups_tuned=59, found_round=5, left_out=9),
         invented_run("scripts", 1, served=60, fedavg_groups=54, fedavg_groups_tuned=61, found_round=6),
         *(invented_run("pacs-pairs", seed, served=48, fedavg_all=40, fedavg_groups=45) for seed in (0, 1)),
         invented_run("skew-four", has_lasting_split=True, label_warnings=1),
     ]
-    assert list(group_report.targets(pd.DataFrame(runs)).values()) == [
-        "70.0 ± 10.0: **missed**",
-        "-2.0 ± 0.0 (pacs-pairs): **missed**",
-        "1 of 4: **missed**",
-        "1 of 1: **missed**",
-        "1.80: **missed**",
-        "0.20",
-    ]
+    assert set(group_report.summary(pd.DataFrame(runs).assign(commit="abc")).splitlines()) > {
+        "| `scripts` † | 50.0 | 50.0 | 60.0 | 59.0 | +9.0 ± 1.0 | -1.0 ± 0.0 | 50.0 | 5, 6 |",
+        "| `pacs-pairs` † | 50.0 | 40.0 | 45.0 | 48.0 | -2.0 ± 0.0 | +3.0 ± 0.0 | 50.0 | never, never |",
+        "| `skew-four` † | 50.0 | 50.0 | 1 of 1 |",
+        "| `scripts` † | 200 | 4.5 | 0.0 |",
+        "| all 3 cases | 500 | 1.8 | 0.2 |",
+    }
 
 
 def test_command_resumes_each_label_and_compares_two_in_pairs(tmp_path, monkeypatch):
@@ -109,7 +108,7 @@ def test_command_resumes_each_label_and_compares_two_in_pairs(tmp_path, monkeypa
     assert "the label abc has runs on experiments" in run("--nodes").stderr
     assert "the label old has none of these runs" in run("--against", "old").stderr
     compared = run("--nodes", "--label", "real", "--against", "abc").stdout
-    assert "| scripts | 3 | 60.0 | +2.0 ± 0.0 | 50.0 | +0.0 ± 0.0 |" in compared
+    assert "| `scripts` † | 3 | 60.0 | +2.0 ± 0.0 | 50.0 | +0.0 ± 0.0 |" in compared
     monkeypatch.setattr(groups, "current_commit", lambda: "abc+")
     assert "uncommitted changes" in run().stderr
 

@@ -22,12 +22,12 @@ On the union of these distributions:
 
 The references train on exactly the nodes' training samples, so without the fifth that each node holds out. For tables
 and text, nodes choose that fifth and their noise by secret keys, so repeated runs differ. Scores are accuracy, or for
-tables with two classes AUC and with a numeric target R², times 100. The spread is the standard deviation over splits.
+tables with two classes AUC and with a numeric target R², times 100.
 
 Large cases run in one process with the model that `--architecture auto` chooses, and tables also with the default and
 with `--epsilon 0`. The result is scored on each site's distribution, and the served model at the largest site. The
 references are the better of scikit-learn's linear model and boosting, on the rows or the same embeddings, and for texts
-also TF-IDF. They train on all of a site's samples. The spread is the standard error of paired differences.
+also TF-IDF. They train on all of a site's samples.
 """
 
 import logging
@@ -42,7 +42,6 @@ import pandas as pd
 import torch
 from threadpoolctl import threadpool_limits
 
-from benchmarks.result_tables import TABLES
 from bflnode.studies import StudyError
 
 from . import large, nodes, report, scores
@@ -127,8 +126,7 @@ def stored_runs(output: Path) -> dict[tuple[str, str, int], str]:
 @click.option(
     "--output",
     type=click.Path(dir_okay=False, path_type=Path),
-    default=TABLES / "scorecard.csv",
-    help="CSV file for the scores; summary and picture go beside it. Default: benchmarks/stored/scorecard.csv.",
+    help="CSV file for the scores. Default: FOLDER/scorecard-runs.csv.",
 )
 @click.option("--keep", type=click.Path(file_okay=False, path_type=Path), help="Folder in which to keep the homes.")
 def main(
@@ -140,9 +138,10 @@ def main(
     on_nodes: bool,
     confirm: bool,
     repeat: bool,
-    output: Path,
+    output: Path | None,
     keep: Path | None,
 ) -> None:
+    output = output or folder / "scorecard-runs.csv"
     if output.suffix != ".csv":
         raise click.UsageError(f"--output is {output}: give a name that ends in .csv")
     chosen, stored, commit = selected_cases(names, size, confirm, folder), stored_runs(output), current_commit()
@@ -173,7 +172,7 @@ def main(
         else:
             report.store_run(output, rows.assign(commit=commit))
     if output.exists():
-        click.echo(report.publish(output), nl=False)
+        click.echo(report.summary(report.read_rows(output)), nl=False)
     if failed:
         raise click.ClickException(f"these runs failed, and the same command tries them again: {'; '.join(failed)}")
 

@@ -1,20 +1,15 @@
-"""Stores the scorecard's rows, and summarises them by case and by target.
+"""Stores the scorecard's rows, and summarises them by case. Differences are paired by split."""
 
-`python -m benchmarks.scorecard.report [CSV]` writes the summary and the picture again, without running anything.
-"""
-
-from dataclasses import dataclass
+from collections.abc import Iterator
 from pathlib import Path
 
-import click
-import numpy as np
 import pandas as pd
 
-from benchmarks.result_tables import TABLES, table
+from benchmarks.result_tables import case_title, estimate, table
 from bflnode.storage.durable import atomic_file
 
 from . import large_report, picture
-from .cases import CASES, DEFAULT, LARGE_CASES, NO_NOISE, ON_NODES, SPLITS, Case
+from .cases import CASES, LARGE_CASES, NO_NOISE, ON_NODES, SPLITS, Case
 
 RUN = ["case", "variant", "split"]
 """The columns that identify a run."""
@@ -28,21 +23,7 @@ COLUMNS = [
     "served_kind", "architecture", "rounds", "missed_updates", "cpu_s", "commit",
 ]  # fmt: skip
 
-SHOWN = {
-    "served": "served",
-    "alone": "alone",
-    "pooled": "pooled",
-    "result": "result",
-    "result_pooled_rates": "with pooled rates",
-    "fedavg": "FedAvg",
-}
-
-LEGEND = """\
-*Served*, *alone* and *pooled* are means over the sites, each scored on its own distribution. The last three columns
-score one global model on the union of these distributions, so **compare only within each group**. Values are times
-100, with the standard deviation over splits. In the CSV file, `partner_recall` is the served model's recall of classes
-that only partners have, and `partner_recall_global` that of the global model with the site's class rates.
-A case in which pooling loses to training alone inflates the share of the gap that is closed."""
+LEGEND = "Scores are times 100, and ± is the standard error over splits. A dagger marks a case that served for tuning."
 
 
 def read_rows(path: Path) -> pd.DataFrame:
@@ -75,142 +56,75 @@ def run_means(rows: pd.DataFrame) -> pd.DataFrame:
     return means.reset_index()
 
 
-@dataclass(frozen=True, slots=True)
-class Figure:
-    """A mean over splits, the standard deviation between them (NaN for one split), and the case that it belongs to."""
-
-    mean: float
-    deviation: float
-    case: str = ""
-
-    def text(self, sign: str = "") -> str:
-        deviation = "" if np.isnan(self.deviation) else f" ± {self.deviation:.1f}"
-        return f"{self.mean:{sign}.1f}{deviation}" + (f" ({self.case})" if self.case else "")
+def large_means(rows: pd.DataFrame) -> pd.DataFrame:
+    return run_means(large_report.compared_rows(rows))
 
 
-@dataclass(frozen=True, slots=True)
-class Target:
-    """A lower bound, and the measured figure; None if no run bears on it."""
-
-    title: str
-    minimum: float
-    figure: Figure | None
-    is_strict: bool = False
-
-    @property
-    def is_met(self) -> bool:
-        return self.figure.mean > self.minimum if self.is_strict else self.figure.mean >= self.minimum
-
-    def text(self) -> str:
-        return "-" if self.figure is None else f"{self.figure.text('+')}: {'met' if self.is_met else '**missed**'}"
+def _small_runs(rows: pd.DataFrame) -> Iterator[tuple[str, pd.DataFrame, pd.DataFrame]]:
+    """The title, the rows and the `run_means` of each small case and variant."""
+    for name, case in CASES.items():
+        for variant in case.variants:
+            if len(own := rows[(rows["case"] == name) & (rows["variant"] == variant)]):
+                title = case_title(name, is_tuned=not case.only_confirms) + ", no noise" * (variant == NO_NOISE)
+                yield title, own, run_means(own)
 
 
-def _figure(values: pd.Series, case: str = "") -> Figure | None:
-    return Figure(values.mean(), values.std(), case) if values.count() else None
+def served_table(rows: pd.DataFrame) -> str:
+    """A single site is compared with the baseline that is better in the case's mean."""
+    lines = []
+    for title, own, means in _small_runs(rows):
+        rival = "alone_boosting" if own["alone_boosting"].mean() > own["alone"].mean() else "alone"
+        leads = (own["served"] - own[rival]).dropna()
+        scores = (f"{means[column].mean():.1f}" for column in ("alone", "served", "pooled"))
+        sites = f"{(leads < 0).sum()} of {len(leads)}", f"{leads.min():+z.1f}"
+        lines.append([title, own["metric"].iloc[0], *scores, estimate(means["served"] - means["alone"]), *sites])
+    return table(["case", "metric", "alone", "served", "pooled", "gain", "sites that lose", "worst site"], lines)
 
 
-def _worst(means: pd.DataFrame, values: pd.Series) -> Figure | None:
-    """The lowest case's figure, of values that have the index of `means`."""
-    figures = [_figure(own, case) for case, own in values.groupby(means["case"])]
-    return min(filter(None, figures), key=lambda figure: figure.mean, default=None)
-
-
-def _gap_closed(means: pd.DataFrame) -> Figure | None:
-    """The served models' summed gain over training alone, in percent of pooling's; None if pooling gains nothing."""
-    gains = means[["served", "pooled"]].sub(means["alone"], axis=0)
-    total, by_split = gains.groupby(means["case"]).mean().sum(), gains.groupby(means["split"]).sum()
-    if total["pooled"] <= 0:
-        return None
-    return Figure(100 * total["served"] / total["pooled"], (100 * by_split["served"] / by_split["pooled"]).std())
-
-
-def targets(means: pd.DataFrame) -> list[Target]:
-    is_table = means["case"].isin([name for name, case in CASES.items() if case.kind == "table"])
-    others, noisy, exact = (
-        means[~is_table],
-        *(means[is_table & (means["variant"] == one)] for one in (DEFAULT, NO_NOISE)),
-    )
-    lead = means["served"] - means["alone"]
-    found = [
-        Target("images and text: % of the gap from alone to pooled that served closes", 70, _gap_closed(others)),
-        Target("images and text: served - alone, worst case", -1, _worst(others, lead[others.index])),
-        Target(
-            "images and text: result - FedAvg, worst case", -1.5, _worst(others, others["result"] - others["fedavg"])
-        ),
+def global_table(rows: pd.DataFrame) -> str:
+    columns = {"result": "global model", "result_pooled_rates": "with the pooled class rates", "fedavg": "FedAvg"}
+    lines = [
+        [title, *(f"{means[column].mean():.1f}" for column in columns), estimate(means["result"] - means["fedavg"])]
+        for title, _, means in _small_runs(rows)
     ]
-    for title, tables in (("tables with noise", noisy), ("tables without noise", exact)):
-        average = _figure(lead[tables.index].groupby(tables["split"]).mean())
-        found.append(Target(f"{title}: served - alone, worst case", -2, _worst(tables, lead[tables.index])))
-        found.append(Target(f"{title}: served - alone, mean", 0, average, is_strict=True))
-    pairs = exact.merge(noisy, on=["case", "split"], suffixes=("", "_noisy"))
-    recall_margin = means["partner_recall"] - means["partner_recall_global"] / 2
-    variants = means.assign(case=means["case"] + np.where(means["variant"] == NO_NOISE, ", epsilon 0", ""))
-    return [
-        *found,
-        Target(
-            "tables: result without - with noise, worst case",
-            -1.5,
-            _worst(pairs, pairs["result"] - pairs["result_noisy"]),
-        ),
-        Target("partners' classes: recall - half the global model's, worst case", 0, _worst(variants, recall_margin)),
-        Target(
-            "partners' classes: change of own accuracy, worst case", -0.5, _worst(variants, 0 - means["partner_cost"])
-        ),
+    return table(["case", *columns.values(), "global model - FedAvg"], lines)
+
+
+def recall_table(rows: pd.DataFrame) -> str:
+    """The recall of the classes that only a site's partners have."""
+    lines = [
+        [title, *(f"{means[column].mean():.0f}" for column in ("partner_recall", "partner_recall_global"))]
+        for title, _, means in _small_runs(rows)
+        if means["partner_recall"].count()
     ]
+    return table(["recall, %", "served model", "global model with the site's class rates"], lines)
+
+
+def auto_table(rows: pd.DataFrame) -> str:
+    return large_report.auto_table(rows, large_means(rows))
+
+
+def unequal_table(rows: pd.DataFrame) -> str:
+    is_largest = rows["site"] == large_report.LARGEST
+    return large_report.unequal_table(run_means(rows[is_largest]), run_means(rows[~is_largest]))
 
 
 def summary(rows: pd.DataFrame) -> str:
-    """The scores by case, the targets, and any reason not to quote them, in Markdown."""
+    """The scores by case, and any reason not to quote them, in Markdown."""
     small, large = (rows[rows["case"].isin(list(cases))] for cases in (CASES, LARGE_CASES))
     parts = []
     if len(small):
-        means = run_means(small)
-        parts += ["## Small cases", _case_table(small, means), LEGEND, _target_table(means), *_cautions(small, CASES)]
+        parts += ["## Small cases", served_table(small), global_table(small), recall_table(small)]
+        parts += _cautions(small, CASES)
     if len(large):
-        is_largest = large["site"] == large_report.LARGEST
-        parts += large_report.summary(
-            large,
-            compared=run_means(large_report.compared_rows(large)),
-            largest=run_means(large[is_largest]),
-            others=run_means(large[~is_largest]),
-        )
-        parts += _cautions(large, LARGE_CASES)
-    return "\n\n".join(parts) + "\n"
+        means = large_means(large)
+        parts += ["## Large cases", auto_table(large), unequal_table(large), large_report.linear_table(means)]
+        parts += [large_report.tfidf_table(means), large_report.nodes_table(means), *_cautions(large, LARGE_CASES)]
+    return "\n\n".join([*parts, LEGEND]) + "\n"
 
 
-def publish(path: Path) -> str:
-    """Write the summary and the picture beside the stored rows, and return the summary."""
-    rows = read_rows(path)
-    text = summary(rows)
-    path.with_suffix(".md").write_text(text, encoding="utf-8")
-    means = run_means(large_report.compared_rows(rows))
-    picture.draw(path.with_suffix(".png"), means, rows.groupby("case")["metric"].first().to_dict())
-    return text
-
-
-def _case_table(rows: pd.DataFrame, means: pd.DataFrame) -> str:
-    lines = []
-    for name, case in CASES.items():
-        for variant in case.variants:
-            own, runs = (part[(part["case"] == name) & (part["variant"] == variant)] for part in (means, rows))
-            if len(own):
-                title = name + ", epsilon 0" * (variant == NO_NOISE) + " (confirmation)" * case.only_confirms
-                model = ", ".join(runs["architecture"].str.partition("/")[0].unique())
-                figures = [_figure(own[column]).text() for column in SHOWN]
-                lines.append([title, model, runs["metric"].iloc[0], str(len(own)), *figures])
-    return table(["case", "model", "metric", "splits", *SHOWN.values()], lines)
-
-
-def _target_table(means: pd.DataFrame) -> str:
-    confirms = means["case"].isin([name for name, case in CASES.items() if case.only_confirms])
-    groups = {"development cases": means[~confirms]}
-    if confirms.any():
-        groups |= {"confirmation cases": means[confirms], "all": means}
-    lines = [
-        [same[0].title, f"{'>' if same[0].is_strict else '≥'} {same[0].minimum:g}", *(one.text() for one in same)]
-        for same in zip(*map(targets, groups.values()), strict=True)
-    ]
-    return table(["target", "bound", *groups], lines)
+def draw(path: Path, rows: pd.DataFrame) -> None:
+    picture.draw(path, large_means(rows), rows.groupby("case")["metric"].first().to_dict())
 
 
 def _cautions(rows: pd.DataFrame, cases: dict[str, Case]) -> list[str]:
@@ -222,18 +136,3 @@ def _cautions(rows: pd.DataFrame, cases: dict[str, Case]) -> list[str]:
         cautions.append(f"Some sites' updates were not aggregated in: {', '.join(incomplete)}.")
     commits = ", ".join(sorted(set(runs["commit"])))
     return [*cautions, f"Measured at commit {commits}, in {runs['cpu_s'].sum() / 60:.0f} CPU minutes."]
-
-
-@click.command()
-@click.argument("path", type=click.Path(exists=True, dir_okay=False, path_type=Path), default=TABLES / "scorecard.csv")
-def main(path: Path) -> None:
-    """Write the summary (.md) and the picture (.png) beside PATH, by default benchmarks/stored/scorecard.csv."""
-    try:
-        read_rows(path)
-    except ValueError as error:
-        raise click.UsageError(f"{path} is not a scorecard ({error})") from error
-    click.echo(publish(path), nl=False)
-
-
-if __name__ == "__main__":
-    main()

@@ -4,9 +4,9 @@
     python -m benchmarks.scorecard.grid FOLDER
     python -m benchmarks.scorecard.grid FOLDER --label trial --seed 0 --cell 'fashion-*/late'
 
-It prints the targets, and exits with 1 if a cell is worse than its stored run. Finished runs are kept in
-FOLDER/groups/grid/LABEL.csv, so the same command resumes after Ctrl-C. The references, `clusters = 1` and the rules of
-0.8.0, run only if they are not stored. benchmarks/README.md describes the data, the cells and the figures.
+It prints the failures, and exits with 1 if a cell is worse than its stored run. Finished runs are kept in
+FOLDER/groups/grid/LABEL.csv, so the same command resumes after Ctrl-C. The reference, `clusters = 1`, runs only if it
+is not stored. benchmarks/README.md describes the data, the cells and the figures.
 """
 
 import gc
@@ -133,9 +133,7 @@ def run_all(pending: list[Key], folder: Path, path: Path, runs: Runs) -> list[st
     default=STORED,
     help="File of the runs to compare with. Default: benchmarks/stored/grid.csv.",
 )
-@click.option(
-    "--store", is_flag=True, help="Accept the runs, also worse ones: write them to that file, with a summary."
-)
+@click.option("--store", is_flag=True, help="Accept the runs, also worse ones: write them to that file.")
 def main(
     folder: Path,
     *,
@@ -165,7 +163,6 @@ def main(
         raise click.ClickException("\n".join([*errors, "The same command tries these runs again."]))
     if store:
         write(stored_path, stored | runs)
-        stored_path.with_suffix(".md").write_text(f"# The grid's stored runs\n\n{summary(frame(stored | runs))}\n")
     elif worse:
         raise SystemExit(1)
 

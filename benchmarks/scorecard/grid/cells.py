@@ -72,7 +72,7 @@ class Cell:
 
     @property
     def kind(self) -> str:
-        """Decides which targets apply. A control is as long as an outage, with nobody absent."""
+        """Decides which figures are reported. A control is as long as an outage, with nobody absent."""
         if self.event.missed:
             return "outage" if self.event.absent else "control"
         if self.event.fault:

@@ -14,13 +14,12 @@ from .cells import OUTAGE_ROUND, Cell, Layout
 from .ledger import CellRun, TrainingCache
 from .sites import Sites, draw
 
-CURRENT, ONE_CLUSTER, RELEASED = "current", "one-cluster", "0.8.0"
+CURRENT, ONE_CLUSTER = "current", "one-cluster"
 RULES = {
     CURRENT: {"edition": LATEST_EDITION, "task": {}},
     ONE_CLUSTER: {"edition": 9, "task": {"clusters": 1}},
-    RELEASED: {"edition": 9, "task": {}},
 }
-"""The two references have a frozen edition, so no change of the rules affects them."""
+"""The reference has a frozen edition, so no change of the rules affects it."""
 
 JOINT_ROUNDS = 3
 

@@ -1,11 +1,14 @@
-"""Compares the grid's runs with their targets, and with the stored runs."""
+"""Counts the failures in the grid's runs, and compares the runs with the stored ones."""
 
+from itertools import product
+
+import numpy as np
 import pandas as pd
 
-from benchmarks.result_tables import table
+from benchmarks.result_tables import estimate, table
 
 from .cells import CELLS
-from .measure import CURRENT, ONE_CLUSTER, RELEASED
+from .measure import CURRENT, JOINT_ROUNDS, ONE_CLUSTER
 
 KEY = ["cell", "seed", "rules"]
 
@@ -20,76 +23,100 @@ COLUMNS = [*KEY, *TOLERANCES, "chance", "cpu_s", "commit", "definition", "cluste
 CHANCE_MARGIN = 3
 """A result is at chance up to so many points above guessing."""
 
+HELD_OUT = "spoken"
+"""The data on which no rule was designed."""
+
+FAULTS = {
+    "wrong": "reversed labels",
+    "liar": "reversed labels, no label report",
+    "liar+new-data": "the same, and new data in every round",
+    "liar+one-class": "the same, and declares one class",
+    "noise": "random update",
+    "sign": "sign flip",
+    "sign+new-data": "sign flip, and new data in every round",
+    "sign+one-class": "sign flip, and declares one class",
+}
+
 
 def _under(runs: pd.DataFrame, rules: str, *kinds: str) -> pd.DataFrame:
     names = [name for name, cell in CELLS.items() if not kinds or cell.kind in kinds]
     return runs[(runs["rules"] == rules) & runs["cell"].isin(names)].set_index(["cell", "seed"])
 
 
-def _verdict(text: str, is_met: bool) -> str:
-    return f"{text}: {'met' if is_met else '**missed**'}"
-
-
-def _count(fails: pd.Series, allowed: float = 0, detail: str = "") -> str:
-    return _verdict(f"{fails.sum()} of {len(fails)}{detail}", fails.mean() <= allowed) if len(fails) else "-"
-
-
-def _losses(points: pd.Series, bound: float, allowed: float = 0) -> str:
-    """A run without its reference is not counted."""
-    return _count(points.dropna() > bound, allowed, f", worst {points.max():.1f}")
-
-
-def targets(runs: pd.DataFrame, rules: str) -> dict[tuple[str, str], str]:
-    """Each target's figure, by its title and bound."""
-    honest, outages = (_under(runs, rules, kind) for kind in ("ungrouped", "outage"))
-    one = _under(runs, ONE_CLUSTER)["result"]
-    joint = (one - _under(runs, rules)["joint"]).dropna()
-    joint_text = _verdict(f"{joint.mean():.1f} in {len(joint)} runs, worst {joint.max():.1f}", joint.mean() <= 1.5)
-
-    def behind_release(figure: str, kind: str) -> str:
-        losses = _under(runs, RELEASED)[figure] - _under(runs, rules, kind)[figure]
-        return "-" if rules == RELEASED else _losses(losses.groupby("cell").mean(), 1.5)
-
-    return {
-        ("no groups: result over 3 points behind `clusters = 1`", "3 % of runs"): _losses(
-            one - honest["result"], 3, 0.03
-        ),
-        ("no groups: result at chance", "no run"): _count(_is_at_chance(honest)),
-        ("no groups: an honest site below 0.8 of the best pay", "5 % of runs"): _count(honest["pay"] < 0.8, 0.05),
-        ("outage: a group's model falls by 5 points", "no run"): _losses(outages["group_fall"], 4.999),
-        ("outage: the result falls by 5 points", "no run"): _losses(outages["result_fall"], 4.999),
-        ("two equal groups after joint rounds: points behind `clusters = 1`", "mean 1.5"): joint_text
-        if len(joint)
-        else "-",
-        ("groups: served models over 1.5 points behind 0.8.0", "no cell"): behind_release("served", "grouped"),
-        ("faulty sites: result over 1.5 points behind 0.8.0", "no cell"): behind_release("result", "faulty"),
-    }
+def _count(fails: pd.Series) -> str:
+    return f"{fails.sum()} of {len(fails)}"
 
 
 def _is_at_chance(runs: pd.DataFrame) -> pd.Series:
     return runs["result"] <= runs["chance"] + CHANCE_MARGIN
 
 
-def _evasion_table(runs: pd.DataFrame) -> str:
-    """Each flipper beside its evading variants, on the same layouts."""
-    evading = set(_under(runs, CURRENT, "evasion").reset_index()["cell"])
-    own = runs[runs["cell"].isin(evading | {name.rpartition("+")[0] for name in evading})]
+def failure_table(runs: pd.DataFrame) -> str:
+    """A run without its reference is not counted."""
+    honest, outages, controls = (_under(runs, CURRENT, kind) for kind in ("ungrouped", "outage", "control"))
+    one = _under(runs, ONE_CLUSTER, "ungrouped")
+    behind = (one["result"] - honest["result"]).dropna()
+
+    def falls(own: pd.DataFrame, column: str) -> tuple[pd.Series, str]:
+        return own[column] >= 5, f"{own[column].max():.1f} points"
+
+    failures = {
+        ("no groups", "the global model is over 3 points behind `clusters = 1`"): (
+            behind > 3,
+            f"{behind.max():.1f} points",
+        ),
+        ("no groups", "the global model is no better than guessing"): (_is_at_chance(honest), ""),
+        ("no groups, `clusters = 1`", "the global model is no better than guessing"): (_is_at_chance(one), ""),
+        ("no groups", "an honest site earns under 0.8 of the best pay"): (
+            honest["pay"] < 0.8,
+            f"{honest['pay'].min():.2f}",
+        ),
+        ("outage", "a group's model falls by 5 points"): falls(outages, "group_fall"),
+        ("outage", "the global model falls by 5 points"): falls(outages, "result_fall"),
+        ("as long, without an outage", "the global model falls by 5 points"): falls(controls, "result_fall"),
+    }
     lines = [
-        [event, rules, str(len(part)), f"{part['faulty_pay'].mean():.2f}", f"{part['result'].mean():.1f}"]
-        for (event, rules), part in own.groupby([own["cell"].map(lambda name: name.partition("/")[2]), "rules"])
+        [*titles, _count(fails), _count(fails[[cell.startswith(HELD_OUT) for cell, _ in fails.index]]), worst]
+        for titles, (fails, worst) in failures.items()
+        if len(fails)
     ]
-    return table(["flipper", "rules", "runs", "its pay", "result"], lines) if lines else ""
+    return table(["situation", "failure", "runs that fail", "on spoken digits", "worst run"], lines)
+
+
+def joint_table(runs: pd.DataFrame) -> str:
+    """Two equal groups with different inputs: the global model's lead over that of `clusters = 1`."""
+    own, one = _under(runs, CURRENT).dropna(subset="joint"), _under(runs, ONE_CLUSTER)["result"]
+    titles = {"result": "after the task", "joint": f"after {JOINT_ROUNDS} more joint rounds"}
+    leads = {title: (own[column] - one).dropna() for column, title in titles.items()}
+    lines = [[title, str(len(one)), estimate(one), f"{one.min():+z.1f}"] for title, one in leads.items() if len(one)]
+    return table(["global model", "runs", "lead over `clusters = 1`", "worst run"], lines)
+
+
+def _honest_cell(name: str) -> str:
+    """The cell in which a fault's sites are missing, or else honest and late. Some layouts have neither."""
+    layout = name.partition("/")[0]
+    return "two-classes-8/none" if layout == "two-classes-10" else f"{layout}/late"
+
+
+def fault_table(runs: pd.DataFrame) -> str:
+    """The faulty sites' mean pay, and the global model's change against the `_honest_cell`."""
+    faulty, results = _under(runs, CURRENT, "faulty", "evasion"), _under(runs, CURRENT)["result"]
+    faulty = faulty.assign(
+        event=[cell.partition("/")[2] for cell, _ in faulty.index],
+        change=faulty["result"] - [results.get((_honest_cell(cell), seed), np.nan) for cell, seed in faulty.index],
+    )
+    lines = []
+    for (event, title), is_binary in product(FAULTS.items(), (True, False)):
+        if len(own := faulty[(faulty["event"] == event) & ((faulty["chance"] == 50) == is_binary)]):
+            pay, changes = own["faulty_pay"], own["change"].dropna()
+            costs = [estimate(changes), f"{changes.min():+z.1f}"] if len(changes) else ["-", "-"]
+            classes = "2" if is_binary else "more"
+            lines.append([title, classes, str(len(own)), f"{pay.mean():.2f}", f"{pay.max():.2f}", *costs])
+    return table(["fault", "classes", "runs", "mean pay", "highest pay", "global model's change", "worst run"], lines)
 
 
 def summary(runs: pd.DataFrame) -> str:
-    now, released = targets(runs, CURRENT), targets(runs, RELEASED)
-    parts = [table(["case", "at most", RELEASED, CURRENT], [[*key, released[key], now[key]] for key in now])]
-    if len(one := _under(runs, ONE_CLUSTER, "ungrouped")):
-        parts.append(f"With `clusters = 1`, {_is_at_chance(one).sum()} of {len(one)} results are at chance.")
-    if len(controls := _under(runs, CURRENT, "control")):
-        group, result = controls[["group_fall", "result_fall"]].max()
-        parts.append(f"With nobody absent, a group's model falls by up to {group:.1f}, and the result by {result:.1f}.")
-    return "\n\n".join(filter(None, [*parts, _evasion_table(runs)]))
+    return "\n\n".join([failure_table(runs), joint_table(runs), fault_table(runs)])
 
 
 def regressions(runs: pd.DataFrame, stored: pd.DataFrame) -> tuple[int, list[str]]:

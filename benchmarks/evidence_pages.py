@@ -1,0 +1,215 @@
+"""Store the finished steps of `benchmarks.evidence`, and write the manual's tables and pictures from them.
+
+\b
+    python -m benchmarks.evidence_pages OUTPUT
+    python -m benchmarks.evidence_pages
+
+OUTPUT's finished steps are added to benchmarks/stored/evidence. A copy of that folder is a valid OUTPUT, from which the
+measured commit resumes, also on another machine. A block of a page is written once all of its steps are stored; the
+command names the missing ones. Afterwards, check the prose around each changed table.
+"""
+
+import json
+import shutil
+import tomllib
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from textwrap import fill
+
+import click
+import pandas as pd
+
+from benchmarks import economy, evidence_tables, gam, result_plots
+from benchmarks.evidence import ROOT, STEPS, selected_steps
+from benchmarks.evidence_runner import DONE, RECORD, Record, Step, git, read_record, state
+from benchmarks.evidence_tables import Folders
+from benchmarks.result_tables import EVIDENCE, TABLES, beside_paper, rivals, written
+from benchmarks.scorecard import group_report, large_report, report
+from benchmarks.scorecard.cases import CASES, LARGE_CASES
+from benchmarks.scorecard.grid import report as grid
+
+PAGES = [ROOT / "docs" / name for name in ("results.md", "explanation/performance.md", "internals/papers.md")]
+PAGE_COLUMNS = 100
+
+RESULTS = {
+    "scorecard": "scorecard.csv",
+    "groups": "groups/runs/evidence/*.json",
+    "gam": "gam.csv",
+    "grid": "grid.csv",
+    "pay": "pay-by-size.csv",
+    "papers": "stored/*.csv",
+    "wide-area": "results.jsonl",
+}
+"""The result files of each group of steps that has no result.json."""
+
+LOCAL_KEYS = ("command", "pid")
+"""An attempt's facts that only hold on its machine. The measured commit has the command without its paths."""
+
+
+def result_files(folder: Path, step: str) -> list[Path]:
+    pattern = RESULTS.get(step.partition("/")[0], "result.json")
+    if not (files := sorted(folder.glob(pattern))):
+        raise click.ClickException(f"{step} is recorded as done, but {folder} has no {pattern}: restore the results")
+    return files
+
+
+def store(output: Path, target: Path) -> list[str]:
+    """Copy the results and attempts of the finished steps that the target lacks, and return their names."""
+    new, record = read_record(output), read_record(target)
+    if "code" not in new:
+        raise click.ClickException(f"{output} has no {RECORD}: give the OUTPUT of `python -m benchmarks.evidence`")
+    if "code" not in record:
+        version = tomllib.loads(git(ROOT, "show", f"{new['commit']}:pyproject.toml"))["project"]["version"]
+        record = {"version": version, **new, "steps": {}}
+    if record["code"] != new["code"]:
+        raise click.ClickException(
+            f"{output} measured commit {new['commit'][:8]}, and the stored evidence other code, of "
+            f"{record['commit'][:8]}: delete {target} to replace all of it"
+        )
+    names = [step.name for step in STEPS if state(new, step) == DONE and state(record, step) != DONE]
+    files = [path for name in names for path in result_files(output / name, name)]
+    for name in names:
+        record["steps"][name] = [
+            {key: value for key, value in attempt.items() if key not in LOCAL_KEYS} for attempt in new["steps"][name]
+        ]
+    for path in files:
+        (copy := target / path.relative_to(output)).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(path, copy)
+    target.mkdir(parents=True, exist_ok=True)
+    (target / RECORD).write_text(json.dumps(record, indent=1, sort_keys=True) + "\n")
+    return names
+
+
+def from_rows(group: str, text: Callable[[pd.DataFrame], str]) -> Callable[[Folders], str]:
+    return lambda folders: text(read_rows(group, folders))
+
+
+def read_rows(group: str, folders: Folders) -> pd.DataFrame:
+    files = [path for folder in folders for path in result_files(folder, group)]
+    if group == "groups":
+        return pd.DataFrame([json.loads(path.read_text()) for path in files])
+    return pd.concat([pd.read_csv(path, dtype={"variant": str}) for path in files], ignore_index=True)
+
+
+@dataclass(frozen=True, slots=True)
+class Block:
+    """A generated part of a page. `text` and `draw` get the folders of the steps, in the order of `patterns`."""
+
+    patterns: Sequence[str]
+    text: Callable[[Folders], str]
+    draw: Callable[[Folders], None] = lambda _: None
+
+    @property
+    def steps(self) -> list[Step]:
+        return [step for pattern in self.patterns for step in selected_steps([pattern])]
+
+
+SMALL, LARGE = ([f"scorecard/{name}" for name in cases] for cases in (CASES, LARGE_CASES))
+scorecard, of_gam, of_groups, of_grid = (partial(from_rows, group) for group in ("scorecard", "gam", "groups", "grid"))
+
+BLOCKS = {
+    "scorecard-picture": Block(
+        ["scorecard"],
+        lambda _: "![Each case's model, beside training alone and pooled.](../benchmarks/stored/scorecard.png)",
+        lambda folders: report.draw(TABLES / "scorecard.png", read_rows("scorecard", folders)),
+    ),
+    "small-served": Block(SMALL, scorecard(report.served_table)),
+    "small-global": Block(SMALL, scorecard(report.global_table)),
+    "small-recall": Block(SMALL, scorecard(report.recall_table)),
+    "large-auto": Block(LARGE, scorecard(report.auto_table)),
+    "large-unequal": Block(LARGE, scorecard(report.unequal_table)),
+    "large-linear": Block(LARGE, scorecard(lambda rows: large_report.linear_table(report.large_means(rows)))),
+    "large-tfidf": Block(LARGE, scorecard(lambda rows: large_report.tfidf_table(report.large_means(rows)))),
+    "tabular": Block(["tables"], evidence_tables.tabular),
+    "gam-large": Block(["gam/large", "gam/ebm"], of_gam(gam.large_table)),
+    "gam-small": Block(["gam/small"], of_gam(gam.small_table)),
+    "gam-risk": Block(["gam/large", "gam/risk"], of_gam(gam.risk_table)),
+    "gam-nodes": Block(["gam/nodes-*"], of_gam(gam.agreement_table)),
+    "trials": Block(["gam/nodes-*", "gam/scale-*"], of_gam(gam.trial_table)),
+    "groups": Block([f"groups/{name}" for name in group_report.GROUPED], of_groups(group_report.grouped_table)),
+    "false-splits": Block(["groups/skew-*"], of_groups(group_report.ungrouped_table)),
+    "false-alarms": Block(["groups"], of_groups(group_report.alarm_table)),
+    "grid-failures": Block(["grid"], of_grid(grid.failure_table)),
+    "grid-joint": Block(["grid"], of_grid(grid.joint_table)),
+    "grid-faults": Block(["grid"], of_grid(grid.fault_table)),
+    "pay-shares": Block(["pay"], partial(evidence_tables.pay, economy.share_cells, "measure")),
+    "pay-cheats": Block(["pay"], partial(evidence_tables.pay, economy.cheat_cells, "multiple of the honest share")),
+    "attack": Block(["privacy/attack"], evidence_tables.attack),
+    "audit": Block(["privacy/audit-*"], evidence_tables.audit),
+    "demo": Block(["demo"], evidence_tables.demo),
+    "label-skew": Block(["papers/label-skew"], evidence_tables.label_skew),
+    "rewards": Block(
+        ["papers/bfln-figure-2"],
+        evidence_tables.rewards,
+        lambda folders: result_plots.draw_rewards(TABLES / "bfln-figure-2.png", folders[0].name, folders[0] / "stored"),
+    ),
+    "losses": Block(
+        [f"papers/{name}" for name in result_plots.WANG_PANELS],
+        evidence_tables.losses,
+        lambda folders: result_plots.draw_losses(
+            TABLES / "wang-figure-2.png", {folder.name: folder / "stored" for folder in folders}
+        ),
+    ),
+    "wide-area": Block(["wide-area"], evidence_tables.wide_area),
+    "nvflare": Block(["nvflare"], evidence_tables.nvflare),
+    "network": Block(["network"], evidence_tables.network),
+    "footprint": Block(["network", "storage"], evidence_tables.footprint),
+}
+
+DATED = {"rivals": rivals, "paper": beside_paper}
+"""The tables of the dated studies, whose runs are directly in benchmarks/stored. The page gives their versions."""
+
+
+def missing_steps(record: Record, block: Block) -> list[str]:
+    return [step.name for step in block.steps if state(record, step) != DONE]
+
+
+def caption(record: Record, block: Block) -> str:
+    machines = (record["steps"][step.name][-1]["machine"] for step in block.steps)
+    names = dict.fromkeys(f"{one['cores']} cores of {one['processor']}".replace("(R)", "") for one in machines)
+    return fill(
+        f"*Version {record['version']}, commit {record['commit'][:8]}, on {' and '.join(names)}.*", PAGE_COLUMNS
+    )
+
+
+def content(stored: Path, name: str, *arguments: str) -> str | None:
+    """The text of a page's block, or None if a step of it is not stored."""
+    if name in DATED:
+        return DATED[name](*arguments)
+    if name not in BLOCKS or arguments:
+        raise click.ClickException(f"a page has the unknown block {name}: use {', '.join([*BLOCKS, *DATED])}")
+    record, block = read_record(stored), BLOCKS[name]
+    if missing_steps(record, block):
+        return None
+    return f"{block.text([stored / step.name for step in block.steps])}\n\n{caption(record, block)}"
+
+
+def write(stored: Path) -> None:
+    for page in PAGES:
+        before = page.read_text(encoding="utf-8")
+        if (after := written(before, partial(content, stored))) != before:
+            page.write_text(after, encoding="utf-8")
+            click.echo(f"Changed {page}: check its prose against the new tables")
+    result_plots.draw_beside_paper(TABLES / "bfln-full-data.png")
+    record, waiting = read_record(stored), {}
+    for name, block in BLOCKS.items():
+        if missing := missing_steps(record, block):
+            waiting.setdefault(", ".join(missing), []).append(name)
+        else:
+            block.draw([stored / step.name for step in block.steps])
+    for missing, names in waiting.items():
+        click.echo(f"Not written: {', '.join(names)}\n  missing steps: {missing}")
+
+
+@click.command(help=__doc__, context_settings={"max_content_width": 120})
+@click.argument("output", required=False, type=click.Path(exists=True, file_okay=False, path_type=Path))
+def main(output: Path | None) -> None:
+    if output:
+        click.echo(f"Newly stored steps: {', '.join(store(output, EVIDENCE)) or 'none'}")
+    write(EVIDENCE)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,176 @@
+"""Formats the results of the steps of `benchmarks.evidence` whose benchmarks have no report of their own.
+
+Each function takes the folders of its steps, and returns a Markdown table.
+"""
+
+import json
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from statistics import fmean, median
+from typing import Any
+
+import numpy as np
+import pandas as pd
+
+from benchmarks import economy, result_tables
+from benchmarks.result_plots import WANG_METHODS, WANG_PANELS
+from benchmarks.result_tables import case_title, estimate, median_range, read_runs, table
+from benchmarks.tabular_data import SOURCES, TUNED
+
+Folders = Sequence[Path]
+
+PAY_SEEDS, PAY_TUNED = 3, "fashion"
+FIRST_METHOD = "paa-5"
+WIDE_AREA = {
+    "small-loopback": ("MLP", "loopback"),
+    "small": ("MLP", "wide area"),
+    "resnet-loopback": ("ResNet-18", "loopback"),
+    "resnet": ("ResNet-18", "wide area"),
+}
+NVFLARE = {"cnn": "small CNN, loopback", "resnet": "ResNet-18, loopback", "resnet-wide-area": "ResNet-18, wide area"}
+AUDITS = {"audit-rows": "a row", "audit-persons": "a person with five rows"}
+
+
+def result(folder: Path) -> Any:
+    return json.loads((folder / "result.json").read_text())
+
+
+def tabular(folders: Folders) -> str:
+    lines = []
+    for folder in folders:
+        runs = pd.DataFrame(result(folder))
+        local, shared = (runs[runs["noise"] == noise] for noise in ("local", "shared"))
+        gains = local["global"] - local["alone"], local["gain"], shared["gain"]
+        lines.append([
+            case_title(folder.name, is_tuned=folder.name in TUNED),
+            *(f"{runs[name].iloc[0]:,}" for name in ("sites", "rows")),
+            f"{100 * local['alone'].mean():.1f}" + " (R²)" * SOURCES[folder.name].is_numeric,
+            *(estimate(100 * one) if len(one) else "-" for one in gains),
+            *(f"{local[name].mean():.2f}" for name in ("risk ratio", "loss ratio")),
+        ])  # fmt: skip
+    gains = ["gain: global", "gain: personalised", "the same with shared noise"]
+    return table(["task", "sites", "rows", "alone, AUC", *gains, "risk ratio", "loss ratio"], lines)
+
+
+def demo(folders: Folders) -> str:
+    runs = [run for folder in folders for run in result(folder)]
+    found = [one for run in runs for one in run["found"]]
+    line = [
+        str(len(runs)),
+        *(f"{fmean(run[name] for run in runs):.1f}" for name in ("alone", "together")),
+        estimate([run["together"] - run["alone"] for run in runs]),
+        f"{sum(found)} of {len(found)}",
+    ]
+    return table(["seeds", "alone", "federated", "gain", "rounds with the planted groups"], [line])
+
+
+def pay(cells: Callable[..., Iterator[tuple[str, str]]], corner: str, folders: Folders) -> str:
+    rows = economy.size_rows(folders[0] / "pay-by-size.csv", PAY_SEEDS, cells)
+    titles = [case_title(name, is_tuned=name == PAY_TUNED) for name in economy.DATASETS]
+    return table([corner, *titles], [list(row.values()) for row in rows])
+
+
+def attack(folders: Folders) -> str:
+    """The success rates are ranges over the hospitals."""
+    lines = []
+    for name, outcomes in result(folders[0]).items():
+        attacks = [one for outcome in outcomes for one in outcome["attacks"]]
+        rates = ([100 * one[key] for one in attacks] for key in ("right", "right_of_exposed"))
+        accuracy = estimate([100 * outcome["accuracy"] for outcome in outcomes], ".1f")
+        ranges = (" to ".join(dict.fromkeys([f"{min(one):.0f}", f"{max(one):.0f}"])) if one else "-" for one in rates)
+        lines.append([name.replace("ordinary", "no noise"), accuracy, *ranges])
+    return table(["model", "accuracy, %", "attack succeeds, %", "on the most exposed tenth, %"], lines)
+
+
+def audit(folders: Folders) -> str:
+    lines = []
+    for folder in folders:
+        found = result(folder)
+        bounds = found["promised_mu"], max(found["lower_bounds"].values())
+        lines.append([AUDITS[folder.name], *(f"{mu:.2f}" for mu in bounds)])
+    return table(["privacy unit", "guaranteed μ", "measured lower bound"], lines)
+
+
+def label_skew(folders: Folders) -> str:
+    """Each method's accuracies after the last round, and the lead of `FIRST_METHOD`, paired by seed."""
+    runs = {method: seeds for (method, _), seeds in read_runs(folders[0].name, folders[0] / "stored").items()}
+
+    def points(method: str, metric: str) -> np.ndarray:
+        return np.array([100 * float(runs[method][seed][-1][metric]) for seed in runs[FIRST_METHOD]])
+
+    def cells(method: str, metric: str) -> tuple[str, str]:
+        lead = "" if method == FIRST_METHOD else estimate(points(FIRST_METHOD, metric) - points(method, metric))
+        return f"{points(method, metric).mean():.1f}", lead
+
+    lines = [[f"`{method}`", *cells(method, "post"), *cells(method, "received")] for method in runs]
+    return table(["method", "POST, %", f"lead of `{FIRST_METHOD}`", "RECEIVED, %", f"lead of `{FIRST_METHOD}`"], lines)
+
+
+def rewards(folders: Folders) -> str:
+    return result_tables.rewards(folders[0].name, folders[0] / "stored")
+
+
+def losses(folders: Folders) -> str:
+    """The last training loss is a mean over the seeds, and the rise is the largest of any seed."""
+    lines = []
+    for folder in folders:
+        for (method, _), seeds in read_runs(folder.name, folder / "stored").items():
+            curves = np.array([[float(row["loss"]) for row in rows] for rows in seeds.values()])
+            rise = np.diff(curves).max()
+            accuracy = 100 * fmean(float(rows[-1]["global"]) for rows in seeds.values())
+            figures = f"{curves[:, -1].mean():.2f}", f"{rise:.3f}" if rise > 0 else "none", f"{accuracy:.1f}"
+            lines.append([WANG_PANELS[folder.name], WANG_METHODS[method], *figures])
+    return table(["model, data", "training", "last loss", "largest rise", "accuracy, %"], lines)
+
+
+def wide_area(folders: Folders) -> str:
+    lines = []
+    for folder in folders:
+        runs = [json.loads(line) for line in (folder / "results.jsonl").read_text().splitlines()]
+        rounds = median_range([median(run["round_s"][1:]) for run in runs], ".3g")
+        floor_s, sites = median(run["floor_s"] for run in runs), min(min(run["included"]) for run in runs)
+        lines.append([*WIDE_AREA[folder.name], rounds, f"{floor_s:.1f}" if floor_s else "-", str(sites)])
+    return table(["model", "links", "round, s", "floor, s", "fewest sites in a round"], lines)
+
+
+def nvflare(folders: Folders) -> str:
+    lines = []
+    for folder in folders:
+        ours, theirs = (
+            np.array([median(run["rounds_s"]) for run in result(folder) if run["side"] == side])
+            for side in ("bflnode", "nvflare-tuned")
+        )
+        times = (f"{median(one):.3g}" for one in (ours, theirs))
+        lines.append([NVFLARE[folder.name], *times, median_range(ours / theirs, ".2f")])
+    return table(["model, links", "bflnode, s", "NVFlare, s", "ratio"], lines)
+
+
+def network(folders: Folders) -> str:
+    runs = pd.DataFrame([run for folder in folders for run in result(folder)])
+    lines = [
+        [
+            str(nodes),
+            median_range(own["round_s"], ".2f"),
+            f"{own['cpu_s'].median():.2f}",
+            f"{median(latency for latency, _ in own['latency_s']):.2f}",
+            f"{own['sent_bytes'].median() / 1e6:.2f}",
+        ]
+        for nodes, own in runs.groupby("nodes")
+    ]
+    return table(["nodes", "round, s", "CPU, s", "token transfer, s", "sent, MB"], lines)
+
+
+def footprint(folders: Folders) -> str:
+    """From the steps `network` and, last, `storage`."""
+    runs, chain = pd.DataFrame([run for folder in folders[:-1] for run in result(folder)]), result(folders[-1])
+    sites = f"with {chain['clients']} sites"
+    lines = [
+        [f"memory of a node and its worker, among {nodes} nodes", f"{median_range(own['memory_mib'], '.0f')} MiB"]
+        for nodes, own in runs.groupby("nodes")
+    ]
+    lines += [
+        [f"blocks per round, {sites}", f"{chain['block_bytes_a_round'] / 1000:.1f} kB"],
+        [f"state per round, {sites}", f"{chain['state_bytes_a_round']['all'] / 1000:.1f} kB"],
+        [f"`chain verify` without re-execution, {sites}", f"{chain['blocks_a_second']['chain verify']:,} blocks/s"],
+    ]
+    return table(["quantity", "measured"], lines)

@@ -13,7 +13,9 @@ from bflnode.fl.data.samples import load_shard, numbered_classes, save_shard
 from bflnode.fl.loaders.arrays import as_array, input_array, labelled_arrays
 from bflnode.fl.loaders.options import split_off_tests
 from bflnode.fl.loaders.torch_datasets import is_dataset
-from bflnode.fl.models.architectures import ALL_NAMES
+from bflnode.fl.models._gam import GAM
+from bflnode.fl.models.architectures import ALL_NAMES, SPLINES
+from bflnode.fl.models.forest import TREES
 from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.api.learning_types import Task
 from bflnode.node.config.home import Home, expanded
@@ -216,6 +218,12 @@ def _with_inputs(home: Home, table: dict[str, Any], dataset: Path | None) -> dic
         raise SettingsError(f"the dataset {NEEDS_OWN_MODEL}")
     if any(known.schema):
         raise SettingsError('the dataset is a table: give outcome="COLUMN", or its schema="FILE.toml"')
+    if (kind := table.get("architecture")) in (GAM, SPLINES, TREES):
+        raise SettingsError(
+            f"{kind} needs tables with a data dictionary, which `bflnode data schema` drafts. Give start_testnet() "
+            'a table for each site and dictionary="FILE.toml", or register one with `bflnode data add`; then give '
+            "`outcome` to train()"
+        )
     classes = table.get("classes", known.class_names)
     if is_reordered(known.class_names, tuple(classes)):
         raise SettingsError(

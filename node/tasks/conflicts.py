@@ -307,7 +307,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             (_GAM,),
             (without(_EPSILON),),
             "its sums would otherwise show single rows",
-            "{setting} is always differentially private, because {reason}: leave out <epsilon=0>, or use "
+            "{setting} is always differentially private, because {reason}: leave out <epsilon>, or use "
             "<architecture=trees>, which has no noise",
         ),
         Conflict((_GAM,), (_INITIAL,), "it builds its basis functions from this task's own first round", _LEAVE_OTHER),

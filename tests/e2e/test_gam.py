@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 
 import numpy as np
+import pandas as pd
 import pytest
 
 from bflnode import load_model
@@ -11,6 +12,7 @@ from bflnode.consensus.chain.task import Phase
 from bflnode.node.config.settings import change_settings
 from bflnode.node.queries.reader import connect
 from bflnode.node.testnets.folder import free_ports
+from bflnode.studies import start_testnet
 from tests.compat.studies import save_table
 from tests.e2e.network import run_program
 from tests.e2e.task_results.consortium import WITNESS, Consortium, wait
@@ -87,6 +89,18 @@ def test_auto_takes_gam_with_a_faulty_node_and_shapley_pay():
     assert "multiplies this node's sums by 100" in home("net/node2").log_file.read_text()
     assert ask("net/node2", "status")["privacy"]["epsilon"] == pytest.approx(2, abs=1e-3)
     assert_reexecutes("net/node0", 10)
+
+
+@pytest.mark.usefixtures("forked_recipes")
+def test_python_trains_gam_on_data_frames():
+    Path("dictionary.toml").write_text(DICTIONARY)
+    for seed, site in enumerate(SITES[:2]):
+        save_patients(site, 3000, seed)
+    frames, config = [pd.read_csv(f"{site}.csv") for site in SITES[:2]], {"training": {"control": False}}
+    with start_testnet(sites=frames, dictionary="dictionary.toml", unit="patient", config=config) as net:
+        net.train("gam", outcome="ill", rounds=7).wait(600).save("model.safetensors")
+
+    assert accuracy("model.safetensors") > 0.65, "a linear model is no better than the majority class"
 
 
 class Hospitals(Consortium):

@@ -10,6 +10,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.studies.training_request import training_settings
+from bflnode.studies import SettingsError
 from tests.node.command_line import complaint, read, run
 
 MARK = 0.8125
@@ -66,3 +67,8 @@ def test_a_trial_keeps_the_wrapper_of_the_approval(home):
     read("recipe", "add", "own", "--data", "scans", "--no-sandbox", "--python", wrapper)
     with RecipeStore(home).trial(Path("own")) as installation:
         assert installation.python == str(wrapper)
+
+
+def test_a_model_of_tables_on_arrays_is_refused_with_the_arguments_that_it_needs(home):
+    with pytest.raises(SettingsError, match=r"gam needs tables with a data dictionary.*dictionary=.*`outcome`"):
+        training_settings(home, "gam", "scans", {})

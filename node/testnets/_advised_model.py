@@ -8,7 +8,7 @@ from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.site_model_text import is_result_suitable
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, ModelScore, Verdict
 from bflnode.node.api.site_scores import mean_metric
-from bflnode.node.formatting import percent
+from bflnode.node.formatting import listed, percent
 
 from .demo_summary import Json
 
@@ -101,8 +101,7 @@ def trailed_kind(report: Json, metric: str) -> str:
     if not advised_verdicts(report):  # no baseline, or untrustworthy test rows
         return ""
     for kind in (LOCAL_ONLY, PERSONALISED):
-        pairs = _paired_scores(report, kind, metric)
-        ours, theirs = (mean_metric((pair[side] for pair in pairs), metric) for side in (0, 1))
+        ours, theirs = _paired_means(report, kind, metric)
         if ours is None or theirs is None or format_metric(metric, ours) == format_metric(metric, theirs):
             continue
         if _is_better(metric, theirs, ours):
@@ -110,12 +109,25 @@ def trailed_kind(report: Json, metric: str) -> str:
     return ""
 
 
-def _paired_scores(report: Json, kind: str, metric: str) -> list[tuple[ModelScore, ModelScore]]:
+def sites_ahead(report: Json, kind: str, metric: str) -> list[str]:
+    """The sites whose own model of this kind scores higher than the global model."""
+    pairs = _paired_scores(report, kind, metric).items()
+    return [
+        site for site, (common, own) in pairs if _is_better(metric, own["metrics"][metric], common["metrics"][metric])
+    ]
+
+
+def _paired_means(report: Json, kind: str, metric: str) -> list[float | None]:
+    pairs = _paired_scores(report, kind, metric).values()
+    return [mean_metric((pair[side] for pair in pairs), metric) for side in (0, 1)]
+
+
+def _paired_scores(report: Json, kind: str, metric: str) -> dict[str, tuple[ModelScore, ModelScore]]:
     """The scores of the global model and of another kind, at each site that has the metric for both."""
     models = scores_by_kind(report)
     common = models.get(GLOBAL, {})
-    pairs = ((common[site], own) for site, own in models.get(kind, {}).items() if site in common)
-    return [pair for pair in pairs if all(metric in score["metrics"] for score in pair)]
+    pairs = {site: (common[site], own) for site, own in models.get(kind, {}).items() if site in common}
+    return {site: pair for site, pair in pairs.items() if all(metric in score["metrics"] for score in pair)}
 
 
 def _is_better(metric: str, value: float, other: float) -> bool:
@@ -126,13 +138,23 @@ def _trailing_text(report: Json, exporter: str, metric: str) -> str:
     """The report's table has the means."""
     if not (kind := trailed_kind(report, metric)):
         return ""
-    pairs = _paired_scores(report, kind, metric)
-    behind = sum(_is_better(metric, own["metrics"][metric], common["metrics"][metric]) for common, own in pairs)
     privacy = ", without differential privacy" * bool(report["chain"]["epsilon"])
-    return (
-        f"trails the {kind} model in {METRICS.get(metric, metric)} at {behind} of {len(pairs)} sites; "
-        f"--which {kind} exports that of {exporter}{privacy}."
-    )
+    return f"{_trails(report, kind, metric)}; --which {kind} exports that of {exporter}{privacy}."
+
+
+def _trails(report: Json, kind: str, metric: str) -> str:
+    behind, compared = len(sites_ahead(report, kind, metric)), len(_paired_scores(report, kind, metric))
+    return f"trails the {kind} model in {METRICS.get(metric, metric)} at {behind} of {compared} sites"
+
+
+def sites_gap_text(report: Json, metric: str) -> str:
+    """For a global model that trails training alone on average: the gap, and the sites that do not use it."""
+    ours, theirs = (format_metric(metric, mean) for mean in _paired_means(report, LOCAL_ONLY, metric))
+    text = f"The global model {_trails(report, LOCAL_ONLY, metric)}, with a mean of {ours} against {theirs}."
+    if alone := [name for name, site in report["models"].items() if site["scores"] and site["served"] == LOCAL_ONLY]:
+        privacy = ", which has no differential privacy" * bool(report["chain"]["epsilon"])
+        text += f" At {listed(alone)}, `model predict` already uses the local-only model{privacy}."
+    return text
 
 
 def baseline_size_text(report: Json) -> str:

@@ -1,6 +1,7 @@
 """The one cause that a trial's report names, and the command of the trial to run next."""
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -8,16 +9,23 @@ from typing import Any
 from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.forest import TREES
 from bflnode.node.api.comparison_text import is_withheld
-from bflnode.node.api.site_model_types import NextStep
-from bflnode.node.api.site_scores import common_next_step, commonest_step
+from bflnode.node.api.site_model_types import LOCAL_ONLY, NextStep
+from bflnode.node.api.site_scores import common_next_step, commonest_step, scored_metrics
 from bflnode.node.config.home import HomeError, expanded
 from bflnode.node.formatting import listed
 from bflnode.node.founding.sites import NETWORK_FILE, Wish, stated_settings
 from bflnode.node.state.next_step import MIN_TREE_SITES, has_levelled_off
 from bflnode.node.tasks.task_file import AUTO, flatten, nest
-from bflnode.node.testnets._advised_model import advised_verdicts
+from bflnode.node.testnets._advised_model import (
+    advised_verdicts,
+    advises_global_model,
+    sites_ahead,
+    sites_gap_text,
+    trailed_kind,
+)
 from bflnode.node.testnets.demo_summary import Json
 from bflnode.node.testnets.folder import TestnetOptions
+from bflnode.node.testnets.trial_summary import main_metric
 
 from .choice import settings_conflict
 from .command import trial_command
@@ -39,12 +47,26 @@ class Advice:
 
 
 def trial_advice(report: Json) -> Advice:
-    """The advice for a report of `--data` or `--sites`. Wrong labels come first, then the model, then the noise."""
+    """The advice for a report of `--data` or `--sites`. Wrong labels come first, then the model, then the noise.
+
+    With `--sites`, it begins by saying if the global model trails training alone. A `--data` report has said so.
+    """
+    advice = _first_cause(report)
+    if report["options"]["sites"] and _sites_ahead_alone(report):
+        return replace(advice, text=f"{sites_gap_text(report, main_metric(report))} {advice.text}".rstrip())
+    return advice
+
+
+def _first_cause(report: Json) -> Advice:
     sites, options = report["models"], TestnetOptions(**report["options"])
     if doubted := {name: site for name, site in sites.items() if "label_warning" in site}:
         return Advice(common_next_step(doubted))
-    verdicts = [site["verdict"] for site in sites.values() if site.get("verdict")]
-    if not verdicts or any(map(is_withheld, verdicts)):
+    if copied := [name for name, site in sites.items() if is_withheld(site.get("verdict"))]:
+        return Advice(
+            f"No advice: test rows of {listed(copied)} have copies in the training data, which flatters a model that "
+            "memorises them. Remove the copies, or name the person's column with --unit."
+        )
+    if not any(site.get("verdict") for site in sites.values()):
         return Advice()
     if not _supports_more_rounds(report):
         sites = {name: _without_more_rounds(site) for name, site in sites.items()}
@@ -53,22 +75,86 @@ def trial_advice(report: Json) -> Advice:
     if encoder := untried.get("encoder"):
         cause = "The network learnt from scratch, and a pretrained encoder usually does better on photographs."
         return _advice(report, f"{cause} {download_text(encoder)}", untried, as_auto=True)
-    if step is not None and step["settings"].get("architecture") == GAM:
+    if step is None or step["kind"] == "none":
+        names = _sites_beating_global_model(report) or names
+    if _should_try_gam(report, names, step):
         return _with_gam(report, names)
     if step is not None and step["kind"] == "trees":
         untried = untried if untried.get("architecture") == TREES else {}
-        cause = f"The kind of model limits this result: {_do_better(names)} with gradient boosting. {TREES_PRICE}"
         depth = {key: value for key, value in step["settings"].items() if key == "depth"}
-        return _advice(report, cause, untried or {"architecture": TREES, **depth}, as_auto=bool(untried))
+        return _advice(report, _trees_cause(names), untried or {"architecture": TREES, **depth}, as_auto=bool(untried))
     if step is not None and step["kind"] != "none":
         return _advice(report, _cause(names, step), step["settings"])
-    if options.data:  # the user exports the global model, which can lose where the personalised ones do not
-        names = [name for name, found in advised_verdicts(report).items() if found["outcome"] == "worse"] or names
+    if report["chain"].get("method") == GAM:
+        return _after_gam(report, names)
     losers = [name for name in names if not sites[name].get("prefers_boosting")]
-    is_limited_by_model = options.data and names and not losers
-    if is_limited_by_model and _is_table(report) and report["chain"].get("method") not in (GAM, TREES) and step is None:
-        return _with_gam(report, names)
     return _without_noise(report, losers) if losers and report["chain"]["epsilon"] else Advice(common_next_step(sites))
+
+
+def _sites_beating_global_model(report: Json) -> list[str]:
+    """The global model can lose significantly where the personalised ones do not.
+
+    With `--data` the user exports it, so one such site counts. Real sites differ, so there it must trail on average.
+    """
+    if not (report["options"]["data"] or _sites_ahead_alone(report)):
+        return []
+    return [name for name, found in advised_verdicts(report).items() if found["outcome"] == "worse"]
+
+
+def _sites_ahead_alone(report: Json) -> list[str]:
+    """The sites whose local-only model scores higher than the global model, if the mean over all sites does too."""
+    if not (advises_global_model(report) and scored_metrics(report["models"])):
+        return []
+    metric = main_metric(report)
+    return sites_ahead(report, LOCAL_ONLY, metric) if trailed_kind(report, metric) == LOCAL_ONLY else []
+
+
+def _should_try_gam(report: Json, names: list[str], step: NextStep | None) -> bool:
+    """Sites name a step only if their best federated model loses. Without one, the global model's rivals decide."""
+    if step is not None:
+        return step["settings"].get("architecture") == GAM
+    is_untried = _is_table(report) and report["chain"].get("method") not in (GAM, TREES)
+    return is_untried and bool(names) and all(report["models"][name].get("prefers_boosting") for name in names)
+
+
+def _after_gam(report: Json, names: list[str]) -> Advice:
+    """`gam` has no form without noise. Shared noise comes before trees, unless only gradient boosting beats it.
+
+    With a rare outcome, a large gap in the AUC is often not significant at any site, so the mean counts too.
+    """
+    doubt = ""
+    if not names and all(found["outcome"] != "better" for found in advised_verdicts(report).values()):
+        names, doubt = _sites_ahead_alone(report), "No site's test confirms the gap, so it may be chance. "
+    if not names:
+        return Advice()
+    has_enough_sites = report["chain"]["nodes"] >= MIN_TREE_SITES
+    can_share_noise = has_enough_sites and not _shares_noise(report)
+    boosting = [name for name in names if report["models"][name].get("prefers_boosting")]
+    if boosting and (boosting == names or not can_share_noise):
+        if obstacle := common_next_step({name: report["models"][name] for name in boosting}):
+            return Advice(obstacle)  # these sites would have named trees, if the table allowed them
+        if has_enough_sites:
+            return _advice(report, doubt + _trees_cause(boosting), {"architecture": TREES})
+    cause = f"{doubt}Privacy noise may limit this result: {_do_better(names)}, without noise."
+    if not can_share_noise:
+        return Advice(f"{cause} A larger --epsilon lowers the noise, but weakens the guarantee.")
+    price = "Shared noise is weaker, but its guarantee needs the other sites to add their share."
+    return _advice(report, f"{cause} {price}", {"shared_noise": True})
+
+
+def _shares_noise(report: Json) -> bool:
+    options, filed = TestnetOptions(**report["options"]), {}
+    with suppress(HomeError):  # `_advice` reports it
+        filed = _filed_settings(options)
+    return bool({**filed, **options.agreed}.get("shared_noise"))
+
+
+def _filed_settings(options: TestnetOptions) -> dict[str, Any]:
+    return flatten(stated_settings(expanded(options.sites), Wish())) if options.sites else {}
+
+
+def _trees_cause(names: list[str]) -> str:
+    return f"The kind of model limits this result: {_do_better(names)} with gradient boosting. {TREES_PRICE}"
 
 
 def _supports_more_rounds(report: Json) -> bool:
@@ -116,11 +202,6 @@ def _is_table(report: Json) -> bool:
 def _without_noise(report: Json, losers: list[str]) -> Advice:
     """`epsilon = 0` alone would replace Newton's method by gradient steps, which fit another model."""
     cause = f"Privacy noise may limit this result: {_do_better(losers)}, without noise."
-    if report["chain"].get("method") == GAM:  # it has no form without noise
-        if report["options"]["agreed"].get("shared_noise") or report["chain"]["nodes"] < MIN_TREE_SITES:
-            return Advice(f"{cause} More rows, fewer columns or a larger epsilon would lower its effect.")
-        price = "Shared noise is weaker, but its guarantee needs the other sites to add their share."
-        return _advice(report, f"{cause} {price}", {"shared_noise": True})
     if _is_table(report) and not report["chain"]["trains_locally"]:
         price = "The same fit without noise has no differential privacy, and its sums can show single rows."
         return _advice(report, f"{cause} {price}", {"epsilon": 0, "solver": "newton"})
@@ -132,7 +213,7 @@ def _advice(report: Json, cause: str, changes: Mapping[str, Any], *, as_auto: bo
     """Repeat the trial with these settings, and without those of the user's that conflict with them."""
     options = TestnetOptions(**report["options"])
     try:
-        filed = flatten(stated_settings(expanded(options.sites), Wish())) if options.sites else {}
+        filed = _filed_settings(options)
     except HomeError as error:
         return Advice(f"{cause} Before another trial, correct {error}")
     own, added = flatten(options.agreed), {"architecture": AUTO} if as_auto else dict(changes)

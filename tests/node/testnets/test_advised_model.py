@@ -3,10 +3,17 @@
 from dataclasses import asdict
 from pathlib import Path
 
+import pytest
+
 from bflnode.node.testnets import trial_summary
 from bflnode.node.testnets._advised_model import baseline_size_text, quality_text
-from bflnode.node.testnets.auto.advice import trial_advice
+from bflnode.node.testnets.auto.advice import Advice, trial_advice
 from bflnode.node.testnets.folder import TestnetOptions as Options
+
+
+@pytest.fixture(autouse=True)
+def in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
 
 
 def score(kind, auc, defects_found=10):
@@ -72,3 +79,61 @@ def test_with_groups_the_report_is_about_the_exporting_sites_model():
     assert verdicts(report) == ["federated is", "cannot tell", "cannot tell"]
     assert quality_text(report, "auc").startswith("The personalised model of node1 has accuracy 84.0 %")
     assert quality_text(report, "auc").endswith("it finds 15 of 20 in class defective.")
+
+
+def gam_on_sites(*sites, **agreed):
+    """The personalised models tie with training alone, so no site names a next step."""
+    Path("clinics").mkdir(exist_ok=True)
+    report = report_of(*sites)
+    report["options"] = asdict(Options(sites="clinics", agreed={"architecture": "gam", **agreed}))
+    report["chain"]["method"] = "gam"
+    return report
+
+
+@pytest.mark.parametrize(
+    ("outcome", "boosting", "agreed", "options"),
+    [
+        ("worse", (False, False), {}, "--architecture gam --set shared_noise=true"),
+        ("cannot tell", (True, False), {}, "--architecture gam --set shared_noise=true"),
+        ("worse", (True, True), {}, "--architecture trees"),
+        ("cannot tell", (True, False), {"shared_noise": True}, "--architecture trees"),
+    ],
+)
+def test_a_gam_that_trails_real_sites_gets_advice_also_without_a_significant_test(outcome, boosting, agreed, options):
+    behind = (site(0.6, outcome, prefers_boosting=one) for one in boosting)
+    advice = trial_advice(gam_on_sites(*behind, site(0.82, "cannot tell"), **agreed))
+
+    assert advice.command == f"bflnode testnet run --sites clinics {options}"
+    assert ("may be chance" in advice.text) == (outcome != "worse")
+    assert "node2" not in advice.text
+
+
+def test_shared_noise_is_not_advised_if_the_network_file_has_it():
+    report = gam_on_sites(*[site(0.6, "worse")] * 3)
+    Path("clinics/network.toml").write_text("shared_noise = true")
+    advice = trial_advice(report)
+
+    assert (advice.command, "A larger --epsilon" in advice.text) == ("", True)
+
+
+def test_trees_are_not_advised_after_gam_if_a_site_has_ruled_them_out():
+    step = {"kind": "none", "settings": {}, "reason": "The table has too many columns.", "caution": ""}
+    lost = site(0.6, "worse", prefers_boosting=True, next_step=step)
+    lost["verdict"]["outcome"] = "worse"
+    advice = trial_advice(gam_on_sites(*[lost] * 3))
+
+    assert (advice.command, advice.text.endswith(step["reason"])) == ("", True)
+
+
+def test_real_sites_get_no_advice_if_gam_leads_on_average_or_only_wins_tests():
+    assert trial_advice(gam_on_sites(site(0.78, "worse"), site(0.85, "cannot tell"))) == Advice()
+    assert trial_advice(gam_on_sites(site(0.6, "cannot tell"), site(0.85, "better"))).text.endswith("against 0.8000.")
+
+
+def test_real_sites_learn_that_the_global_model_trails_and_which_model_they_use():
+    report = gam_on_sites(site(0.6, "cannot tell", served="local-only"), site(0.82, "cannot tell"))
+
+    assert trial_advice(report).text.startswith(
+        "The global model trails the local-only model in AUC at 1 of 2 sites, with a mean of 0.7100 against 0.8000. "
+        "At node0, `model predict` already uses the local-only model, which has no differential privacy."
+    )

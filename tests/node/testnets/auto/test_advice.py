@@ -118,8 +118,10 @@ def test_noise_is_not_blamed_where_boosting_won():
 def test_repeated_rows_at_any_site_withhold_the_advice():
     report = report_of(Options(data="mine"), "trees")
     report["models"]["node1"] = {"verdict": {"outcome": "cannot tell", "obstacle": "repeated rows"}}
+    advice = trial_advice(report)
 
-    assert trial_advice(report) == Advice()
+    assert advice.text.startswith("No advice: test rows of node1 have copies")
+    assert advice.command == ""
 
 
 @pytest.mark.parametrize(("last_gain", "is_advised"), [(0, False), (48, False), (70, True)])

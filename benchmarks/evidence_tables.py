@@ -30,6 +30,17 @@ WIDE_AREA = {
 NVFLARE = {"cnn": "small CNN, loopback", "resnet": "ResNet-18, loopback", "resnet-wide-area": "ResNet-18, wide area"}
 AUDITS = {"audit-rows": "a row", "audit-persons": "a person with five rows"}
 
+TABULAR_LEGEND = """\
+The gains are those of the global and of the personalised models. With *shared noise*, each site
+adds only a part of the noise, under secure aggregation. The *risk ratio* is the global model's mean
+prediction over the observed mean. The *loss ratio* is its loss over that of a constant prediction,
+and should be below 1."""
+
+LABEL_SKEW_LEGEND = """\
+`paa-5` is BFLN's method with five clusters, `random-clusters` draws five clusters at random, and
+`local` trains alone. The other methods are the paper's baselines. The images are Fashion-MNIST's,
+alpha is 0.3, and ± is the standard error over three seeds."""
+
 
 def result(folder: Path) -> Any:
     return json.loads((folder / "result.json").read_text())
@@ -49,7 +60,8 @@ def tabular(folders: Folders) -> str:
             *(f"{local[name].mean():.2f}" for name in ("risk ratio", "loss ratio")),
         ])  # fmt: skip
     gains = ["gain: global", "gain: personalised", "the same with shared noise"]
-    return table(["task", "sites", "rows", "alone, AUC", *gains, "risk ratio", "loss ratio"], lines)
+    titles = ["task", "sites", "rows", "alone, AUC", *gains, "risk ratio", "loss ratio"]
+    return f"{TABULAR_LEGEND}\n\n{table(titles, lines)}"
 
 
 def demo(folders: Folders) -> str:
@@ -103,7 +115,8 @@ def label_skew(folders: Folders) -> str:
         return f"{points(method, metric).mean():.1f}", lead
 
     lines = [[f"`{method}`", *cells(method, "post"), *cells(method, "received")] for method in runs]
-    return table(["method", "POST, %", f"lead of `{FIRST_METHOD}`", "RECEIVED, %", f"lead of `{FIRST_METHOD}`"], lines)
+    titles = ["method", "POST, %", f"lead of `{FIRST_METHOD}`", "RECEIVED, %", f"lead of `{FIRST_METHOD}`"]
+    return f"{LABEL_SKEW_LEGEND}\n\n{table(titles, lines)}"
 
 
 def rewards(folders: Folders) -> str:

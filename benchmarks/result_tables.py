@@ -194,13 +194,14 @@ def losses(*names: str) -> str:
 
 def rewards(name: str, folder: Path | None = None) -> str:
     """Each method's total rewards per client, and their correlation with the client's summed cluster sizes."""
-    rows = []
+    rows, runs = [], {method: seeds for (method, _), seeds in read_runs(name, folder).items()}
     for method, clients in read_payouts(name, folder or folder_of(name)).items():
         nets = [sum(net for net, _ in rounds) / TOKEN for rounds in clients.values()]
         sizes = [float(sum(size for _, size in rounds)) for rounds in clients.values()]
-        figures = (min(nets), fmean(nets), max(nets), stdev(nets), correlation(nets, sizes))
-        rows.append((method, *(f"{figure:.2f}" for figure in figures)))
-    return table(("tokens per site", "least", "mean", "most", "standard deviation", "correlation with sizes"), rows)
+        tokens = (f"{measure(nets):.1f}" for measure in (min, fmean, max, stdev))
+        post = 100 * fmean(float(rounds[-1]["post"]) for rounds in runs[method].values())
+        rows.append((f"`{method}`", *tokens, f"{correlation(nets, sizes):.2f}", f"{post:.1f}"))
+    return table(("tokens per site", "least", "mean", "most", "standard deviation", "correlation", "POST, %"), rows)
 
 
 def read_payouts(name: str, folder: Path) -> Mapping[str, Mapping[int, Sequence[tuple[int, int]]]]:

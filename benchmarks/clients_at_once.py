@@ -6,9 +6,7 @@ Twenty clients with equally many random samples train for five epochs with Adam.
 epochs and batches with torch's layers and optimiser. Both take turns on one thread, so other load slows both. On a GPU,
 wall-clock time is measured.
 
-Recorded speed-ups (medians of five runs): 64 for an MLP on 13 columns at batch size 4, 11 on digits and 3.4 on 28x28
-images; 1.6 for a CNN on 28x28 images and 1.2 on 32x32 colour images. MLPs are vectorised across clients, so their
-speed-up shrinks as dataset sizes become unequal. CNNs train sequentially.
+MLPs are vectorised across clients, so their speed-up shrinks as dataset sizes become unequal. CNNs train sequentially.
 """
 
 import argparse

@@ -9,12 +9,6 @@ one large gradient can round the rest of its block to zero.
 
 Global accuracy is measured on 157 held-out digits, or up to 2,000 images of Fashion-MNIST. Alpha is 0.5, and the format
 was not tuned on these seeds. Reusing noise would be unsafe on a node, where any change of the weights draws new noise.
-
-Further changes, recorded with plain local training: with the same noise, both private cases change by
-0.000 (three seeds). With fresh noise or ResNet-18, three seeds are too few: the control also moves accuracy by up to
-0.013. ResNet-18 on Fashion-MNIST at learning rate 0.0001 changes by -0.004 ± 0.005 (global) and -0.002 ± 0.002
-(personalised) over eight seeds. That rate was chosen after the default had changed accuracy by more than 0.005, and its
-interval for global accuracy does not show that bound either.
 """
 
 import io

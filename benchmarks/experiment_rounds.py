@@ -5,9 +5,6 @@
 A round includes training, two evaluations per client, aggregation, the ledger if the method has one, tables and the
 checkpoint. There is one worker, so training times add up. Start-up is the time to the end of the first round, minus
 that round.
-
-Recorded with `--samples 4000 --test-samples 4000 --rounds 3 --methods fedavg,local,paa,prior-rows`: factors of 1.09,
-1.10, 1.13 and 1.15 (20 clients, Fashion-MNIST, `cnn`, medians of three rounds).
 """
 
 import argparse

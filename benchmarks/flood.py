@@ -4,8 +4,6 @@ Run with `python benchmarks/flood.py`. One malicious process attacks all nodes a
 identity after each ban. It sends forged transactions, transactions from unknown accounts, handshakes, status messages,
 replayed votes, requests, or incomplete frames. It runs on the same machine, so its own CPU use affects the result.
 Training is off, and each transfer gets a block.
-
-In the recorded run, the four nodes together used 49 % of a core without an attack, and up to 134 % under attack.
 """
 
 import json

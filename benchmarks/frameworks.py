@@ -9,15 +9,7 @@ and after training. The other frameworks have a client in plain PyTorch (`plain`
 training code. Only bflnode writes tables and a checkpoint in each round. The frameworks take turns, with a new seed per
 turn. Flower's engine is Ray, with usage reports and cloud detection turned off.
 
-Recorded seconds per round with the small CNN (Flower 1.41.0, Ray 2.55.1, one worker, one run):
-
-                      bflnode   Flower with bflnode's training   Flower with plain PyTorch
-    10,000 samples    6.4       6.3                              12.8
-    2,000 samples     1.5       2.4                              2.9
-
-Peak memory was 628 to 645 MiB, against 1,423 to 1,581 MiB. On a CPU, `--cases digits --bfloat16` reached the same
-accuracy and took 1.1 (MLP) and 2.1 (CNN) times as long. Its benefit on a GPU is unmeasured, so bflnode has no mixed
-precision.
+The benefit of `--bfloat16` on a GPU is unmeasured, and a CPU gains nothing, so bflnode has no mixed precision.
 """
 
 import argparse

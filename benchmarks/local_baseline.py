@@ -6,9 +6,6 @@
 Each number of training samples is partitioned over eight sites (alpha 1, three seeds). The task has ten rounds and the
 default training settings, with `mlp` for digits and `cnn` for other images. Cells are the mean accuracy of the first
 sites, with its standard deviation over them.
-
-Recorded with `digits 1100 --sites 2` (138 samples per site): the baseline reaches .937 ± .020, a plain loop
-.928 ± .044, and logistic regression .930 ± .018.
 """
 
 import argparse

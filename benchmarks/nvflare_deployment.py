@@ -44,7 +44,6 @@ from .deployment.aggregates import compare_aggregates
 from .deployment.bflnode_side import prepare_testnet, run_bflnode, run_on_hosts
 from .deployment.links import CONGESTION, Links, distant_hosts, limited_hosts
 from .deployment.nvflare_side import run_nvflare
-from .deployment.timeline import read_lines
 
 DEPLOYMENT = Path(__file__).parent / "deployment"
 SITES = 4
@@ -85,12 +84,15 @@ def compare(
         run_nvflare(root / side, environment, SITES, partial(is_done, side), hosts)
         for line in compare_aggregates(root / "bflnode" / "aggregate.npz", root / side / "aggregate.npz"):
             click.echo(f"{model}, first aggregate against {side}: {line}", err=True)
-    return [_summary(model, side, read_lines(root / side / "calls.jsonl"), rounds) for side in ("bflnode", *sides)]
+    return [_summary(model, side, _calls(root / side), rounds) for side in ("bflnode", *sides)]
+
+
+def _calls(folder: Path) -> list[dict[str, Any]]:
+    return [json.loads(line) for line in (folder / "calls.jsonl").read_text().splitlines()]
 
 
 def _copy_job(folder: Path, settings: dict[str, Any]) -> None:
     app = shutil.copytree(DEPLOYMENT / "job", folder / "app", ignore=shutil.ignore_patterns("__pycache__"))
-    shutil.copy(DEPLOYMENT / "app" / "timed_app" / "models.py", app)
     (app / "settings.json").write_text(json.dumps({**settings, "sites": SITES, "output": str(folder)}))
 
 

@@ -15,8 +15,6 @@ regression, and the blend without the global head. The expected calibration erro
     Banking77                     4,002      3,080   MiniLM
     CIFAR-10                      1,250      750     DINOv2 at 112 px
     Fashion-MNIST, not tuned on   2,000      1,000   ResNet-18 at 96 px
-
-The results are in docs/explanation/private-heads.md.
 """
 
 import argparse

@@ -19,7 +19,7 @@ from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory, TemporaryFile
 
-from benchmarks.large_round.usage import SiteUsage, child_processes
+from benchmarks.process_usage import ProcessUsage, child_processes
 
 SAMPLES_PER_S = 4
 
@@ -53,7 +53,7 @@ def measure(options: Sequence[str], folder: Path, program: Path | None = None) -
         "--keep",
         str(folder),
     ]
-    usage, sizes = SiteUsage(folder), []
+    usage, sizes = ProcessUsage(), []
     with TemporaryFile() as output, subprocess.Popen(command, stdout=output) as trial:
         for sample in count():
             usage.processes = list(_process_tree(trial.pid))

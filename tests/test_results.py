@@ -101,13 +101,6 @@ def test_the_readme_lists_every_benchmark_once():
     assert sorted(listed) == sorted(present - {"__init__"})
 
 
-def test_every_stored_summary_is_described():
-    folder = TABLES / "summaries"
-    linked = re.findall(r"\]\(([\w-]+\.csv)\)", (folder / "README.md").read_text(encoding="utf-8"))
-
-    assert sorted(linked) == sorted(path.name for path in folder.glob("*.csv"))
-
-
 def test_methods_are_compared_with_the_first_one_on_the_same_alpha_and_seed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

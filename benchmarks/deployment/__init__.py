@@ -1,1 +1,1 @@
-"""The parts of `benchmarks.flower_deployment`: one Flower app, its two runtimes, and their timelines."""
+"""The parts of `nvflare_deployment` and `wide_area`: an NVFlare job, its two runtimes, and emulated links."""

@@ -22,7 +22,7 @@ from bflnode.node.testnets.homes import SPARE_SHARDS, make_testnet, peer_address
 from bflnode.node.testnets.recipe_failures import RecipeFailures
 from tests.partitions.namespaces import Machine
 
-from .flower_side import supervised, wait_until
+from .supervision import supervised, wait_until
 
 SAMPLES_PER_SITE = 64
 """Four steps per round, so that training does not hide the runtime."""
@@ -33,7 +33,7 @@ LOOK_S = 1.0
 
 
 def prepare_testnet(folder: Path, environment: Path, sites: int, rounds: int, settings: Mapping[str, Any]) -> Testnet:
-    """A testnet for the app in `folder/app`. Its IID partitions of the digits also serve Flower."""
+    """A testnet for the app in `folder/app`. Its IID partitions of the digits also serve NVFlare."""
     options = TestnetOptions(
         validators=sites,
         rounds=rounds,

@@ -10,7 +10,7 @@ from pathlib import Path
 from bflnode.node.testnets.folder import free_ports
 from tests.partitions.namespaces import Machine
 
-from .flower_side import HOST, is_listening, supervised, wait_until
+from .supervision import HOST, is_listening, supervised, wait_until
 
 ADMIN = "admin@bench.invalid"
 BUILDERS = ("workspace.WorkspaceBuilder", "static_file.StaticFileBuilder", "cert.CertBuilder")

@@ -121,7 +121,7 @@ SERVER_OPTIMISERS: Mapping[str, ServerOptimiser] = MappingProxyType(
         one.name: one
         for one in (
             ServerOptimiser("momentum", eta=1.0, beta1=0.9, beta2=0.0, tau=1e-3),
-            # benchmarks/server_optimisers.py explains the choice of eta.
+            # One eta for the three: the best of 0.01, 0.03 and 0.1 on digits and Fashion-MNIST with label skew.
             ServerOptimiser("adam", eta=0.03, beta1=0.9, beta2=0.99, tau=1e-3),
             ServerOptimiser("yogi", eta=0.03, beta1=0.9, beta2=0.99, tau=1e-3),
             ServerOptimiser("adagrad", eta=0.03, beta1=0.0, beta2=0.0, tau=1e-3),

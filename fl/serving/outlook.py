@@ -1,7 +1,4 @@
-"""Predicts from one site's training rows whether a linear or spline task will beat training alone.
-
-`benchmarks/beating_alone.py` measures how often these rules are right, and what their advice gains.
-"""
+"""Predicts from one site's training rows whether a linear or spline task will beat training alone."""
 
 from dataclasses import dataclass, replace
 from functools import partial

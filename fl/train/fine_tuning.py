@@ -19,7 +19,7 @@ from .prior import WithPrior, fitted_prior
 
 NEARNESS = 60.0
 """How strongly the shared weights hold: the penalty is half of this times the squared distance, and a sample adds its
-loss in nats. Of 10, 30, 60, 120 and 300 it is best on training data of the four hospitals of `benchmarks/sites.py`."""
+loss in nats. Of 10, 30, 60, 120 and 300 it is best on training data of the four heart disease hospitals."""
 
 MAX_SAMPLES = 10_000
 """More don't move so few weights: then as many are taken from all over the data."""

@@ -37,7 +37,7 @@ LIVE_REGISTRATION_S = 15
 """How long a new task waits for a node that has stopped at the end of the previous one."""
 
 LIVE_DISK_MB_PER_HOUR = 150
-"""All four homes together, at 1,600 rounds per hour; from `benchmarks.memory_growth --testnet`."""
+"""All four homes together, at 1,600 rounds per hour, measured on the default testnet."""
 
 FUNDED_TASKS = 10_000_000
 """Repetitions that the admission pool can pay for: more than ten years."""

@@ -1,4 +1,4 @@
-"""The benchmark's NVFlare job. `nvflare_deployment.py` copies it, and adds models.py and settings.json."""
+"""The benchmark's NVFlare job. `nvflare_deployment.py` copies it, and adds settings.json."""
 
 import json
 import sys

@@ -1,9 +1,5 @@
-"""The two models, their training and their evaluation.
+"""The two models, their training and their evaluation."""
 
-Flower imports an app for every message, so this module avoids torchvision and `torch.optim`, which would add seconds.
-"""
-
-from collections.abc import Mapping
 from pathlib import Path
 
 import numpy as np
@@ -55,12 +51,6 @@ class Named(nn.Sequential):
     def __init__(self, name: str) -> None:
         torch.manual_seed(0)
         super().__init__(*build(name).children())
-
-
-def loaded(name: str, weights: Mapping[str, Tensor]) -> nn.Module:
-    model = build(name)
-    model.load_state_dict(weights)
-    return model
 
 
 def load_samples(path: Path, split: str) -> Samples:

@@ -1,1 +1,0 @@
-"""Full fine-tuning of DistilBERT on four nodes: time, memory and disk use."""

@@ -121,6 +121,7 @@ def test_the_browser_is_turned_off_by_either_spelling(flags, is_opened):
 
 @pytest.mark.parametrize("typed", ["node1", "testnet/node1"])
 def test_a_node_in_place_of_its_testnet_gets_the_right_command(typed, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))  # the user's own last testnet would change the advice
     monkeypatch.chdir(tmp_path)
     (tmp_path / "testnet/node1/run").mkdir(parents=True)
     (tmp_path / "testnet/node1/run/node.log").write_text("a line of node1\n")

@@ -171,6 +171,8 @@ def print_report(report: dict[str, Any]) -> None:
     has_passed = all(check["ok"] for check in report["checks"])
     took = f" Took {_timings(report['timings'])}." if "timings" in report and has_passed else ""
     click.echo()
+    if source and report.get("models"):  # last, because the tables above fill several screens
+        _print_advice(report)
     paragraph(f"{_checks_text(report)}{took}")
 
 
@@ -209,9 +211,7 @@ def _print_learning(report: dict[str, Any]) -> None:
     if models:
         has_own_data = report["options"].get("data") or report["options"].get("sites")
         print_final_models(models, report["directory"], with_step=not has_own_data)
-        if has_own_data:
-            _print_advised_model(report)
-            _print_advice(report)
+        _print_advised_model(report)
     if not report.get("comparison") and (gain := _mean_gain_text(report)):
         paragraph(gain)
 

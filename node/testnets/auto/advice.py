@@ -143,7 +143,8 @@ def _after_gam(report: Json, names: list[str]) -> Advice:
 
 
 def _shares_noise(report: Json) -> bool:
-    options, filed = TestnetOptions(**report["options"]), {}
+    options = TestnetOptions(**report["options"])
+    filed: dict[str, Any] = {}
     with suppress(HomeError):  # `_advice` reports it
         filed = _filed_settings(options)
     return bool({**filed, **options.agreed}.get("shared_noise"))

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from bflnode.node.commands.operations import report_text
 from bflnode.node.testnets import trial_summary
 from bflnode.node.testnets._advised_model import baseline_size_text, quality_text
 from bflnode.node.testnets.auto.advice import Advice, trial_advice
@@ -137,3 +138,14 @@ def test_real_sites_learn_that_the_global_model_trails_and_which_model_they_use(
         "The global model trails the local-only model in AUC at 1 of 2 sites, with a mean of 0.7100 against 0.8000. "
         "At node0, `model predict` already uses the local-only model, which has no differential privacy."
     )
+
+
+def test_the_advice_for_real_sites_follows_the_tables_of_the_full_report(monkeypatch, capsys):
+    monkeypatch.setattr(report_text, "_print_learning", lambda _: None)
+    report = gam_on_sites(*[site(0.6, "worse")] * 3)
+    report["chain"] |= {"id": "ab" * 32, "height": 9}
+    checks = [{"ok": True, "title": "settled", "detail": "10 rounds"}]
+    report_text.print_report(report | {"samples": None, "rounds": [], "balances": [], "checks": checks})
+
+    *_, command, last = capsys.readouterr().out.splitlines()
+    assert (command.endswith("--set shared_noise=true"), last) == (True, "All 1 checks passed.")

@@ -18,11 +18,9 @@ doubts labels   gets a finding of the label check, though all sites' labels agre
 trails          serves a model that is over 3 points behind its personalised one, or with FedAvg the global one
 trails best     the same, behind the best of the global, personalised and local-only models
 local, if far   serves its local-only model where that leads both others by over 5 points
-
-Counts in brackets are for the rule of release 0.7.0, on the same models. The standard error is over runs.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from fnmatch import fnmatch
 from pathlib import Path
@@ -43,15 +41,13 @@ from benchmarks.scorecard.scores import metric_name, points
 from benchmarks.tabular_network import Noise, run_task
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.scoring.evaluation import sample_losses
-from bflnode.fl.scoring.model_choice import Errors, choose_model
-from bflnode.fl.serving import baseline
 from bflnode.fl.tables.draft.draft_options import DraftOptions
 from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.columns import TargetClass
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED
-from bflnode.node.workers.scoring_jobs import _fitted_baseline, run_site_scores
+from bflnode.node.workers.scoring_jobs import run_site_scores
 from bflnode.node.workers.worker_protocol import Candidate, SiteScoreJob
 
 OUTSIDE_SAMPLES = 2000
@@ -144,31 +140,20 @@ def image_sites(study: Study, split: Split, seed: int, scratch: Path) -> Iterato
         yield Site(shard, scoring, outside, split.weights[number], has_report)
 
 
-def predictions(site: Site, one: Candidate) -> list[np.ndarray]:
-    """A scored model's outputs for the test split, and for the outside samples."""
+def predictions(site: Site, one: Candidate) -> np.ndarray:
+    """A scored model's outputs for the outside samples."""
     predict = serving.predictor(site.job, one, site.shard.train)
-    return [predict(site.shard.test.inputs), predict(site.outside.inputs)]
+    return predict(site.outside.inputs)
 
 
 def outcomes(data: LabelledData) -> np.ndarray:
     return data.labels if data.targets is None else data.targets
 
 
-def released_choice(site: Site, tested: Mapping[str, np.ndarray], *, is_boosted: bool) -> str:
-    """The rule of 0.7.0: boosting is the model to beat if it cross-validates clearly better than a linear model."""
-    default = site.job.default
-    if is_boosted:
-        linear = baseline.validation_losses(baseline.fit_linear, baseline.validation_folds(site.shard.train))
-        boosted = _fitted_baseline(site.job).losses
-        default = choose_model({default: Errors(linear), LOCAL_ONLY: Errors(boosted)}, default)
-    return choose_model({kind: Errors.of(one, outcomes(site.shard.test)) for kind, one in tested.items()}, default)
-
-
 def site_row(site: Site, metric: str) -> dict[str, Any]:
     """The site's findings, and its models' true scores."""
-    scores, tested, true = run_site_scores(site.job, 1), {}, {}
-    for one in site.job.candidates:
-        tested[one.kind], true[one.kind] = predictions(site, one)
+    scores = run_site_scores(site.job, 1)
+    true = {one.kind: predictions(site, one) for one in site.job.candidates}
     merits = truth = {kind: points(metric, outcomes(site.outside), one, site.weights) for kind, one in true.items()}
     if site.job.is_table:
         merits = {kind: -site.weights @ sample_losses(one, site.outside) for kind, one in true.items()}
@@ -176,7 +161,6 @@ def site_row(site: Site, metric: str) -> dict[str, Any]:
         "samples": len(site.shard.train) + len(site.shard.test),
         **{kind: truth.get(kind, truth[GLOBAL]) for kind in MODELS},
         "served": scores.best,
-        "released": released_choice(site, tested, is_boosted=scores.is_boosted),
         "outcome": scores.verdict.outcome,
         "is_alone_better": merits[LOCAL_ONLY] > merits[scores.verdict.model],
         "doubts_labels": bool(scores.label_finding) or site.has_label_report,
@@ -197,27 +181,21 @@ def measure(name: str, folder: Path, seeds: int | None) -> Iterator[dict[str, An
 
 
 def summary_row(title: str, sites: pd.DataFrame) -> list[str]:
-    def score(rule: str) -> pd.Series:
-        return sum(sites[kind] * (sites[rule] == kind) for kind in MODELS)
-
-    def counts(found: Any, among: str = "") -> str:
-        return f"{found('served').sum()}{among} ({found('released').sum()})"
-
+    score = sum(sites[kind] * (sites["served"] == kind) for kind in MODELS)
+    is_local = sites["served"] == LOCAL_ONLY
     is_far = sites[LOCAL_ONLY] > sites[[GLOBAL, PERSONALISED]].max(axis=1) + FAR_POINTS
     is_told, best = sites["outcome"] == "worse", sites[list(MODELS)].max(axis=1)
-    changes = (score("served") - score("released")).groupby([sites["case"], sites["seed"]]).mean()
     return [
         title,
         str(len(sites)),
         str(is_told.sum()),
         str((is_told & ~sites["is_alone_better"]).sum()),
         str(sites["doubts_labels"].sum()),
-        counts(lambda rule: score(rule) < sites[PERSONALISED] - TRAILING_POINTS),
-        counts(lambda rule: score(rule) < best - TRAILING_POINTS),
-        counts(lambda rule: sites[rule] == LOCAL_ONLY),
-        counts(lambda rule: is_far & (sites[rule] == LOCAL_ONLY), f" of {is_far.sum()}"),
-        f"{score('served').mean():.1f}",
-        f"{changes.mean():+.2f} ± {changes.sem():.2f}",
+        str((score < sites[PERSONALISED] - TRAILING_POINTS).sum()),
+        str((score < best - TRAILING_POINTS).sum()),
+        str(is_local.sum()),
+        f"{(is_far & is_local).sum()} of {is_far.sum()}",
+        f"{score.mean():.1f}",
     ]
 
 
@@ -226,7 +204,7 @@ def summary(sites: pd.DataFrame) -> str:
     titles = ["case", "sites", "told alone", "wrongly alone", "doubts labels", "trails", "trails best", "local"]
     kinds = sites["kind"].map({"table": "all tables", "images": "all images"})
     groups = [*sites.groupby("case", sort=False), *sites.groupby(kinds, sort=False)]
-    return table([*titles, "local, if far", "served", "over 0.7.0"], [summary_row(*group) for group in groups])
+    return table([*titles, "local, if far", "served"], [summary_row(*group) for group in groups])
 
 
 @click.command(help=__doc__, context_settings={"max_content_width": 120})

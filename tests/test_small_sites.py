@@ -15,15 +15,15 @@ def test_most_sites_of_the_nonlinear_table_serve_their_far_better_local_model(tm
     assert (sites["local-only"] - sites["personalised"]).mean() > small_sites.FAR_POINTS
 
 
-def test_each_mistake_is_counted_for_the_rule_that_made_it():
-    columns = ["seed", *small_sites.MODELS, "served", "released", "outcome", "is_alone_better", "doubts_labels"]
+def test_each_mistake_is_counted():
+    columns = ["seed", *small_sites.MODELS, "served", "outcome", "is_alone_better", "doubts_labels"]
     rows = [
-        (0, 70, 70, 60, "personalised", "local-only", "cannot tell", False, False),
-        (0, 60, 60, 70, "personalised", "local-only", "worse", True, False),
-        (1, 70, 70, 66, "local-only", "global", "worse", False, True),
+        (0, 70, 70, 60, "personalised", "cannot tell", False, False),
+        (0, 60, 60, 70, "personalised", "worse", True, False),
+        (1, 70, 70, 66, "local-only", "worse", False, True),
     ]
     sites = pd.DataFrame(rows, columns=columns).assign(case="a")
 
     found = small_sites.summary_row("a", sites)
 
-    assert found == ["a", "3", "2", "1", "1", "1 (1)", "2 (1)", "1 (2)", "0 of 1 (1)", "65.3", "-2.00 ± 2.00"]
+    assert found == ["a", "3", "2", "1", "1", "1", "2", "1", "0 of 1", "65.3"]

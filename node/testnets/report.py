@@ -22,10 +22,13 @@ from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.rounds.sums import has_failed
 from bflnode.consensus.store.tables import TASKS, all_tasks, stake_of
 from bflnode.fl.data.planted_groups import group_of
+from bflnode.fl.models._gam import GAM
+from bflnode.fl.models.forest import TREES
 from bflnode.fl.scoring.comparison import Comparison, mean_comparison, with_verdict
 from bflnode.fl.scoring.evaluation import Means, means_of
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.scoring.verdict import Verdict
+from bflnode.fl.sums._gam.budget import size_error
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.round_view import RoundElection
@@ -44,6 +47,7 @@ from bflnode.node.queries.sum_tasks import strategy_text
 from bflnode.node.queries.task_remarks import task_remarks
 from bflnode.node.reports.statement import Statement
 from bflnode.node.state.journal import EVALUATIONS, RoundEntry
+from bflnode.node.state.next_step import finished_task, trees_obstacle
 from bflnode.node.state.result_groups import last_group_cautions
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.notes import privacy_note
@@ -311,7 +315,16 @@ class _Reporter:
             "adapts_clusters": first.terms is not None and first.terms.adapts_clusters,
             "epsilon": epsilon_asked(first.terms),
             "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),
+            "model_obstacles": self._model_obstacles(first),
         }
+
+    def _model_obstacles(self, task: Task) -> dict[str, str]:
+        """By architecture, the reason why it cannot learn this table. The advice gives no command for those."""
+        finished = finished_task(self._chain.state, self._chain.first.blobs, task, ())
+        if finished.schema is None or not profile_of(task).has_model:
+            return {}
+        trees = trees_obstacle(finished.sites, task.specification.classes, finished.schema)
+        return {name: reason for name, reason in {GAM: size_error(finished.schema), TREES: trees}.items() if reason}
 
     def _analysis(self) -> AnalysisInfo | None:
         task, node = all_tasks(self._chain.state)[0], self._chain.first

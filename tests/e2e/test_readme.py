@@ -66,6 +66,8 @@ def test_an_own_table_gives_a_report_on_one_screen_and_a_model_that_predicts(fol
     for text in ("patients.csv: 600 samples", "random parts", "left out: 1 without diagnosis", "epsilon 2", "Few sam"):
         assert text in summary
     assert model.predict_labels(folder / "new.csv").tolist() == ["healthy", "ill"]
+    obstacles = report_in(folder / "patients-trial")["chain"]["model_obstacles"]
+    assert obstacles == {"trees": "federated trees need at least 3 sites"}
     shown = on_terminal("testnet", "report", "patients-trial")
     assert_fits(re.sub(r"(?m)^  bflnode .*\n", "", shown), lines=30)  # a command is never wrapped
 

@@ -130,11 +130,8 @@ def _after_gam(report: Json, names: list[str]) -> Advice:
     has_enough_sites = report["chain"]["nodes"] >= MIN_TREE_SITES
     can_share_noise = has_enough_sites and not _shares_noise(report)
     boosting = [name for name in names if report["models"][name].get("prefers_boosting")]
-    if boosting and (boosting == names or not can_share_noise):
-        if obstacle := common_next_step({name: report["models"][name] for name in boosting}):
-            return Advice(obstacle)  # these sites would have named trees, if the table allowed them
-        if has_enough_sites:
-            return _advice(report, doubt + _trees_cause(boosting), {"architecture": TREES})
+    if has_enough_sites and boosting and (boosting == names or not can_share_noise):
+        return _advice(report, doubt + _trees_cause(boosting), {"architecture": TREES})
     cause = f"{doubt}Privacy noise may limit this result: {_do_better(names)}, without noise."
     if not can_share_noise:
         return Advice(f"{cause} A larger --epsilon lowers the noise, but weakens the guarantee.")
@@ -212,6 +209,8 @@ def _without_noise(report: Json, losers: list[str]) -> Advice:
 
 def _advice(report: Json, cause: str, changes: Mapping[str, Any], *, as_auto: bool = False) -> Advice:
     """Repeat the trial with these settings, and without those of the user's that conflict with them."""
+    if obstacle := report["chain"].get("model_obstacles", {}).get(changes.get("architecture")):
+        return Advice(f"{cause} But {obstacle}.")
     options = TestnetOptions(**report["options"])
     try:
         filed = _filed_settings(options)

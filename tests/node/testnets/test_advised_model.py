@@ -117,13 +117,16 @@ def test_shared_noise_is_not_advised_if_the_network_file_has_it():
     assert (advice.command, "A larger --epsilon" in advice.text) == ("", True)
 
 
-def test_trees_are_not_advised_after_gam_if_a_site_has_ruled_them_out():
-    step = {"kind": "none", "settings": {}, "reason": "The table has too many columns.", "caution": ""}
-    lost = site(0.6, "worse", prefers_boosting=True, next_step=step)
-    lost["verdict"]["outcome"] = "worse"
-    advice = trial_advice(gam_on_sites(*[lost] * 3))
+@pytest.mark.parametrize(("method", "advised"), [("newton", "gam"), ("gam", "trees")])
+def test_a_model_that_the_table_does_not_fit_gets_the_reason_instead_of_a_command(method, advised):
+    report = gam_on_sites(*[site(0.6, "worse", prefers_boosting=True)] * 3)
+    report["chain"]["method"] = method
+    assert trial_advice(report).command.endswith(f"--architecture {advised}")
 
-    assert (advice.command, advice.text.endswith(step["reason"])) == ("", True)
+    report["chain"]["model_obstacles"] = {advised: "the table is too wide"}
+    advice = trial_advice(report)
+
+    assert (advice.command, advice.text.endswith("But the table is too wide.")) == ("", True)
 
 
 def test_real_sites_get_no_advice_if_gam_leads_on_average_or_only_wins_tests():

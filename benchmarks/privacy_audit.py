@@ -157,15 +157,15 @@ def without_syncing() -> AbstractContextManager[object]:
     return patch("os.fsync", lambda _descriptor: None)
 
 
-def write_neighbours(folder: Path, *, has_units: bool) -> list[Path]:
-    """Write the table without the canary, and the table with it."""
+def write_neighbours(folder: Path, *, has_units: bool, canary_copies: int = 1) -> list[Path]:
+    """Write the table without the canary, and the table with so many copies of its rows."""
     generator, visits, rows = np.random.default_rng(0), VISITS if has_units else 1, []
     for patient in range(PATIENTS + 1):
         for _ in range(visits):
             values = generator.normal(*((50, 10) if patient else (75, 1)), len(COLUMNS))
             rows.append(",".join([f"P{patient}", *(f"{value:.1f}" for value in values), CLASSES[patient % 3]]))
     paths = [folder / "without.csv", folder / "with.csv"]
-    for path, lines in zip(paths, (rows[visits:], rows), strict=True):
+    for path, lines in zip(paths, (rows[visits:], rows[:visits] * canary_copies + rows[visits:]), strict=True):
         path.write_text("\n".join([",".join(["patient", *COLUMNS, "state"]), *lines, ""]))
     return paths
 
@@ -248,14 +248,25 @@ def noiseless(data: LabelledData) -> Observation:
 
 
 def attack(expected: Sequence[Observation], observed: Sequence[Sequence[Observation]]) -> dict[str, float]:
-    """Guess the file whose expectation is nearer, which is the likelihood-ratio test under Gaussian noise."""
+    """The lower bounds on mu, if all trials have the same expectations."""
+    return lower_bounds([[guesses(expected, one) for one in side] for side in observed])
+
+
+def guesses(expected: Sequence[Observation], seen: Observation) -> dict[str, bool]:
+    """Whether each test finds the canary's file nearer, which is the likelihood-ratio test under Gaussian noise."""
     absent, present = (one.views() for one in expected)
-    bounds = {}
-    for name in absent:
-        views = np.array([[one.views()[name] for one in side] for side in observed])
-        says_present = (views - (absent[name] + present[name]) / 2) @ (present[name] - absent[name]) > 0
-        false_positives, true_positives = says_present.sum(axis=1).tolist()
-        bounds[name] = mu_lower_bound(true_positives, false_positives, len(observed[0]), ERROR_RATE / len(absent))
+    return {
+        name: bool((view - (absent[name] + present[name]) / 2) @ (present[name] - absent[name]) > 0)
+        for name, view in seen.views().items()
+    }
+
+
+def lower_bounds(sides: Sequence[Sequence[dict[str, bool]]]) -> dict[str, float]:
+    """Each test's bound on mu, from its guesses in equally many trials without the canary and with it."""
+    names, bounds = sides[0][0], {}
+    for name in names:
+        false_positives, true_positives = (sum(one[name] for one in side) for side in sides)
+        bounds[name] = mu_lower_bound(true_positives, false_positives, len(sides[0]), ERROR_RATE / len(names))
     return bounds
 
 

@@ -12,6 +12,11 @@ The tests then use both tasks' releases together, and the promise is that of the
 `gam` runs seven rounds: the counts, the curves, the pairs and the calibration. Its solver states come from made-up
 patients, whose outcome follows their values in the direction that gives the canary the largest residual.
 
+`gam --nodes` audits four node processes on this machine instead, two of which import the file with the canary. It has
+50 rows there. The task has no masks, so every member receives each site's vectors; a trial is one site's vectors in one
+task. The solver states are the validators', and the attacker computes both files' sums for each. The noise is the
+nodes' own, so a seed does not repeat the result.
+
 `heads` runs the three rounds of class means. Its files hold embeddings, and the canary's are ten times too long.
 """
 
@@ -19,9 +24,10 @@ import random
 import secrets
 import shutil
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from functools import partial
 from itertools import zip_longest
 from math import sqrt
 from pathlib import Path
@@ -42,6 +48,8 @@ from benchmarks.privacy_audit import (
     Audit,
     Observation,
     attack,
+    guesses,
+    lower_bounds,
     print_audit,
     without_syncing,
     write_neighbours,
@@ -50,7 +58,8 @@ from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.terms import NO_BLOB, terms_in_force
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.blob import manifest_of
-from bflnode.consensus.codec.types import AccountId, ChainId, Hash
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId, BlobId, ChainId, Hash
 from bflnode.consensus.rounds.duties import CohortMember, MaskUpdate, ReleaseUpdate
 from bflnode.fl.data.manifest import Preprocessing
 from bflnode.fl.data.samples import LabelledData, Shard, load_shard, save_shard
@@ -60,7 +69,7 @@ from bflnode.fl.encoders import resolve_encoder
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.sums._gam.budget import METHOD, MIN_ROUNDS
-from bflnode.fl.sums.engine import Statistic
+from bflnode.fl.sums.engine import RoundStart, Statistic
 from bflnode.fl.sums.heads.sums import EMBEDDING_NORM
 from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.newton_design import linear_model
@@ -70,9 +79,10 @@ from bflnode.fl.sums.site_vector import parse_statistic
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import schema_text
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.config.dataset_names import FIRST
-from bflnode.node.config.home import Home, write_seed
+from bflnode.node.config.home import Home, read_seed, write_seed
 from bflnode.node.founding.network_file import NetworkFile, first_task
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -80,7 +90,9 @@ from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.outputs.masking import MaskingClient
 from bflnode.node.privacy.outputs.masks import masked, public_key, view_of
 from bflnode.node.privacy.owner.enrolment import register
+from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.privacy_ledger import Approval
+from bflnode.node.studies.testnet import Testnet, start_testnet
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.workers.sum_jobs import round_start, run_statistic, sum_task
 from bflnode.node.workers.worker_protocol import StatisticJob, SumRound
@@ -110,6 +122,11 @@ SUBJECTS: dict[str, tuple[dict[str, Any] | None, Sequence[dict[str, Any]]]] = {
     "heads": (None, [{"encoder": ENCODER, "classes": CLASSES, "solver": "class-means"}]),
 }
 """The schema with which the site reads its file (None for embeddings), and the settings of the tasks."""
+
+NODES, CANARY_COPIES = 4, 10
+"""With `--nodes`, every second node has the canary. Its 50 rows exceed the 16 that gam's calibration may count."""
+
+NODE_TASK: dict[str, Any] = {"schema": BINARY, "rounds": MIN_ROUNDS, "reward": 0.001, "wait_for_all": True}
 
 
 class Fault(StrEnum):
@@ -210,10 +227,11 @@ def made_up_patients() -> Shard:
     return Shard(rows, rows)
 
 
-def read_neighbours(folder: Path, schema: Schema) -> list[Shard]:
+def read_neighbours(folder: Path, schema: Schema, canary_copies: int = 1) -> list[Shard]:
     """Write and read the file without the canary, and the file with it."""
     options = LoadOptions(table=TableOptions(schema=schema, unit="patient"))
-    return [load("table", path, options) for path in write_neighbours(folder, has_units=True)]
+    paths = write_neighbours(folder, has_units=True, canary_copies=canary_copies)
+    return [load("table", path, options) for path in paths]
 
 
 def embedded_neighbours(folder: Path) -> list[Shard]:
@@ -298,19 +316,83 @@ def release_round(gate: Gate, context: Context, task: TaskView, current: SumRoun
     return total([sent, *masks], len(exact.values)).values, exact, patients
 
 
+def audit_nodes(*, epsilon: float, trials: int, seed: int) -> Audit:
+    """Run gam tasks on node processes, until each file has at least so many trials."""
+    sides: list[list[dict[str, bool]]] = [[], []]
+    distances, noises = [], []
+    with TemporaryDirectory() as name, neighbouring_nodes(Path(name), seed) as (testnet, neighbours):
+        while len(sides[0]) < trials:
+            task = testnet.train(METHOD, name=f"audit-{len(noises)}", epsilon=epsilon, **NODE_TASK)
+            task.wait()
+            for index, (home, shards) in enumerate(neighbours.items()):
+                seen, *expected = node_trial(home, testnet.home, task.id, shards)
+                sides[index % 2].append(guesses(expected, seen))
+                distances.append(float(np.linalg.norm(expected[1].sums - expected[0].sums)))
+                noises.append((seen.sums - expected[index % 2].sums).ravel())
+    noise = np.concatenate(noises)
+    size = sqrt(np.square(noise[noise != 0]).mean())
+    return Audit(DELTA, sqrt(cost_at(epsilon, DELTA)), lower_bounds(sides), max(distances), size)
+
+
+@contextmanager
+def neighbouring_nodes(folder: Path, seed: int) -> Iterator[tuple[Testnet, dict[Home, list[Shard]]]]:
+    """A testnet whose split keys all train on the canary, and both files as each site's key splits them."""
+    schema, path = Schema.from_document(BINARY), folder / "schema.toml"
+    path.write_text(schema_text(schema))
+    shards = read_neighbours(folder, schema, CANARY_COPIES)
+    files = {f"node{index}": folder / ("with.csv" if index % 2 else "without.csv") for index in range(NODES)}
+    config = {"training": {"control": False}}
+    for attempt in range(seed, seed + MAX_KEYS):
+        with start_testnet(sites=files, seed=attempt, dictionary=path, unit="patient", config=config) as testnet:
+            neighbours = {node.home: [split_as(node.home, one) for one in shards] for node in testnet.nodes.values()}
+            if all(len(absent.train) < len(present.train) for absent, present in neighbours.values()):
+                yield testnet, neighbours
+                return
+    raise AssertionError("no split keys train on the canary")
+
+
+def split_as(home: Home, shard: Shard) -> Shard:
+    """A file under a home's split key, whichever file that home has imported."""
+    with TemporaryDirectory() as name:
+        return load_shard(Home(stored(Path(name), shard, read_seed(home.data_key_file), [])).shard, exact=False)
+
+
+def node_trial(site: Home, attacker: Home, task_id: str, shards: Sequence[Shard]) -> list[Observation]:
+    """A site's count and vectors as another node has them, then each file's without noise; scaled as in `trial`."""
+    with open_reader(site) as reader:
+        task = Context.from_json(reader.privacy_context()).task(task_id)
+        files = reader.models(task=task_id)
+    assert task is not None and task.terms is not None and task.participant is not None  # noqa: PT018
+    blobs, account = BlobStore(attacker.blobs, is_shared=True), account_text(site.load_account())
+    ids = {(one["kind"], one["round"], one["client"]): BlobId(bytes.fromhex(one["id"])) for one in files}
+    engine = engine_for(sum_task(task.specification, task.terms, blobs.get))
+    count, rounds = task.participant.samples, []
+    for number in range(1, task.specification.rounds + 1):
+        start = RoundStart(number, {}, blobs.get(ids["solver-state", number - 1, None]) if number > 1 else b"")
+        received = total([blobs.get(ids["vector", number, account])], engine.length).values
+        vectors = np.array([received, *(engine.statistic(start, shard).values for shard in shards)])
+        rounds.append(vectors * sqrt(task.cost(count).models * task.share([number])))  # the promised sensitivity is 1
+    counts = (count, *(unit_count(shard.train) for shard in shards))
+    return list(map(Observation, counts, np.stack(rounds, axis=1)))
+
+
 @click.command()
 @click.argument("subject", type=click.Choice(list(SUBJECTS)))
 @click.option("--fault", type=click.Choice([fault.value for fault in Fault]), default="none", help="Defect to plant.")
+@click.option("--nodes", "on_nodes", is_flag=True, help="Audit the vectors that node processes send; only for gam.")
 @click.option("--epsilon", type=click.FloatRange(0.1, 20), default=2.0, show_default=True, help="Epsilon of each task.")
 @click.option("--trials", type=click.IntRange(1), default=300, show_default=True, help="Trials on each file.")
 @click.option("--seed", default=0, show_default=True, help="Random seed for the split key and the noise.")
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
-def main(*, subject: str, fault: str, epsilon: float, trials: int, seed: int, as_json: bool) -> None:
+def main(*, subject: str, fault: str, on_nodes: bool, epsilon: float, trials: int, seed: int, as_json: bool) -> None:
     """Audit the privacy guarantee of a task on sums; exit with 1 if it is refuted.
 
     Example: python -m benchmarks.privacy_audit_sums views --fault ignored-units
     """
-    print_audit(audit(subject, Fault(fault), epsilon=epsilon, trials=trials, seed=seed), as_json=as_json)
+    if on_nodes and (subject, fault) != (METHOD, Fault.NONE):
+        raise click.UsageError("--nodes audits only gam, and cannot plant a --fault in other processes")
+    run = audit_nodes if on_nodes else partial(audit, subject, Fault(fault))
+    print_audit(run(epsilon=epsilon, trials=trials, seed=seed), as_json=as_json)
 
 
 if __name__ == "__main__":

@@ -326,7 +326,9 @@ def audit_nodes(*, epsilon: float, trials: int, seed: int) -> Audit:
             task.wait()
             for index, (home, shards) in enumerate(neighbours.items()):
                 seen, *expected = node_trial(home, testnet.home, task.id, shards)
-                sides[index % 2].append(guesses(expected, seen))
+                found = guesses(expected, seen)
+                del found["count"]  # a site repeats its first noisy count, so these trials would not be independent
+                sides[index % 2].append(found)
                 distances.append(float(np.linalg.norm(expected[1].sums - expected[0].sums)))
                 noises.append((seen.sums - expected[index % 2].sums).ravel())
     noise = np.concatenate(noises)

@@ -59,6 +59,7 @@ def test_a_task_on_sums_has_the_promised_noise_and_the_canary_stays_within_its_b
 def test_nodes_send_gam_sums_with_the_promised_noise_and_a_bounded_canary() -> None:
     found = sums.audit_nodes(epsilon=EPSILON, trials=2, seed=0)
 
+    assert list(found.lower_bounds) == ["models", "difference"]
     assert found.noise_size == pytest.approx(1, abs=0.05)
     assert 0.6 * found.promised_mu < found.canary_mu <= found.promised_mu
 

@@ -36,18 +36,16 @@ MAX_LENGTH = 2**17
 def budget_share(number: int, rounds: int) -> float:
     """Round `number`'s part of the task's privacy loss mu².
 
-    Between the first and the last round it grows linearly, to three times: later gradients are nearer to the result.
     The parts also add up to 1 for fewer than `MIN_ROUNDS`, which a task on the chain may state.
     """
     gradient_rounds = rounds - 2
-    if gradient_rounds < 2:
+    if gradient_rounds < 1:
         return 1 / max(rounds, 1)
     if number == 1:
         return FIRST_SHARE
     if number >= rounds:
         return LAST_SHARE
-    growth = 1 + 2 * (number - 2) / (gradient_rounds - 1)
-    return (1 - FIRST_SHARE - LAST_SHARE) * growth / (2 * gradient_rounds)
+    return (1 - FIRST_SHARE - LAST_SHARE) / gradient_rounds
 
 
 def size_error(schema: "Schema") -> str:

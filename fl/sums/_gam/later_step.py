@@ -26,9 +26,6 @@ NUMERIC_SAMPLING, CLASS_SAMPLING = 1.5, 0.7
 """A slope's sampling variance times the curvature; for a numeric target, in squared mean absolute residuals.
 Without it the penalty would vanish with the noise, and small tables would overfit at a large epsilon."""
 
-RIDGE = 1.5
-"""The penalty is this much stronger than an uncorrelated feature's posterior mean needs."""
-
 MIXING_RIDGE = 1e-3
 """The relative increase of the diagonal in Anderson's equations, which keeps similar rounds from cancelling."""
 
@@ -125,7 +122,7 @@ def _extended(state: State, earlier: Gradient, newest: Gradient) -> Gradient:
 
 def _ridges(state: State, variances: Array, errors: Array) -> Array:
     """(features, 1), the penalty of each coefficient, given the variance of its slope. The intercept has none."""
-    ridges = RIDGE * errors / state.terms.feature_variances(variances)
+    ridges = errors / state.terms.feature_variances(variances)
     ridges[0] = 0.0
     return ridges[:, None]
 

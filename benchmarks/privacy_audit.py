@@ -10,17 +10,8 @@ round's global model, so that the canary's gradient reaches the clipping norm. I
 before the trials. mu-Gaussian differential privacy implies Phi^-1(TPR) - Phi^-1(FPR) <= mu for every test, so
 Clopper-Pearson bounds on both rates give a lower confidence bound on mu. An audit can refute a guarantee, not prove it.
 
-The files have 60 and 61 synthetic patients, and the task has epsilon 2. Recorded lower bounds on mu, with 95 %
-confidence for the three tests together (seed 0); 4.30 is the highest that 300 trials can show:
-
-                                      trials   guaranteed   count   models   difference of rounds
-    no fault                          1,500    0.50         0.00    0.34     0.12
-    --unit                            1,500    0.50         0.00    0.28     0.02
-    --fault version-0.2               300      0.84         4.30    2.07     0.81
-    --fault seeded-split              300      0.50         0.00    1.14     0.32
-    --fault quartered-noise           300      0.50         0.00    1.60     0.48
-    --fault reused-noise              300      0.50         0.00    0.00     4.30
-    --fault ignored-units --unit      300      0.50         0.00    1.48     0.64
+The files have 60 and 61 synthetic patients, and the task has epsilon 2. The bounds have 95 % confidence for the three
+tests together. `--fault` plants a fault that the audit should find, for which 300 trials are enough.
 
 `benchmarks.privacy_audit_sums` audits tasks on sums, and tests/test_privacy_audit.py runs a small version of both.
 """

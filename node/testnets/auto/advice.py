@@ -1,5 +1,8 @@
 """The one cause that a trial's report names, and the command of the trial to run next."""
 
+import itertools
+import os
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -8,7 +11,7 @@ from typing import Any
 
 from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.forest import TREES
-from bflnode.node.api.comparison_text import is_withheld
+from bflnode.node.api.comparison_text import baseline, is_withheld
 from bflnode.node.api.site_model_types import LOCAL_ONLY, NextStep
 from bflnode.node.api.site_scores import common_next_step, commonest_step, scored_metrics
 from bflnode.node.config.home import HomeError, expanded
@@ -87,7 +90,7 @@ def _first_cause(report: Json) -> Advice:
         return _advice(report, _cause(names, step), step["settings"])
     if report["chain"].get("method") == GAM:
         return _after_gam(report, names)
-    losers = [name for name in names if not sites[name].get("prefers_boosting")]
+    losers = [name for name in names if not _has_boosted_baseline(report, name)]
     return _without_noise(report, losers) if losers and report["chain"]["epsilon"] else Advice(common_next_step(sites))
 
 
@@ -114,7 +117,14 @@ def _should_try_gam(report: Json, names: list[str], step: NextStep | None) -> bo
     if step is not None:
         return step["settings"].get("architecture") == GAM
     is_untried = _is_table(report) and report["chain"].get("method") not in (GAM, TREES)
-    return is_untried and bool(names) and all(report["models"][name].get("prefers_boosting") for name in names)
+    return is_untried and bool(names) and all(_has_boosted_baseline(report, name) for name in names)
+
+
+def _has_boosted_baseline(report: Json, name: str) -> bool:
+    """`prefers_boosting` alone misses a baseline that beats the global model, but not the personalised one."""
+    comparison = report.get("sites", {}).get(name)
+    best = baseline(comparison) if comparison else None
+    return bool(report["models"][name].get("prefers_boosting")) or (best is not None and best["model"] == "boosting")
 
 
 def _after_gam(report: Json, names: list[str]) -> Advice:
@@ -129,10 +139,13 @@ def _after_gam(report: Json, names: list[str]) -> Advice:
         return Advice()
     has_enough_sites = report["chain"]["nodes"] >= MIN_TREE_SITES
     can_share_noise = has_enough_sites and not _shares_noise(report)
-    boosting = [name for name in names if report["models"][name].get("prefers_boosting")]
-    if has_enough_sites and boosting and (boosting == names or not can_share_noise):
+    boosting = [name for name in names if _has_boosted_baseline(report, name)]
+    linear = [name for name in names if name not in boosting]
+    if has_enough_sites and boosting and not (linear and can_share_noise):
         return _advice(report, doubt + _trees_cause(boosting), {"architecture": TREES})
-    cause = f"{doubt}Privacy noise may limit this result: {_do_better(names)}, without noise."
+    if not linear:
+        return Advice(f"{doubt}{_boosting_cause(boosting)} But boosted trees need at least {MIN_TREE_SITES} sites.")
+    cause = f"{doubt}Privacy noise may limit this result: {_do_better(linear)} with a linear model, without noise."
     if not can_share_noise:
         return Advice(f"{cause} A larger --epsilon lowers the noise, but weakens the guarantee.")
     price = "Shared noise is weaker, but its guarantee needs the other sites to add their share."
@@ -152,7 +165,11 @@ def _filed_settings(options: TestnetOptions) -> dict[str, Any]:
 
 
 def _trees_cause(names: list[str]) -> str:
-    return f"The kind of model limits this result: {_do_better(names)} with gradient boosting. {TREES_PRICE}"
+    return f"{_boosting_cause(names)} {TREES_PRICE}"
+
+
+def _boosting_cause(names: list[str]) -> str:
+    return f"The kind of model limits this result: {_do_better(names)} with gradient boosting."
 
 
 def _supports_more_rounds(report: Json) -> bool:
@@ -187,8 +204,8 @@ def _cause(names: list[str], step: NextStep) -> str:
 def _with_gam(report: Json, names: list[str]) -> Advice:
     privacy = "the same privacy guarantee" if report["chain"]["epsilon"] else "differential privacy"
     cause = (
-        f"The kind of model limits this result: {_do_better(names)} with gradient boosting. gam learns curves and "
-        f"interactions with {privacy}; if it is not enough, try trees, which have none."
+        f"{_boosting_cause(names)} gam learns curves and interactions with {privacy}; if it is not enough, try trees, "
+        "which have none."
     )
     return _advice(report, cause, {"architecture": GAM})
 
@@ -233,7 +250,19 @@ def _advice(report: Json, cause: str, changes: Mapping[str, Any], *, as_auto: bo
     if "schema" in own and (file := Path(report["directory"], NETWORK_FILE)).is_file():
         own["schema"] = str(file)
     clients = 0 if {**filed, **own}.get("validators") else options.clients
-    return Advice(f"{cause} Next step:", trial_command(replace(options, clients=clients, agreed=nest(own | added))))
+    options = replace(options, clients=clients, agreed=nest(own | added))
+    return Advice(f"{cause} Next step:", trial_command(options, keep=_next_folder(report)))
+
+
+def _next_folder(report: Json) -> str:
+    """An unused folder beside a kept trial's. Empty if the trial was temporary, or `--data` numbers the next itself."""
+    folder = Path(os.path.normpath(Path(report["directory"]).absolute()))
+    stem = re.sub(r"-\d{1,2}$", "", folder.name)
+    is_default = report["options"]["data"] and folder.parent == Path.cwd() and stem.endswith("-trial")
+    if is_default or not folder.is_dir():
+        return ""
+    candidates = (folder.parent / f"{stem}-{number}" for number in itertools.count(2))
+    return str(next(one for one in candidates if not os.path.lexists(one)))
 
 
 def _compatible(

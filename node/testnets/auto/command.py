@@ -15,12 +15,13 @@ _FLAGS = ("architecture", "encoder", "text", "recipe", "solver", "epsilon", "rou
 """The settings that are written as flags. All others take `--set`."""
 
 
-def trial_command(options: TestnetOptions) -> str:
+def trial_command(options: TestnetOptions, *, keep: str = "") -> str:
     """The `testnet run` for options with `data` or `sites`, quoted for a POSIX shell in the working directory."""
     has_count = options.data and options.validators != TestnetOptions().validators
     values = {
         "--data": _short_path(options.data),
         "--sites": _short_path(options.sites),
+        "--keep": _short_path(keep),
         "--outcome": options.target,
         "--unit": options.unit,
         "--labels": _short_path(options.labels),

@@ -167,7 +167,7 @@ def _require_encoder(chosen: TestnetOptions, plain: TestnetOptions) -> None:
         fetch_if_missing(chosen)
         load_encoder(spec)
     except EncoderError as error:
-        without = f"To train without an encoder, run `{trial_command(plain)}`"
+        without = f"To train without an encoder, run `{trial_command(plain)}`, with your --keep if you gave one"
         if spec.modality == "text":
             without = "No built-in model learns from text without an encoder"
         raise EncoderError(f"{error}. {without}") from error

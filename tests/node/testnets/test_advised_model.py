@@ -109,6 +109,53 @@ def test_a_gam_that_trails_real_sites_gets_advice_also_without_a_significant_tes
     assert "node2" not in advice.text
 
 
+def with_baselines(report, *models):
+    report["sites"] = {
+        name: {"local_only": None, "best_alone": {"model": model}}
+        for name, model in zip(report["models"], models, strict=True)
+    }
+    return report
+
+
+@pytest.mark.parametrize(
+    ("method", "baselines", "evidence", "end"),
+    [
+        ("gam", ("boosting", "boosting", "linear"), "node0 and node1 do better alone with gradient", "trees"),
+        ("gam", ("boosting", "linear", "linear"), "result: node1 does better alone with a linear", "shared_noise=true"),
+        ("gam", ("boosting", "boosting"), "with gradient boosting. But boosted trees need at least 3 sites.", ""),
+        ("newton", ("boosting", "boosting", "linear"), "node0 and node1 do better alone with gradient", "gam"),
+    ],
+)
+def test_boosting_that_beats_only_the_global_model_is_no_evidence_of_noise(method, baselines, evidence, end):
+    sites = site(0.6, "worse"), site(0.6, "worse"), site(0.82, "cannot tell")
+    report = with_baselines(gam_on_sites(*sites[: len(baselines)]), *baselines)
+    report["chain"]["method"] = method
+    advice = trial_advice(report)
+
+    assert evidence in advice.text
+    assert advice.command.rpartition(" ")[2] == end
+
+
+@pytest.mark.parametrize(
+    ("source", "folders", "keep"),
+    [
+        ("sites", ["t1"], "--keep t1-2 "),
+        ("sites", ["t1-2", "t1", "t1-3"], "--keep t1-4 "),
+        ("sites", ["my-trial"], "--keep my-trial-2 "),
+        ("data", ["big disk/parts-trial"], "--keep 'big disk/parts-trial-2' "),
+        ("data", ["parts-trial-2"], ""),
+    ],
+)
+def test_the_trial_after_a_kept_one_is_kept_in_a_new_folder(source, folders, keep):
+    report = gam_on_sites(*[site(0.6, "worse", prefers_boosting=True)] * 3)
+    report["options"] = asdict(Options(alpha=0, **{source: "clinics"}))
+    report["directory"] = str(Path(folders[0]).absolute())
+    for folder in folders:
+        Path(folder).mkdir(parents=True)
+
+    assert trial_advice(report).command == f"bflnode testnet run --{source} clinics {keep}--architecture trees"
+
+
 def test_shared_noise_is_not_advised_if_the_network_file_has_it():
     report = gam_on_sites(*[site(0.6, "worse")] * 3)
     Path("clinics/network.toml").write_text("shared_noise = true")

@@ -53,7 +53,6 @@ def test_the_commands_for_gam_and_then_for_less_noise_keep_differential_privacy(
     assert advice.text.index("gam") < advice.text.index("trees")
     report = report_of(second.options, "none")
     report["chain"]["method"] = "gam"
-    Path("next").rename("second")
     sums = task_of(created_by(trial_advice(report).command)).terms.sums
     assert (sums.method, sums.shares_noise) == (Method.GAM, True)
 

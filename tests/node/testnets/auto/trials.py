@@ -47,7 +47,11 @@ def created_by(command):
     """`init` has the options of `run`, and starts no node."""
     words = shlex.split(command)
     assert words[:3] == ["bflnode", "testnet", "run"]
-    return created("next", *words[3:])
+    folder = "next"
+    if "--keep" in words:
+        folder = words.pop(words.index("--keep") + 1)
+        words.remove("--keep")
+    return created(folder, *words[3:])
 
 
 def task_of(testnet):

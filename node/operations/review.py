@@ -217,7 +217,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         "disk_bytes": needs.disk_bytes + sum(map(len, order.files[1:])),
         "kept_rounds": needs.kept_rounds,
         "edition": edition,
-        "privacy": privacy_text(in_force, specification.clients_max),
+        "privacy": privacy_text(in_force, specification.clients_max, expected=specification.clients_start),
         "on_chain": kept_on_chain(replace(order.body, terms=in_force)),
         "start": start_text(specification.clients_start, specification.clients_min, members, wait_ms),
         "waiting": waiting_text(order.body, rules_of(edition)),

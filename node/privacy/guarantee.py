@@ -309,12 +309,13 @@ EXACT_TREES = (
 )
 
 
-def privacy_text(terms: Terms | None, clients: int = 0) -> str:
+def privacy_text(terms: Terms | None, clients: int = 0, *, expected: int = 0) -> str:
     """What members find out from the models of a task, for who is asked to take part.
 
-    Empty where nobody has promised anything, and data are no tables. `clients` is the largest cohort, if known.
+    Empty where nobody has promised anything, and data are no tables. `clients` is the largest cohort that the task
+    admits, and `expected` the number of sites that it waits for, if these are known.
     """
-    texts = _noise_text(terms), _masking_text(terms, clients or MAX_COHORT), metrics_text(terms)
+    texts = _noise_text(terms), _masking_text(terms, clients or MAX_COHORT, expected), metrics_text(terms)
     return ". ".join(filter(None, texts))
 
 
@@ -332,7 +333,7 @@ def metrics_text(terms: Terms | None) -> str:
     return text
 
 
-def _masking_text(terms: Terms | None, clients: int) -> str:
+def _masking_text(terms: Terms | None, clients: int, expected: int) -> str:
     if terms is None or terms.sums is None or not terms.sums.is_masked:
         return ""
     if has_exact_sums(terms):
@@ -341,10 +342,12 @@ def _masking_text(terms: Terms | None, clients: int) -> str:
     text = f"Secure aggregation: members see only the sum over at least {terms.sums.min_cohort} sites"
     if not terms.sums.shares_noise:
         return text
+    worst = f"{unconditional_epsilon(terms, clients):.3g} with {clients} sites, the most that the task admits"
+    if terms.sums.min_cohort <= expected < clients:  # a site's share of the noise follows the round's actual cohort
+        worst = f"{unconditional_epsilon(terms, expected):.3g} with {expected} sites, and would be {worst}"
     return (
         f"{text}. Where a dataset's policy allows shared noise, epsilon is {epsilon_asked(terms):g} unless more than "
-        f"{colluders} of the sites collude or omit their noise; if all others of {clients} do, it is "
-        f"{unconditional_epsilon(terms, clients):.3g}"
+        f"{colluders} of the sites collude or omit their noise; if all other sites do, epsilon is {worst}"
     )
 
 
@@ -365,8 +368,10 @@ def _noise_text(terms: Terms | None) -> str:
 def founding_privacy_text(genesis: Genesis) -> str:
     """`privacy_text` for the first task of a genesis."""
     rules = rules_of(genesis.edition)
-    texts = (privacy_text(terms_in_force(task.terms, rules), task.specification.clients_max) for task in genesis.tasks)
-    return next(texts, "")
+    if not genesis.tasks:
+        return ""
+    terms, specification = terms_in_force(genesis.tasks[0].terms, rules), genesis.tasks[0].specification
+    return privacy_text(terms, specification.clients_max, expected=specification.clients_start)
 
 
 def limit_agreed(terms: Terms | None) -> float | None:

@@ -147,7 +147,7 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
         "screen": screen_of(task.specification, task.terms).name.lower(),
         "reserved": task.reserved,
         "valuing": None if valuation is None else valuation.stage.name.lower(),
-        "privacy": privacy_text(task.terms, task.specification.clients_max),
+        "privacy": privacy_text(task.terms, task.specification.clients_max, expected=task.specification.clients_start),
         "on_chain": kept_on_chain(task),
         "in_proof": held_by_result_proof(task),
         "status_reason": status_reason(state, task),

@@ -101,6 +101,8 @@ async def test_only_a_sites_own_policy_lets_it_rely_on_the_noise_of_others(tmp_p
     worst = unconditional_epsilon(terms, 4)
     assert (found["epsilon"], found["shared_noise"]["unconditional_epsilon"]) == pytest.approx((2, worst))
     assert (f"{worst:.3g}" in budget_text(found), f"{worst:.3g}" in privacy_text(terms, 4)) == (True, True)
+    both = f"is {worst:.3g} with 4 sites, and would be 10.9 with 20 sites, the most that the task admits"
+    assert privacy_text(terms, 20, expected=4).endswith(both)
     trusting.lose_disk()
     [use] = signed_report(trusting.gate, trusting.context(), world.chain.keys[0], bytes(32))["report"]["uses"]
     assert (use["shared_noise"]["unconditional_epsilon"], len(use["cohort"])) == (pytest.approx(worst), 4)

@@ -22,8 +22,8 @@ BASELINES = {
 }
 
 _OBSTACLES = {
-    "few samples": "No test is possible with fewer than 20 samples or persons.",
-    "rare class": "A verdict needs at least 20 samples or persons of the rarer class.",
+    "few samples": "No test is possible with fewer than 20 samples. All samples of one person count as one.",
+    "rare class": "A verdict needs at least 20 samples of the rarer class. All samples of one person count as one.",
     "no losses": "No test was possible, because only the totals of the whole test split were recorded.",
     "repeated rows": (
         "Test rows have copies in the training data, so both scores can be too good. Remove the repeated rows, and "

@@ -73,10 +73,9 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
         text = f"is 0 in {rows_text(zeros)}, far from the typical value {text_of(column.centre)}. "
         lines: tuple[str, ...] = (mapping_line("value", name, "", "0"),)
         keep = f"write {mapping_line('value', name, '0', '0')}" if is_frequent else "change nothing"
-        text += f"Is 0 {CODE_QUESTION} The schema treats it as a real value. If it is one, {keep}. "
-        yield ZeroFinding(
-            name, f"{text}Otherwise the column mapping file needs this line:", lines, is_frequent, is_zero_safe
-        )
+        text += f"Is 0 {CODE_QUESTION} The schema treats it as a real value. If 0 is a real value, {keep}. "
+        text += "If 0 is a missing value code, the column mapping file needs this line:"
+        yield ZeroFinding(name, text, lines, is_frequent, is_zero_safe)
         numbers = numbers[numbers != 0]
     is_open = own.numbers is not None and not own.is_date and answers.reading.missing_in(own.name) is None
     outliers, listed = codes_among(own) if is_open else [], (*column.missing, *column.suspect)
@@ -168,8 +167,9 @@ def _check_unit(
             return
         is_far = ratio >= MIN_UNIT_RATIO and abs(median - column.centre) > schema.clip * column.scale
         is_rescaled = ratio >= CLEAR_UNIT_RATIO and guessing.distance(numbers * factor, column) <= guessing.LIKE
-        estimate = f" (the typical values suggest about {factor:.2g})" if ratio else ""
-        text += f". If it is in another unit, write {mapping_line('factor', name, 1)[:-1]}…{estimate}. {keep}"
+        line = f"{mapping_line('factor', name, 1)[:-1]}…"
+        text += f". If it is in another unit, write {line} with the exact conversion factor"
+        text += ": the ratio of these typical values is too rough for that" * bool(ratio) + f". {keep}"
         is_serious = is_training and len(numbers) >= guessing.FEW and (is_far or is_rescaled)
         yield (UnitFinding if is_far or is_rescaled else WeakUnitFinding)(name, text, is_serious=is_serious)
     elif stated and column.unit and unit_key(stated) != unit_key(column.unit):

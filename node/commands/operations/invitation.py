@@ -75,7 +75,9 @@ MEMBERSHIP_CHECK_S = 10.0
     "vote and spent privacy budget; the old key loses all rights.",
 )
 @click.option("--revoke", is_flag=True, help="End the invitation of NAME, and its join request at all members.")
-@click.option("-o", "--output", "out", type=OwnPath(dir_okay=False), help="Write a single invitation to a file.")
+@click.option(
+    "-o", "--output", "out", type=OwnPath(dir_okay=False), help="With one NAME: write to this file, do not print."
+)
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @local_options
 def invite(
@@ -83,14 +85,15 @@ def invite(
 ) -> None:
     """Invite sites to this network.
 
-    Prints a secret, one-time invitation, which the site gives to `bflnode start --join`. Its join request then appears
+    Creates a secret, one-time invitation, which the site gives to `bflnode start --join`. Its join request then appears
     in `bflnode decision list`, and the members admit it with `bflnode decision approve`. This node must be running, and
     reachable from the site.
 
+    With one name, prints the invitation, or writes it to the file that -o names. With several names, writes
+    NAME.invitation for each into the current folder, and the options apply to every name.
+
     NAME is the new member's name. Its vote begins once its node has caught up; until then, repeating the command
     replaces its invitation. For a member that has lost its disk, add --replace. Without NAME, lists the invitations.
-
-    With several names, writes NAME.invitation for each into the current folder. The options apply to every name.
 
     In a testnet of `bflnode testnet up --address`, give its folder as --home. Its guests need no further approval.
     """

@@ -84,7 +84,7 @@ def test_a_site_with_few_events_is_told_why_it_has_no_verdict(tmp_path):
 
     assert (found.verdict.samples, found.verdict.is_cross_validated) == (110, True)
     shown = final_verdict(found, "personalised", is_table=True)
-    assert verdict_text(shown).endswith("A verdict needs at least 20 samples or persons of the rarer class.")
+    assert verdict_text(shown).endswith("20 samples of the rarer class. All samples of one person count as one.")
     assert brief_verdict(shown) == "cannot tell, rare class"
 
 

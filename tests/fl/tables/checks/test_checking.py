@@ -80,7 +80,8 @@ assert AGE is not None
         ),
         (
             {"chol": [0] * ROWS},
-            "is 0 in 60 rows, far from the typical value 240. Is 0 a missing value code?",
+            "is 0 in 60 rows, far from the typical value 240. Is 0 a missing value code? The schema treats it as a "
+            'real value. If 0 is a real value, write value.chol.0 = "0". If 0 is a missing value code, the column',
             ['value.chol.0 = ""'],
         ),
     ],

@@ -31,7 +31,7 @@ def test_other_unit_is_refused_until_it_has_a_factor(
     schema = drafted(read_table(csv_of(tmp_path / "a.csv", **{name: first})), "y").schema
     (finding, *_) = checked(read_table(csv_of(tmp_path / "b.csv", **{name: second})), schema).findings
     assert (finding.answers, finding.is_serious, finding.is_safe) == (answers, True, is_safe)
-    assert answers or "suggest about 4)" in finding.text
+    assert answers or "factor.x = … with the exact conversion factor: the ratio of these" in finding.text
     path = csv_of(tmp_path / "b.csv", f"factor.{name} = 1", **{name: second})
     assert read_site(path, TableOptions(schema=schema)).check(schema).fits
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -52,7 +52,7 @@ SHOWN_ROUNDS, SHOWN_TASKS = 8, 3
 SHOWN_TABLE_ROUNDS = 4
 """A tabular task needs more lines for its headings, its verdict and the privacy cost of trees."""
 
-_TRAINING_KEYS = ("loss", "global_accuracy")
+_TRAINING_KEYS: Final = ("loss", "global_accuracy")
 """An entry's figures beside its test metrics. A round that only sends sums has neither."""
 
 _NO_ROUNDS = "this node has no learning round to show yet: a round appears after its training and personalisation"

@@ -47,8 +47,13 @@ def _print_sites(sites: Mapping[str, SiteModels]) -> None:
         samples = site["scores"][0]["samples"] or "-"
         rows.append((name, samples, *(format_metric(metric, value) for value in values), site["served"]))
     table((f"final {metric}", "test samples", *models, "predicts with"), rows)
-    if verdicts := [(name, brief_verdict(found)) for name, site in sites.items() if (found := site.get("verdict"))]:
-        table(("site", "federated against local-only"), verdicts)
+    verdicts = [
+        (name, brief_verdict(found), common["outcome"] if (common := site.get("global_verdict")) else "-")
+        for name, site in sites.items()
+        if (found := site.get("verdict"))
+    ]
+    if verdicts:
+        table(("site", "best federated model against local-only", "global is"), verdicts)
 
 
 def _print_means(sites: Mapping[str, SiteModels]) -> None:

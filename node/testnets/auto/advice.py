@@ -85,7 +85,8 @@ def _first_cause(report: Json) -> Advice:
     if step is not None and step["kind"] == "trees":
         untried = untried if untried.get("architecture") == TREES else {}
         depth = {key: value for key, value in step["settings"].items() if key == "depth"}
-        return _advice(report, _trees_cause(names), untried or {"architecture": TREES, **depth}, as_auto=bool(untried))
+        cause = f"{_boosting_cause(names)} {TREES_PRICE}"
+        return _advice(report, cause, untried or {"architecture": TREES, **depth}, as_auto=bool(untried))
     if step is not None and step["kind"] != "none":
         return _advice(report, _cause(names, step), step["settings"])
     if report["chain"].get("method") == GAM:
@@ -128,28 +129,28 @@ def _has_boosted_baseline(report: Json, name: str) -> bool:
 
 
 def _after_gam(report: Json, names: list[str]) -> Advice:
-    """`gam` has no form without noise. Shared noise comes before trees, unless only gradient boosting beats it.
+    """`gam` has no form without noise. So one trial cannot tell whether noise or the kind of model is the limit.
 
-    With a rare outcome, a large gap in the AUC is often not significant at any site, so the mean counts too.
+    The remedies that keep differential privacy come first. With a rare outcome, a large gap in the AUC is often not
+    significant at any site, so the mean counts too.
     """
     doubt = ""
     if not names and all(found["outcome"] != "better" for found in advised_verdicts(report).values()):
         names, doubt = _sites_ahead_alone(report), "No site's test confirms the gap, so it may be chance. "
     if not names:
         return Advice()
-    has_enough_sites = report["chain"]["nodes"] >= MIN_TREE_SITES
-    can_share_noise = has_enough_sites and not _shares_noise(report)
-    boosting = [name for name in names if _has_boosted_baseline(report, name)]
-    linear = [name for name in names if name not in boosting]
-    if has_enough_sites and boosting and not (linear and can_share_noise):
-        return _advice(report, doubt + _trees_cause(boosting), {"architecture": TREES})
-    if not linear:
-        return Advice(f"{doubt}{_boosting_cause(boosting)} But boosted trees need at least {MIN_TREE_SITES} sites.")
-    cause = f"{doubt}Privacy noise may limit this result: {_do_better(linear)} with a linear model, without noise."
-    if not can_share_noise:
-        return Advice(f"{cause} A larger --epsilon lowers the noise, but weakens the guarantee.")
-    price = "Shared noise is weaker, but its guarantee needs the other sites to add their share."
-    return _advice(report, f"{cause} {price}", {"shared_noise": True})
+    cause = f"{doubt}Privacy noise may limit this result: {_do_better(names)}, without noise."
+    if report["chain"]["nodes"] >= MIN_TREE_SITES and not _shares_noise(report):
+        price = "Shared noise is weaker, but its guarantee needs the other sites to add their share."
+        return _advice(report, f"{cause} {price}", {"shared_noise": True})
+    cause += (
+        " A larger --epsilon lowers the noise, but weakens the guarantee. At this epsilon, --architecture linear "
+        "sometimes does better."
+    )
+    if not any(_has_boosted_baseline(report, name) for name in names):
+        return Advice(cause)
+    trees = f"Boosted trees avoid the noise, and learn more complex patterns. {TREES_PRICE}"
+    return _advice(report, f"{cause} {trees}", {"architecture": TREES})
 
 
 def _shares_noise(report: Json) -> bool:
@@ -162,10 +163,6 @@ def _shares_noise(report: Json) -> bool:
 
 def _filed_settings(options: TestnetOptions) -> dict[str, Any]:
     return flatten(stated_settings(expanded(options.sites), Wish())) if options.sites else {}
-
-
-def _trees_cause(names: list[str]) -> str:
-    return f"{_boosting_cause(names)} {TREES_PRICE}"
 
 
 def _boosting_cause(names: list[str]) -> str:

@@ -96,7 +96,7 @@ def gam_on_sites(*sites, **agreed):
     [
         ("worse", (False, False), {}, "--architecture gam --set shared_noise=true"),
         ("cannot tell", (True, False), {}, "--architecture gam --set shared_noise=true"),
-        ("worse", (True, True), {}, "--architecture trees"),
+        ("worse", (True, True), {}, "--architecture gam --set shared_noise=true"),
         ("cannot tell", (True, False), {"shared_noise": True}, "--architecture trees"),
     ],
 )
@@ -117,23 +117,12 @@ def with_baselines(report, *models):
     return report
 
 
-@pytest.mark.parametrize(
-    ("method", "baselines", "evidence", "end"),
-    [
-        ("gam", ("boosting", "boosting", "linear"), "node0 and node1 do better alone with gradient", "trees"),
-        ("gam", ("boosting", "linear", "linear"), "result: node1 does better alone with a linear", "shared_noise=true"),
-        ("gam", ("boosting", "boosting"), "with gradient boosting. But boosted trees need at least 3 sites.", ""),
-        ("newton", ("boosting", "boosting", "linear"), "node0 and node1 do better alone with gradient", "gam"),
-    ],
-)
-def test_boosting_that_beats_only_the_global_model_is_no_evidence_of_noise(method, baselines, evidence, end):
-    sites = site(0.6, "worse"), site(0.6, "worse"), site(0.82, "cannot tell")
-    report = with_baselines(gam_on_sites(*sites[: len(baselines)]), *baselines)
+@pytest.mark.parametrize(("method", "advised"), [("gam", "trees"), ("newton", "gam")])
+def test_boosting_that_beats_only_the_global_model_also_leads_to_a_richer_model(method, advised):
+    report = gam_on_sites(site(0.6, "worse"), site(0.6, "worse"), site(0.82, "cannot tell"), shared_noise=True)
     report["chain"]["method"] = method
-    advice = trial_advice(report)
 
-    assert evidence in advice.text
-    assert advice.command.rpartition(" ")[2] == end
+    assert f"--architecture {advised}" in trial_advice(with_baselines(report, "boosting", "boosting", "linear")).command
 
 
 @pytest.mark.parametrize(
@@ -148,7 +137,7 @@ def test_boosting_that_beats_only_the_global_model_is_no_evidence_of_noise(metho
 )
 def test_the_trial_after_a_kept_one_is_kept_in_a_new_folder(source, folders, keep):
     report = gam_on_sites(*[site(0.6, "worse", prefers_boosting=True)] * 3)
-    report["options"] = asdict(Options(alpha=0, **{source: "clinics"}))
+    report["options"] = asdict(Options(alpha=0, agreed={"shared_noise": True}, **{source: "clinics"}))
     report["directory"] = str(Path(folders[0]).absolute())
     for folder in folders:
         Path(folder).mkdir(parents=True)
@@ -162,13 +151,14 @@ def test_shared_noise_is_not_advised_if_the_network_file_has_it():
     advice = trial_advice(report)
 
     assert (advice.command, "A larger --epsilon" in advice.text) == ("", True)
+    assert "--architecture linear" in advice.text
 
 
 @pytest.mark.parametrize(("method", "advised"), [("newton", "gam"), ("gam", "trees")])
 def test_a_model_that_the_table_does_not_fit_gets_the_reason_instead_of_a_command(method, advised):
-    report = gam_on_sites(*[site(0.6, "worse", prefers_boosting=True)] * 3)
+    report = gam_on_sites(*[site(0.6, "worse", prefers_boosting=True)] * 3, shared_noise=True)
     report["chain"]["method"] = method
-    assert trial_advice(report).command.endswith(f"--architecture {advised}")
+    assert f"--architecture {advised}" in trial_advice(report).command
 
     report["chain"]["model_obstacles"] = {advised: "the table is too wide"}
     advice = trial_advice(report)

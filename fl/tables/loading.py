@@ -29,7 +29,6 @@ from .draft.drafting import DRAFT_WARNING, Draft, drafted
 from .draft.mapped_values import value_mapping, with_mapped_names, with_mapped_values
 from .encoding import encoded, encoded_inputs
 from .readers.in_memory import MemoryTable
-from .readers.kinds import CATEGORY_QUESTION
 from .readers.limits import MAX_DRAFT_COLUMNS
 from .readers.reading import SharedRead, read_source
 from .schemas._finding_kinds import UnlistedFinding, UnmatchedFinding, WeakUnitFinding
@@ -221,11 +220,7 @@ def read_rows(
             (*faults, *omission),
         )
     columns = tuple(translated(table, column, site) for column in schema.columns)
-    categorical = {one.own.name for one in columns if one.own is not None and isinstance(one.column, CategoryColumn)}
-    doubts = tuple(
-        one for one in table.doubts if one.column not in categorical or CATEGORY_QUESTION not in one.question
-    )
-    remarks = (*table.notes, *open_questions(replace(table, doubts=doubts), (*omission, *findings)))
+    remarks = (*table.notes, *open_questions(table, (*omission, *findings)))
     notes = row_notes(table, columns, site, schema.clip)
     doubted = {one.column for one in findings if isinstance(one, UnitFinding) and not isinstance(one, WeakUnitFinding)}
     for found in (one for one in columns if one.column.name in doubted):

@@ -15,7 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.tables.readers.kinds import MAX_STRAY
+from bflnode.fl.tables.readers.kinds import CATEGORY_QUESTION, MAX_STRAY
 from bflnode.fl.tables.readers.records import shown, summary_word
 from bflnode.fl.tables.schemas.columns import (
     DATE,
@@ -92,7 +92,11 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
                 parsed[name], about_texts = _without_rare_texts(name, parsed[name], parser, inference.persons)
                 found += about_texts
             questions += [replace(finding, column=name) for finding in found]
-    table = replace(table, columns=(*table.columns, *derived.values()), parsed=parsed)
+    categorical = {parsed[name].name for name, parser in parsers.items() if not parser.is_number}
+    doubts = tuple(
+        one for one in table.doubts if one.column not in categorical or CATEGORY_QUESTION not in one.question
+    )
+    table = replace(table, columns=(*table.columns, *derived.values()), parsed=parsed, doubts=doubts)
     questions += close_votes(table, answers)
     if schema.target in parsers or schema.is_dictionary:
         questions += _doubtful_rows(table, schema, answers, parsers)

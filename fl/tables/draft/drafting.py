@@ -20,6 +20,7 @@ from bflnode.fl.support.characters import is_printable
 from bflnode.fl.tables.checks.code_hints import with_hints
 from bflnode.fl.tables.checks.number_checks import is_likely_code
 from bflnode.fl.tables.readers.gaps import codes_among
+from bflnode.fl.tables.readers.kinds import CATEGORY_QUESTION
 from bflnode.fl.tables.schemas.columns import (
     ASINH,
     MAX_NAME,
@@ -300,6 +301,7 @@ def _inputs(
     taken, features = {comparable("" if target is None else target.name), comparable(options.time)}, 0
     is_limited = target is not None and not options.for_trees  # a draft for trees gives up levels first
     questioned = {doubt.column for doubt in table.doubts}
+    mixed = {doubt.column for doubt in table.doubts if CATEGORY_QUESTION in doubt.question} - {*options.categorical}
     for own in map(table.column, options.columns) if options.columns else table.columns:
         if own is target or own.name == options.time or own.name in options.exclude:
             continue
@@ -327,6 +329,8 @@ def _inputs(
                 column = drafted_column(known, remarks, persons, guess_codes=is_open, options=options)
                 if isinstance(column, CategoryColumn):
                     _remark(remarks, name, missing_word_remark(table, name, column.levels))
+                    if name in mixed:  # the reader's question is not asked once a schema has the levels
+                        _remark(remarks, name, "has text among its numbers or dates: check that it is categorical")
                     if known is not found:
                         column = replace(column, missing=("NA",))
                         _remark(remarks, name, na_remark(name))

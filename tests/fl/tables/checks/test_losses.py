@@ -6,9 +6,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from bflnode.fl.tables.checks.parsing import ensure_parsed
+from bflnode.fl.tables.checks.questions import open_questions
+from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.encoding import encoded_inputs
 from bflnode.fl.tables.loading import TableOptions, load_rows, load_table
 from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.schemas.mapping import Answers
 from bflnode.fl.tables.values.table import Reading
 from tests.fl.tables.checks.test_parsing import schema_of
 from tests.fl.tables.tables import csv_of
@@ -76,3 +80,15 @@ def test_prediction_does_not_ask_whether_a_known_category_is_one(tmp_path):
     path = csv_of(tmp_path / "a.csv", x=levels * 5)
     assert "categorical?" in read_table(path).doubts[0].question
     assert load_rows(path, schema_of(x={"levels": levels})).remarks == ()
+
+
+@pytest.mark.parametrize(("column", "is_asked"), [({"levels": ["1", "2", "3", "K"]}, False), ({"centre": 1}, True)])
+def test_a_check_asks_whether_a_column_is_categorical_unless_the_schema_lists_its_levels(tmp_path, column, is_asked):
+    table = read_table(csv_of(tmp_path / "a.csv", x=["1", "2", "3", "K"] * 5))
+    parsed = ensure_parsed(table, schema_of(x=column), Answers())
+    assert ("categorical?" in str(open_questions(parsed))) == is_asked
+
+
+def test_a_draft_says_that_it_took_a_mixed_column_as_categorical(tmp_path):
+    table = read_table(csv_of(tmp_path / "a.csv", x=["1", "2", "3", "K"] * 50))
+    assert "check that it is categorical" in str(drafted(table, "").decisions())

@@ -121,8 +121,9 @@ def render_task(
         if remarks != list(answer.get("remarks", ())):
             more += "how to get a group's model, "
         is_noisy = paid is None and answer["publishes_count"] and epsilon_heading(shown)
+        counts = f"{_NOISY_COUNTS} Publishing a count spends a part of epsilon before training. " if is_noisy else ""
         paragraph(
-            f"{f'{_NOISY_COUNTS} ' if is_noisy else ''}--full adds {more}all settings and cautions."
+            f"{counts}--full adds {more}all settings and cautions."
             + f" `bflnode reward --task {answer['number']}` has the pay." * (statement is None)
         )
 

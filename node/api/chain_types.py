@@ -121,6 +121,8 @@ class PendingTask(TypedDict):
     members: NotRequired[list[str]]
     """Names of the sites that have registered for a masked task."""
     shared_noise: NotRequired[SharedNoise]
+    full_noise: NotRequired[str]
+    """Why this site would add its full noise although the task offers shared noise, and how to change that."""
     on_chain: NotRequired[Disclosure]
     has_public_metrics: NotRequired[bool]
     """For a training task, whether callers without the RPC token would get this site's local metrics."""

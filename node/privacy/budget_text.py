@@ -69,9 +69,12 @@ def cost_text(offer: PendingTask) -> str:
     text = _epsilon_text(offer)
     if "members" in offer:
         text += f", under secure aggregation (registered so far: {', '.join(offer['members']) or 'nobody'})"
+    if reason := offer.get("full_noise"):
+        text += f", this site adds its full noise because {reason}"
     if shared := offer.get("shared_noise"):
         text += (
-            f", with noise shared among {', '.join(shared['members'])}: the task's epsilon rises if more than "
+            f", with noise shared among {', '.join(shared['members'])} in rounds without any other site: "
+            "the task's epsilon rises if more than "
             f"{shared['colluders']} of them collude or omit their noise, to "
             f"{shared['unconditional_epsilon']:.3g} if all do"
         )

@@ -102,6 +102,24 @@ def relies_on_peers(policy: Policy, task: TaskView, cohort: Iterable[str]) -> bo
     return is_offered and bool(policy.peers) and not strangers(policy, task, cohort)
 
 
+def _full_noise_reason(store: DatasetStore, name: str, task: TaskView, cohort: Iterable[str]) -> str:
+    """Why a dataset's policy declines the task's offer of shared noise, and how to allow it; empty otherwise."""
+    policy, sums, cohort = store.policy(name), task.sums, tuple(cohort)
+    if sums is None or not sums.shares_noise or relies_on_peers(policy, task, cohort):
+        return ""
+    reasons, options = [], []
+    if (unknown := strangers(policy, task, cohort)) or not policy.peers:
+        reasons.append(f"does not list {names_text(store.home, unknown)}" if policy.peers else "lists no peers")
+        options.append("--peers NAME,NAME` with all other sites")
+    if sums.colluders < policy.min_colluders:
+        reasons.append(f"requires a collusion threshold of {policy.min_colluders}")
+        options.insert(0, f"--min-colluders {sums.colluders}{'' if options else '`'}")
+    return (
+        f"its policy {' and '.join(reasons)} (to add only its share, and rely on the other sites for the rest, run "
+        f"`bflnode data policy {name or 'DATASET'} {' '.join(options)})"
+    )
+
+
 def member_names(home: Home, accounts: Iterable[str]) -> list[str]:
     """Accounts by the names that this home has for them, or else by their short ids."""
     names = {account: name for name, account in known_names(home).items()}

@@ -8,6 +8,7 @@
 The gate allows one release per round, and checks each cohort (`cohorts`).
 """
 
+import logging
 import secrets
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -30,7 +31,7 @@ from bflnode.node.clock import now_ms
 from bflnode.node.privacy.accounting.budget import round_cost
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
-from bflnode.node.privacy.disclosure.cohorts import relies_on_peers
+from bflnode.node.privacy.disclosure.cohorts import _full_noise_reason, relies_on_peers
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import update_share
 from bflnode.node.privacy.held import HeldFiles
@@ -45,6 +46,8 @@ MIN_COST = 1e-30
 
 _ENTRY = TypeAdapter(Entry)
 
+_log = logging.getLogger(__name__)
+
 
 class DropoutError(Exception):
     """The client cannot finish this attempt, because a held file is lost or unusable."""
@@ -58,6 +61,7 @@ class MaskingClient:
         self._gate = gate
         self._chain_id = chain_id
         self._account = account
+        self._logged_reasons = set[tuple[str, str]]()
 
     def has_update(self, context: Context, task: TaskView, number: int) -> bool:
         """Whether an earlier attempt has left the round's update. Today's policy still applies to it."""
@@ -146,6 +150,12 @@ class MaskingClient:
         largest = max(member.samples for member in duty.cohort)  # has the smallest delta
         common = 1 / max(share * task.cost(largest).models * task.share([entry.round]), MIN_COST)
         relies = relies_on_peers(self._gate.store.policy(entry.dataset), task, entry.cohort)
+        reason = _full_noise_reason(self._gate.store, entry.dataset, task, entry.cohort)
+        if reason and (task.key, reason) not in self._logged_reasons:
+            self._logged_reasons.add((task.key, reason))
+            _log.warning(
+                "task %s offers shared noise, but this site adds its full noise because %s", task.key[:12], reason
+            )
         variance = variance_share(1 / cost, common, len(duty.cohort) - sums.colluders, relies_on_peers=relies)
         return variance, max(0.0, 1 / variance - cost) if relies else 0.0
 

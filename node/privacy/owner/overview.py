@@ -17,7 +17,7 @@ from bflnode.node.data._plain_manifest import plain_manifest_id
 from bflnode.node.privacy.accounting.budget import balance, last_registration, shared_cost, tasks_without_noise
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import load_former_use, needs_new_approval
-from bflnode.node.privacy.disclosure.cohorts import member_names, released_cohort, relies_on_peers
+from bflnode.node.privacy.disclosure.cohorts import _full_noise_reason, member_names, released_cohort, relies_on_peers
 from bflnode.node.privacy.disclosure.filters import filter_texts
 from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
 from bflnode.node.privacy.gate import Gate
@@ -179,6 +179,8 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
     if task.terms is not None and profile.colluders is not None:
         policy = gate.store.policy(name)
         answer["members"] = member_names(gate.store.home, map(account_text, task.members))
+        if reason := _full_noise_reason(gate.store, name, task, map(account_text, task.members)):
+            answer["full_noise"] = reason
         if relies_on_peers(policy, task, ()):
             peers = set(policy.peers) - {account_text(gate.store.home.load_account())}
             clients = min(len(peers) + 1, task.specification.clients_max)

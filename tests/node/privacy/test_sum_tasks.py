@@ -21,7 +21,7 @@ from bflnode.node.privacy.guarantee import budget_text, cost_text, epsilons_told
 from bflnode.node.privacy.held import HeldFiles, own_model_path
 from bflnode.node.privacy.owner.enrolment import Consent, approve, register
 from bflnode.node.privacy.owner.findings import findings
-from bflnode.node.privacy.owner.overview import budget_json, privacy_status
+from bflnode.node.privacy.owner.overview import budget_json, offer, privacy_status
 from bflnode.node.privacy.owner.report import signed_report
 from bflnode.node.privacy.policy import Policy, PolicyError
 from bflnode.node.state.privacy_ledger import Approval, Event
@@ -106,6 +106,23 @@ async def test_only_a_sites_own_policy_lets_it_rely_on_the_noise_of_others(tmp_p
     trusting.lose_disk()
     [use] = signed_report(trusting.gate, trusting.context(), world.chain.keys[0], bytes(32))["report"]["uses"]
     assert (use["shared_noise"]["unconditional_epsilon"], len(use["cohort"])) == (pytest.approx(worst), 4)
+
+
+async def test_a_site_is_told_why_it_adds_its_full_noise(tmp_path, caplog, monkeypatch):
+    world = World(tmp_path, trusts_all=True)
+    _, alone, wary, strict = world.sites
+    change_policy(alone, peers=())
+    change_policy(wary, peers=wary.gate.store.policy("shard").peers[:3])
+    change_policy(strict, min_colluders=2)
+    world.publish(epsilon=2, shares_noise=True, shape={"rounds": 2})
+    await world.play(rounds=1)
+    monkeypatch.setattr(type(alone.gate.store.home), "load_account", lambda _: world.chain.keys[0].account)
+    texts = [cost_text(offer(site.gate, site.context(), site.task, "shard")) for site in world.sites]
+    await world.play()
+    assert ["adds its full noise" in text for text in texts] == [False, True, True, True]
+    for text, reason in zip(texts[1:], ("lists no peers", "does not list", "shard --min-colluders 1`"), strict=True):
+        assert (reason in text, caplog.text.count(reason)) == (True, 1)
+    assert "`bflnode data policy shard --peers NAME,NAME`" in texts[1]
 
 
 async def test_a_masked_task_learns_neither_class_counts_nor_local_metrics(tmp_path):

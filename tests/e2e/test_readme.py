@@ -18,7 +18,8 @@ JOIN = "bflnode start --join testnet"
 PAID = "until grep -q 'local-only.*guest1' first-terminal; do sleep 0.5; done; cat first-terminal"
 TRIAL = "bflnode testnet run --data patients.csv --outcome diagnosis --architecture gam"
 EXPORT = "bflnode model export --home patients-trial/node0 -o patients.safetensors --which global"
-SCORING = "import torch\nprint((model(torch.Tensor(digits.data / 16)).argmax(1).numpy() == digits.target).mean())"
+SCORING = """import torch
+print("own model:", (model(torch.Tensor(digits.data / 16)).argmax(1).numpy() == digits.target).mean())"""
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +53,7 @@ def test_the_sample_output_is_printed(folder):
 
 
 def test_the_own_model_learns(folder):
-    assert float((folder / "output").read_text().split()[-1]) > 0.9
+    assert float(re.search(r"own model: (\S+)", (folder / "output").read_text())[1]) > 0.9
 
 
 def test_an_own_table_gives_a_report_on_one_screen_and_a_model_that_predicts(folder, monkeypatch):

@@ -124,6 +124,12 @@ BLOCKS = {
     "large-tfidf": Block(LARGE, scorecard(lambda rows: large_report.tfidf_table(report.large_means(rows)))),
     "tabular": Block(["tables"], evidence_tables.tabular),
     "gam-large": Block(["gam/large", "gam/ebm"], of_gam(gam.large_table)),
+    "gam-gain": Block(
+        ["gam/large", *(f"scorecard/{name}" for name in gam.LARGE if name in LARGE_CASES)],
+        lambda folders: gam.gain_table(
+            read_rows("gam", folders[:1]), report.run_means(read_rows("scorecard", folders[1:]))
+        ),
+    ),
     "gam-small": Block(["gam/small"], of_gam(gam.small_table)),
     "gam-risk": Block(["gam/large", "gam/risk"], of_gam(gam.risk_table)),
     "gam-nodes": Block(["gam/nodes-*"], of_gam(gam.agreement_table)),

@@ -39,6 +39,7 @@ from benchmarks.scorecard import nodes, references, scores, serving
 from benchmarks.scorecard.__main__ import current_commit, use_one_thread
 from benchmarks.scorecard.cases import (
     CASES,
+    DEFAULT,
     LARGE_CASES,
     SPLITS,
     Case,
@@ -311,6 +312,18 @@ def large_table(rows: pd.DataFrame) -> str:
         gains = points.reindex(columns=MODELS).diff(axis=1)[GAM].dropna()
         lines.append([title(name), *shown, estimate(gains) if len(gains) else "-"])
     return markdown(["case", "linear", "DP-EBM", "`gam`", "pooled, no noise", "`gam` - linear"], lines)
+
+
+def gain_table(rows: pd.DataFrame, scorecard: pd.DataFrame) -> str:
+    """The lead over training alone. `scorecard` has the `run_means` of the same splits, over all sites."""
+    points = by_model(rows, ("large",), "points")[GAM]
+    alone = scorecard[scorecard["variant"] == DEFAULT].set_index(["case", "split"])["alone"]
+    lines = [
+        [title(name), f"{alone[name].mean():.1f}", estimate(points[name] - alone[name])]
+        for name in LARGE
+        if name in LARGE_CASES
+    ]
+    return markdown(["case", "alone, no noise", "gain of `gam`"], lines)
 
 
 def small_table(rows: pd.DataFrame) -> str:

@@ -108,7 +108,7 @@ simulate: $(VENV)/.installed-dev  ## run the simulator over 14,000 seeded schedu
 	PYTHONPATH=. $(BIN)/python -m tests.simulation --consortium --seeds 2000
 	PYTHONPATH=. $(BIN)/python -m tests.simulation --scale --seeds 2000
 
-reliability: $(VENV)/.installed-dev  ## inject faults into real nodes: crashes, disk errors, damaged files (half an hour)
+reliability: $(VENV)/.installed-dev  ## inject faults into real nodes: crashes, disk errors, damaged files (slow)
 	for verb in kill failpoints disk damage; do PYTHONPATH=. $(BIN)/python -m tests.reliability $$verb; done
 
 fuzz: $(VENV)/.installed-dev  ## fuzz one decoder: TARGET=name SECONDS=60; without TARGET, list them

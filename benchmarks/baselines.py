@@ -7,9 +7,8 @@ encoders `resnet18` and `minilm`; `--parts` needs only its own data. The command
 was interrupted. Use a new OUTPUT after a change to training. To publish, copy OUTPUT/*.csv to benchmarks/stored, and
 run `python -m benchmarks.evidence_pages`.
 
-Methods   The default is a task on a ledger, once at a tuned and once at its preset learning rate. FedRoD and IFCA had
-          the highest mean POST of the published methods that ran in all seven settings of a comparison with bflnode
-          0.1.0; FedProto tied with them in the six that it ran in. PAA and IFCA have five clusters.
+Methods   The default is a task on a ledger, once at a tuned and once at its preset learning rate. The rivals are
+          FedAvg, FedRoD, IFCA and PAA. PAA and IFCA have five clusters.
 Training  Ten rounds. Each site takes the steps and image shifts that a default task gives it. Local-only is a node's
           baseline, and so has a longer first round. Pooled training takes the sum of the sites' steps, rounded up to
           whole epochs, and shifts images if any site does. Label smoothing belongs to the default and local-only.

@@ -12,33 +12,12 @@ from math import sqrt
 from pathlib import Path
 from statistics import correlation, fmean, median, stdev
 
-from sklearn.metrics import adjusted_rand_score
-
 TABLES = Path(__file__).resolve().parent / "stored"
 
 EVIDENCE = TABLES / "evidence"
 """The results of the finished steps of `benchmarks.evidence`."""
 
 BLOCK = re.compile(r"(<!-- (?!end )([a-z-]+) ?([^\n]*) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
-
-COMPARISONS: Mapping[str, Sequence[str]] = {
-    "fashion-0.001": (
-        "label-skew-fashion",
-        "label-skew-fashion-seeds",
-        "label-skew-fashion-more",
-        "label-skew-fashion-others-seeds",
-        "label-skew-fashion-fedproto",
-    ),
-    "fashion-0.001-controls": ("label-skew-fashion-controls",),
-    "cifar10-0.001": (
-        "label-skew-cifar10",
-        "label-skew-cifar10-seeds",
-        "label-skew-cifar10-more",
-        "label-skew-cifar10-others",
-        "label-skew-cifar10-others-seeds",
-    ),
-}
-"""Experiments whose methods belong together. The first method is the one that the others are compared with."""
 
 METHODS: Mapping[str, str] = {"paa-5": "PAA", "fedavg": "FedAvg", "prior-rows": "default", "local": "alone"}
 """The titles of the methods that ran with all images."""
@@ -73,9 +52,6 @@ TUNING_SEED = 0
 
 METRICS = ("post", "received", "global")
 
-SHIFTED_GROUPS = 4
-"""The number of feature-shift groups; client i is in group i modulo this (`bflnode.fl.simulation.population.Shift`)."""
-
 TOKEN = 10**6
 """Micro-tokens."""
 
@@ -90,12 +66,11 @@ def folder_of(experiment: str) -> Path:
 
 
 def read_runs(name: str, folder: Path | None = None) -> Runs:
-    """The runs of a comparison, or of one experiment, in order of appearance."""
+    """The runs of an experiment, in order of appearance."""
     runs: dict[tuple[str, float], dict[int, list[Mapping[str, str]]]] = defaultdict(lambda: defaultdict(list))
-    for experiment in COMPARISONS.get(name, (name,)):
-        with ((folder or folder_of(experiment)) / f"{experiment}.csv").open(newline="", encoding="utf-8") as file:
-            for row in csv.DictReader(file):
-                runs[row["method"], float(row["alpha"])][int(row["seed"])].append(row)
+    with ((folder or folder_of(name)) / f"{name}.csv").open(newline="", encoding="utf-8") as file:
+        for row in csv.DictReader(file):
+            runs[row["method"], float(row["alpha"])][int(row["seed"])].append(row)
     return runs
 
 
@@ -212,21 +187,6 @@ def read_payouts(name: str, folder: Path) -> Mapping[str, Mapping[int, Sequence[
             if row["exclusion"] != "no_client":
                 found[row["method"]][int(row["client"])].append((int(row["net"]), int(row["cluster_size"])))
     return found
-
-
-def groups(name: str) -> str:
-    """The adjusted Rand index between each method's clusters and the feature-shift groups."""
-    found: dict[str, dict[int, list[float]]] = defaultdict(lambda: defaultdict(list))
-    with (TABLES / f"{name}-clusters.csv").open(newline="", encoding="utf-8") as file:
-        for row in csv.DictReader(file):
-            clusters = row["clusters"].split()
-            truth = [client % SHIFTED_GROUPS for client in range(len(clusters))]
-            found[row["method"]][int(row["round"])].append(adjusted_rand_score(truth, clusters))
-    shown = [number for number in (1, 2, 3, 5, 10) if all(number in rounds for rounds in found.values())]
-    return table(
-        ("method", *(f"round {number}" for number in shown)),
-        [(method, *(spread(rounds[number], ".2f") for number in shown)) for method, rounds in found.items()],
-    )
 
 
 def published(name: str, method: str) -> list[float]:

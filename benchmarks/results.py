@@ -11,9 +11,6 @@ copy its tables to benchmarks/stored, and run `python -m benchmarks.evidence_pag
 FOLDER has CIFAR-10 (Krizhevsky 2009), with one folder per class in `train/` and `test/`; README.md lists the sources.
 The files' `path` says whether the stored run used the lossless or the JPEG copy. The tables' seconds are wall-clock
 times on a busy machine, and include pauses.
-
-In the `label-skew` experiments, training and test data both have Dirichlet label skew. The CNN has 29,000 parameters
-(CIFAR-10: 37,000). The baselines' hyperparameters come from their papers. PAA was run with 2 to 7 clusters.
 """
 
 import argparse
@@ -34,7 +31,6 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from benchmarks.bfln_table import EXAMPLES, INTERRUPTED, show_progress
 from benchmarks.result_plots import draw_all
 from benchmarks.result_tables import (
-    COMPARISONS,
     EVIDENCE,
     FULL_DATA,
     METRICS,
@@ -43,7 +39,6 @@ from benchmarks.result_tables import (
     baselines,
     differences,
     folder_of,
-    groups,
     losses,
     rewards,
 )
@@ -88,8 +83,6 @@ def collect(folder: Path, target: Path) -> None:
     (target / f"{name}.json").write_text(json.dumps(made, indent=2) + "\n")
     if len((folder / "payouts.csv").read_bytes().splitlines()) > 1:
         shutil.copyfile(folder / "payouts.csv", target / f"{name}-payouts.csv")
-    if "name" in experiment.get("shift", {}):
-        collect_clusters(folder / "clients.csv", target / f"{name}-clusters.csv")
     if name in FULL_DATA:
         collect_last_round(folder, target / f"{name}-clients.csv")
 
@@ -108,42 +101,22 @@ def collect_last_round(folder: Path, target: Path) -> None:
         lines.writerows(found.values())
 
 
-def collect_clusters(clients: Path, target: Path) -> None:
-    """Write the clusters of each round in one line, client after client; nothing where no method has any."""
-    found: dict[tuple[str, ...], list[str]] = defaultdict(list)
-    columns = ("method", "alpha", "seed", "round")
-    with clients.open(newline="", encoding="utf-8") as file:
-        for row in csv.DictReader(file):
-            if row["cluster"]:
-                found[tuple(row[column] for column in columns)].append(row["cluster"])
-    if not found:
-        return
-    with target.open("w", newline="", encoding="utf-8") as file:
-        lines = csv.writer(file, lineterminator="\n")
-        lines.writerow((*columns, "clusters"))
-        lines.writerows((*key, " ".join(clusters)) for key, clusters in found.items())
-
-
 def show(names: Sequence[str]) -> None:
-    """Print every method of some comparisons, with what it lost and paid, and how well clusters are the true groups."""
+    """Print every method of some experiments, with its losses and its pay."""
     for metric in METRICS:
         print(accuracies(metric, *names), differences(metric, *names), sep="\n\n", end="\n\n")
     print(losses(*names), end="\n\n")
-    for experiment in (experiment for name in names for experiment in COMPARISONS.get(name, (name,))):
+    for experiment in names:
         if (folder_of(experiment) / f"{experiment}-payouts.csv").exists():
             print(f"Tokens earned in {experiment}:", rewards(experiment), sep="\n\n", end="\n\n")
-        if (TABLES / f"{experiment}-clusters.csv").exists():
-            print(f"Clusters of {experiment}, adjusted Rand index:", groups(experiment), sep="\n\n", end="\n\n")
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
     """Run a command."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     commands = parser.add_subparsers(dest="command", required=True)
-    known = {*COMPARISONS, *(path.stem for path in (*TABLES.glob("*.json"), *EVIDENCE.glob("papers/*")))}
-    commands.add_parser("show").add_argument(
-        "names", nargs="+", choices=sorted(known), metavar="NAME", help=f"an experiment, or {', '.join(COMPARISONS)}"
-    )
+    known = sorted(path.stem for path in (*TABLES.glob("*.json"), *EVIDENCE.glob("papers/*")))
+    commands.add_parser("show").add_argument("names", nargs="+", choices=known, metavar="NAME", help=", ".join(known))
     running = commands.add_parser("run")
     running.add_argument("output", type=Path, help="folder for the runs, their tables and their plots")
     files = sorted(path.stem for path in EXPERIMENTS.glob("*.toml"))

@@ -1,6 +1,6 @@
-"""Measures rounds on links with delay, packet loss and unequal rates, for this version or any commit since 0.5.0.
+"""Measures rounds on links with delay, packet loss and unequal rates, for the working tree or a commit.
 
-    python -m benchmarks.wide_area resnet --version 0.5.0 --version HEAD --repeats 3
+    python -m benchmarks.wide_area resnet --version HEAD~1 --version HEAD --repeats 3
     python -m benchmarks.wide_area loss-1 --congestion cubic-only --set 'compression = "none"'
     python -m benchmarks.wide_area resnet --plain-tcp
     python -m benchmarks.wide_area
@@ -40,7 +40,6 @@ from .deployment.links import CONGESTION, Links
 ROOT = Path(__file__).resolve().parent.parent
 FOLDER = ROOT / "build" / "wide-area"
 WORKING_TREE = "tree"
-COMMITS = {"0.5.0": "5105c2dd"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +72,7 @@ def checkout(version: str) -> tuple[str, list[Path]]:
 
     if version == WORKING_TREE:
         return version, [ROOT]
-    command = ["git", "-C", str(ROOT), "rev-parse", "--short=8", COMMITS.get(version, version)]
+    command = ["git", "-C", str(ROOT), "rev-parse", "--short=8", version]
     commit = subprocess.check_output(command, text=True).strip()
     if not (FOLDER / commit).exists():
         with tempfile.TemporaryDirectory(dir=FOLDER) as scratch:
@@ -138,16 +137,14 @@ def _round_s(run: dict[str, Any]) -> float:
 
 
 def summarise(results: Path) -> None:
-    """Print medians and ranges by case and commit. A ratio compares with the latest run of 0.5.0 with the same seed."""
+    """Print medians and ranges by case and commit."""
     groups = defaultdict(list)
     for run in map(json.loads, results.read_text().splitlines()):
         if "round_s" in run:
             groups[run["case"], run["commit"]].append(run)
     for (name, commit), runs in sorted(groups.items()):
-        old_s = {run["seed"]: _round_s(run) for run in groups.get((name, COMMITS["0.5.0"]), ())}
         figures = {
             "round_s": [_round_s(run) for run in runs],
-            "ratio": [_round_s(run) / old_s[run["seed"]] for run in runs if run["seed"] in old_s],
             **{key: [value for run in runs for value in run[key]] for key in ("included", "blocks")},
             **{key: [run[key] for run in runs] for key in ("floor_s", "south_copies", "other_cores")},
         }
@@ -160,7 +157,9 @@ def summarise(results: Path) -> None:
 
 @click.command(help=__doc__.partition("\n")[0])
 @click.argument("names", nargs=-1, type=click.Choice(list(CASES)))
-@click.option("--version", "versions", multiple=True, default=[WORKING_TREE], help="0.5.0 or a commit; repeatable.")
+@click.option(
+    "--version", "versions", multiple=True, default=[WORKING_TREE], help="A commit from 0.5.0 on; repeatable."
+)
 @click.option("--repeats", default=1, type=click.IntRange(1), help="Runs of each version, which take turns.")
 @click.option("--seed", default=1, help="The first run's seed for data, initial weights and packet loss.")
 @click.option("--rounds", type=click.IntRange(1), help="Number of rounds, including the untimed first one.")

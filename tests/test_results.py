@@ -145,24 +145,3 @@ def test_comparisons_stand_side_by_side(tmp_path: Path, monkeypatch: pytest.Monk
         "| ours | .500 | .250 | .750 |",
         "| theirs | - | - | .600 |",
     ]
-
-
-def test_clusters_are_compared_with_the_groups_of_clients(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(result_tables, "TABLES", tmp_path)
-    clusters = {1: "01230123", 2: "00001111"}
-    rows = [
-        f"ours,0.5,1,{number},{client},{label}"
-        for number, labels in clusters.items()
-        for client, label in enumerate(labels)
-    ]
-    (tmp_path / "clients.csv").write_text(
-        "\n".join(("method,alpha,seed,round,client,cluster", *rows, "local,0.5,1,1,0,"))
-    )
-
-    results.collect_clusters(tmp_path / "clients.csv", tmp_path / "made-clusters.csv")
-
-    assert result_tables.groups("made").splitlines() == [
-        "| method | round 1 | round 2 |",
-        "| --- | --- | --- |",
-        "| ours | 1.00 | -.27 |",
-    ]

@@ -76,7 +76,7 @@ DEFAULT_HOSTILE_PERMILLE = 200
 """A fifth: of five clients one may be hostile."""
 
 DEFAULT_RULE = Rule.PRIOR_ROWS
-"""What learned best in this project's study (docs/results.md); PAA is the paper's."""
+"""docs/internals/papers.md compares it with other methods, including PAA, which is the paper's."""
 
 
 DEFAULTS_BY_RULE: Mapping[Rule, StrategyDefaults] = MappingProxyType(

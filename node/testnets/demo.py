@@ -36,9 +36,6 @@ LIVE_BLOCK_INTERVAL_MS = 400
 LIVE_REGISTRATION_S = 15
 """How long a new task waits for a node that has stopped at the end of the previous one."""
 
-LIVE_DISK_MB_PER_HOUR = 150
-"""All four homes together, at 1,600 rounds per hour, measured on the default testnet."""
-
 FUNDED_TASKS = 10_000_000
 """Repetitions that the admission pool can pay for: more than ten years."""
 

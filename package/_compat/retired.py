@@ -572,6 +572,7 @@ RETIRED = {
     "node.testnets.demo": {
         "ALPHA": "_compat.names.node.testnets_demo",
         "LEARNING_RATE_MICRO": "_compat.names.node.testnets_demo",
+        "LIVE_DISK_MB_PER_HOUR": "_compat.names.node.testnets_demo",
         "TEST_SHARE": "_compat.names.node.testnets_demo",
     },
     "node.commands.operations.progress": {

@@ -214,7 +214,7 @@ def _require_new(directory: Path) -> None:
 
 def _make_live(directory: Path, values: Mapping[str, str], address: str) -> None:
     from bflnode.fl.data.planted_groups import GROUPS
-    from bflnode.node.testnets.demo import LIVE_DISK_MB_PER_HOUR, founders_in, live_options
+    from bflnode.node.testnets.demo import founders_in, live_options
     from bflnode.node.testnets.homes import make_testnet
 
     _require_new(directory)
@@ -224,7 +224,7 @@ def _make_live(directory: Path, values: Mapping[str, str], address: str) -> None
     paragraph(f"made {directory}: {nodes} nodes that restart the task {options.dataset} every {options.rounds} rounds")
     facts(zip(("two groups:", ""), groups, strict=True))
     down = "bflnode testnet down" + f" {shlex.quote(str(directory))}" * (directory != Path(DEFAULT_TESTNET))
-    paragraph(f"It runs until `{down}`, and grows by about {LIVE_DISK_MB_PER_HOUR} MB per hour.")
+    paragraph(f"It runs until `{down}`, and takes more disk space with every round.")
 
 
 def _height(node: "NodeStatus") -> object:

@@ -1,4 +1,4 @@
-"""Regenerate the manual's evidence on one commit. It takes about ten CPU hours, and the same command resumes.
+"""Regenerate the manual's evidence on one commit. It takes about seven CPU hours, and the same command resumes.
 
 \b
     python -m benchmarks.evidence DATA OUTPUT --list

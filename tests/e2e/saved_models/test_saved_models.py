@@ -23,29 +23,29 @@ kind                    raw      array    tensor   predict  --model  eval     gr
 folder-built-in         right    -        right    right    right    right    right   save predict eval export
 folder-encoder          right    -        -        right    right    right    right
 folder-classifier       right    -        right    right    right    right    states
-folder-own-loss         right    -        right    right    right    refuses  states  save predict
+folder-own-loss         right    -        right    right    right    refuses  states
 folder-own-loop         right    -        right    right    right    refuses  states  save
-table-linear            right    refuses  right    right    right    right    right   save predict eval result
+table-linear            right    refuses  right    right    right    right    right   save predict eval result onnx
 table-trees             right    refuses  right    right    right    right    right
 table-gam               right    refuses  right    right    right    right    right
-table-classifier        right    refuses  right    right    right    right    right   save predict
+table-classifier        right    refuses  right    right    right    right    right
 text-encoder            right    -        -        right    right    right    right   save predict result
 floats-built-in         right    right    refuses  right    right    right    states  save eval pt2
-floats-collate          warns    warns    warns    warns    warns    warns    states  save predict
-timm-built-in           right    -        right    right    right    right    right   save predict eval result onnx
+floats-collate          warns    warns    warns    warns    warns    warns    states
+timm-built-in           right    -        right    right    right    right    right
 transform-classifier    right    -        right    right    right    right    right   save eval raw-images
 transform-own-loss      right    -        right    right    right    refuses  right
 transform-own-loop      right    -        right    right    right    refuses  right
-site-differs            right    -        right    right    right    right    right   save predict export
+site-differs            right    -        right    right    right    right    right
 lambda-built-in         refuses  -        right    refuses  refuses  refuses  states  save predict eval
 lambda-classifier       refuses  -        right    refuses  refuses  refuses  states
 own-dataset-built-in    warns    -        right    warns    warns    warns    right   save predict
 own-dataset-classifier  warns    -        right    warns    warns    warns    states
-hugging-face            refuses  -        right    refuses  refuses  refuses  states  save
-step                    refuses  -        warns    refuses  refuses  refuses  states  save
-load-data               right    -        right    right    right    right    right   save result
+hugging-face            refuses  -        right    refuses  refuses  refuses  states
+step                    refuses  -        warns    refuses  refuses  refuses  states
+load-data               right    -        right    right    right    right    right
 load-data-own-loop      right    -        right    right    right    refuses  right
-personal-layers         right    -        right    right    right    refuses  right   save result
+personal-layers         right    -        right    right    right    refuses  right
 """
 """The outcome of each cell, and the ways that CI takes besides `model`. The release tests take all ways of all rows.
 

@@ -52,7 +52,10 @@ async def test_other_machines_get_no_local_metrics_of_a_protected_dataset(tmp_pa
                     assert ("calibration" in answer.text) == (address == "127.0.0.1")
                 assert ('part="journal"' in (await http.get("/metrics")).text) == is_shown
                 assert ("bflnode_accuracy{" in (await http.get("/metrics")).text) == is_shown
-                assert ("<summary>Metrics by round</summary>" in (await http.get("/me")).text) == is_shown
+                page = (await http.get("/me")).text
+                assert ("<summary>Metrics by round</summary>" in page) == is_shown
+                assert ("<th>log loss</th>" in page) == (is_shown and not epsilon)
+                assert ("<th>global log loss</th>" in page) == (is_shown and epsilon > 0)  # Newton's method
 
     assert "observed" in json.dumps(read("status", "--home", homes[0].root)), "the owner sees the calibration bins"
     with tarfile.open(write_dump(homes[0], tmp_path / "dump.tar.gz").file) as archive:

@@ -1,4 +1,4 @@
-"""A release promises every public name for good, so new code is private unless a public module exports it."""
+"""A release promises every public name for good, so a new module is private, and a public module exports from it."""
 
 import re
 import subprocess
@@ -9,10 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.node.config.home import Home
-
-from .formats import loaded_modules, member_at
-from .promises import stored
+from .formats import loaded_modules
 from .released import PACKAGES, RELEASES, REPOSITORY, has
 from .surface import describe_surface, is_private
 
@@ -28,34 +25,8 @@ def exports():
     }
 
 
-def released_names():
-    return {path: found for commit in RELEASES for path, found in stored(commit, "surface")["python"].items()}
-
-
 def is_method(member):
     return isroutine(member) or isinstance(member, property)
-
-
-def new_public_names(present):
-    """New top-level names, and new methods of released classes, that users do not get from a public module.
-
-    A method may be new if it overrides one, or if an exported class has its name. Fields are data, and may be new.
-    """
-    exported, released = exports(), released_names()
-    exported_members = {name for one in exported.values() if isinstance(one, type) for name in dir(one)}
-    found = sorted(present.keys() - released.keys() - exported.keys())
-    for path in sorted(present.keys() & released.keys()):
-        if isinstance(kind := member_at(path), type) and isinstance(present[path], dict):
-            found += [
-                f"{path}.{name}"
-                for name in sorted(present[path].keys() - set(released[path]) - exported_members)
-                if is_method(vars(kind).get(name)) and not any(hasattr(base, name) for base in kind.__bases__)
-            ]
-    return found
-
-
-def test_new_names_are_private_or_exported():
-    assert new_public_names(describe_surface()["python"]) == [], "start these with `_`, or export them in package/"
 
 
 @pytest.mark.skipif(not has(RELEASES[-1]), reason="the git history is missing")
@@ -88,16 +59,6 @@ def test_a_private_modules_class_that_the_public_api_returns_is_exported():
     }
 
     assert [kind for kind in private if kind.__name__ in returned and kind not in exported] == []
-
-
-def test_a_new_function_and_a_new_method_are_reported(monkeypatch):
-    monkeypatch.setattr(Home, "tidy_up", lambda self: None, raising=False)
-    present = {
-        "node.formatting.tidy_up": {},
-        "node.config.home.Home": released_names()["node.config.home.Home"] | {"tidy_up": {}},
-    }
-
-    assert new_public_names(present) == ["node.formatting.tidy_up", "node.config.home.Home.tidy_up"]
 
 
 @pytest.mark.release

@@ -27,7 +27,18 @@ from tests.waiting import DEADLINE_S
 
 from .comparison import changes
 from .formats import Description
-from .released import FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, RELEASES
+from .released import (
+    FORMAT_3,
+    FORMAT_4,
+    FORMAT_5,
+    FORMAT_6,
+    FORMAT_7,
+    FORMAT_8,
+    FORMAT_9,
+    FORMAT_10,
+    FORMAT_11,
+    RELEASES,
+)
 
 NETWORK = ("--validators", 2, "--rounds", 2, "--epochs", 2)
 
@@ -187,6 +198,10 @@ VERBS_OF_FORMAT_10 = (
 )
 """The second line has aliases. No route is new."""
 
+VERBS_OF_FORMAT_11 = ("model export --wait --which global -o FOLDER/awaited",)
+"""The "gam" archive has the output of `model curves` and `data mapping`, and the "carried" archive that of `model
+code`. No RPC method or route is new."""
+
 ADDED: dict[str, tuple[tuple[tuple[str, dict[str, Any]], ...], tuple[str, ...], tuple[str, ...]]] = {
     FORMAT_3: (METHODS_OF_FORMAT_3, VERBS_OF_FORMAT_3, ROUTES_OF_FORMAT_3),
     FORMAT_4: (METHODS_OF_FORMAT_4, VERBS_OF_FORMAT_4, ROUTES_OF_FORMAT_4),
@@ -196,6 +211,7 @@ ADDED: dict[str, tuple[tuple[tuple[str, dict[str, Any]], ...], tuple[str, ...], 
     FORMAT_8: ((), VERBS_OF_FORMAT_8, ROUTES_OF_FORMAT_8),
     FORMAT_9: (METHODS_OF_FORMAT_9, VERBS_OF_FORMAT_9, ()),
     FORMAT_10: (METHODS_OF_FORMAT_10, VERBS_OF_FORMAT_10, ()),
+    FORMAT_11: ((), VERBS_OF_FORMAT_11, ()),
 }
 """The RPC methods, commands and routes that each release added."""
 

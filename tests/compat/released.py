@@ -39,7 +39,10 @@ FORMAT_9 = "bead4ce5"
 FORMAT_10 = "ce23efda"
 """Version 0.9.0, whose new chains have edition 10."""
 
-RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10)
+FORMAT_11 = "6ae2c01e"
+"""Version 0.10.0, whose new chains have edition 11."""
+
+RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11)
 """Oldest first. Each has its formats and its surface in `releases/`."""
 
 PACKAGES = ("node", "consensus", "fl", "storage")

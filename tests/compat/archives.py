@@ -33,9 +33,10 @@ def recorded(folder: Path, home: str) -> Any:
     return json.loads((folder / "released.json").read_text())[home]
 
 
-def awake(directory: Path) -> Network:
-    """An unpacked network, moved to free ports: its original ports may be in use."""
-    paths = (*directory.glob("*/config/config.toml"), *directory.glob("*/data/peers.json"))
+def awake(directory: Path, *guests: Path) -> Network:
+    """An unpacked network and any guests' homes, moved to free ports: their original ports may be in use."""
+    roots = (*directory.iterdir(), *guests)
+    paths = [path for root in roots for name in ("config/config.toml", "data/peers.json") for path in root.glob(name)]
     settings = {path: path.read_text() for path in paths}
     ports = sorted({int(port) for text in settings.values() for port in PORT.findall(text)})
     moved = dict(zip(ports, free_ports(0, len(ports)), strict=True))

@@ -29,6 +29,12 @@
                         about the table, from format 10 on
     models.tar.xz       saved files of a built-in model, own classifiers and own training loops, with their predictions,
                         from format 10 on (see `saved_models`)
+    gam.tar.xz          a trial of `gam` at three sites, its exports, and a running masked `gam` task, from format 11 on
+                        (see `gam`)
+    carried.tar.xz      model files with input records and their own code, and their predictions, from format 11 on (see
+                        `carried`)
+    reachable.tar.xz    a testnet of `testnet up --address` that has split one private table, and its guest, from format
+                        11 on (see `reachable`)
     paa.tar.xz          one home of a finished `make demo`, with the run's report, from format 8 on
     faulty.tar.xz       the same for `testnet run --faulty 1`
     repeating.tar.xz    a testnet that has repeated its task twice, from format 7 on (see `repeating`)
@@ -49,6 +55,7 @@ import subprocess
 import sys
 import tarfile
 import time
+import tomllib
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -59,7 +66,7 @@ import numpy as np
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from tests.compat.released import FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, REPOSITORY, Released
+from tests.compat.released import FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, REPOSITORY, Released
 from tests.ready_python import ready_python_of
 
 BEGIN_S = 1_735_689_600
@@ -166,6 +173,7 @@ NOTEBOOKS = {
     FORMAT_8: "released_program_8.py",
     FORMAT_9: "released_program_9.py",
     FORMAT_10: "released_program_10.py",
+    FORMAT_11: "released_program_11.py",
 }
 
 FORKED = ("demo", "defaults", "valued", "choices", "tabular", "founders", "paa", "faulty", "notebook", "holdout")
@@ -210,6 +218,9 @@ def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
             "trial": partial(make_by, "trial.py"),
             "holdout": make_holdout,
             "models": partial(make_by, "saved_models.py"),
+            "gam": partial(make_with_repeating_masks, "gam.py"),
+            "carried": partial(make_by, "carried.py"),
+            "reachable": partial(make_by, "reachable.py"),
             "paa": partial(make_run, ("--rule", "paa", "--faulty", "1")),
             "faulty": partial(make_run, ("--faulty", "1")),
             "repeating": partial(make_by, "repeating.py"),
@@ -219,6 +230,7 @@ def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
         for script in Path(__file__).parent.glob("*.py"):  # the scenarios are today's, and import each other
             shutil.copy(script, scenarios)
         (version.folder / "storage").symlink_to("bflnode/storage")  # the version's `program_server` reads a file there
+        state_version(commit, version)
         version.compile()
         with ready_python_of(version.environment, folder / "python") as forking:
             for kind in kinds or makers:
@@ -226,6 +238,14 @@ def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
                 makers[kind](version, folder / kind)
                 size = pack(folder / kind, target / f"{kind}.tar.xz")
                 print(f"{kind}: {size} bytes", flush=True)
+
+
+def state_version(commit: str, version: Released) -> None:
+    """Let a release write its own version into its files, instead of the installed one."""
+    project = subprocess.check_output(["git", "-C", str(REPOSITORY), "show", f"{commit}:pyproject.toml"], text=True)
+    number = tomllib.loads(project)["project"]["version"]
+    (listed := version.folder / f"bflnode-{number}.dist-info").mkdir()
+    (listed / "METADATA").write_text(f"Metadata-Version: 2.1\nName: bflnode\nVersion: {number}\n")
 
 
 def pack(folder: Path, target: Path) -> int:

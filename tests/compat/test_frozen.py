@@ -29,16 +29,22 @@ def frozen(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     return unpack(request.param, tmp_path_factory.mktemp(str(request.param).replace("/", "-")))
 
 
-def of_kinds(*kinds: str) -> pytest.MarkDecorator:
+def of_kinds(*kinds: str, continues: bool = False) -> pytest.MarkDecorator:
     """Give a test the frozen files of some kinds, in each version of the formats that has them.
 
-    Only the newest archive of each kind is in the quick tier, which therefore does not grow with each release.
+    Only the newest archive of each kind is in the quick tier, which therefore does not grow with each release. If the
+    test `continues` a chain, CI has only the oldest and the newest one, and leaves the others to `make test-release`.
     """
     found = sorted(path.relative_to(FROZEN) for kind in kinds for path in FROZEN.glob(f"*/{kind}.tar.xz"))
     names = [str(path).removesuffix(".tar.xz") for path in found]
-    newest = {Path(name).name: name for name in sorted(names, key=lambda name: int(Path(name).parent.name))}
-    cases = [pytest.param(name, marks=[pytest.mark.slow] * (name not in newest.values())) for name in names]
-    return pytest.mark.parametrize("frozen", cases, indirect=True, scope="module")
+    by_age = sorted(names, key=lambda name: int(Path(name).parent.name))
+    newest, oldest = ({Path(name).name: name for name in order}.values() for order in (by_age, by_age[::-1]))
+
+    def case(name: str) -> object:
+        is_left_out = continues and name not in (*oldest, *newest)
+        return pytest.param(name, marks=[pytest.mark.slow] * (name not in newest) + [pytest.mark.release] * is_left_out)
+
+    return pytest.mark.parametrize("frozen", [case(name) for name in names], indirect=True, scope="module")
 
 
 def go_on(network: Network, *, rounds: int, upgrades: bool = False) -> None:
@@ -106,7 +112,7 @@ def test_every_payout_of_a_chain_of_quarrels_is_found_again(frozen: Path) -> Non
         assert all(task["refunded"] == 0 or task["status"] == "cancelled" for task in found["tasks"])
 
 
-@of_kinds("played")
+@of_kinds("played", continues=True)
 def test_chains_of_quarrels_go_on_for_a_learning_round(frozen: Path) -> None:
     for home in sorted(frozen.iterdir()):
         with open_store(Home(home)) as store:
@@ -152,7 +158,7 @@ def test_the_demo_goes_on_with_a_newcomer_that_starts_from_its_snapshot(frozen: 
     assert read("chain", "verify", "--home", newcomer.root)["base"] == snapshot["height"]
 
 
-@of_kinds("defaults")
+@of_kinds("defaults", continues=True)
 @pytest.mark.slow
 def test_a_task_with_the_released_defaults_goes_on_across_an_upgrade(frozen: Path, short_path: Path) -> None:
     is_older = Home(frozen / "node0").load_genesis().edition < LATEST_EDITION
@@ -160,7 +166,7 @@ def test_a_task_with_the_released_defaults_goes_on_across_an_upgrade(frozen: Pat
     go_on(awake(shutil.copytree(frozen, short_path / "net")), rounds=5, upgrades=is_older)
 
 
-@of_kinds("valued")
+@of_kinds("valued", continues=True)
 @pytest.mark.slow
 def test_a_contract_goes_on_until_its_models_are_valued(frozen: Path) -> None:
     go_on(without_baselines(awake(frozen)), rounds=5)

@@ -1,4 +1,4 @@
-"""A testnet of 0.8.0 or 0.9.0 with group models and open work opens whole and verifies (see `pending`).
+"""A testnet of 0.8.0 to 0.10.0 with group models and open work opens whole and verifies (see `pending`).
 
 `test_running_tasks` finishes its work.
 """
@@ -19,7 +19,7 @@ from .test_frozen_invited import set_clock_back
 from .test_frozen_studies import assert_same_values
 
 
-@pytest.fixture(scope="module", params=["9/pending", "10/pending"])
+@pytest.fixture(scope="module", params=["9/pending", "10/pending", "11/pending"])
 def pending(request, tmp_path_factory):
     return unpack(request.param, tmp_path_factory.mktemp("pending"))
 
@@ -34,6 +34,8 @@ def assert_same_outputs(folder, site, monkeypatch):
     assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
     del before["status"]["version"]
     before.get("members", {}).pop("time_ms", None)
+    if "data report" in before:  # it is signed with the time of the command
+        del before["data report"]["signature"], before["data report"]["report"]["time_ms"]
     assert_same_values(before, now, tolerance=1e-4)
 
 

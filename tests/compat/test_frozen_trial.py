@@ -1,4 +1,4 @@
-"""Trials' folders of 0.8.0 and 0.9.0 open whole, and their exports still read the site's own codes (see `trial`)."""
+"""Trials' folders of 0.8.0 to 0.10.0 open whole, and their exports still read the site's own codes (see `trial`)."""
 
 import json
 
@@ -14,10 +14,10 @@ from .skewed import KINDS
 from .test_frozen_consortium import assert_reexecuted
 from .test_frozen_pending import assert_same_outputs
 from .test_frozen_studies import assert_same_values
-from .trial import PREDICT, RARE_WARD, SITES, WARD_CODES
+from .trial import PREDICT, RARE_WARD, SITES, WARD_CODES, task_on_new_network
 
 
-@pytest.fixture(scope="module", params=[9, 10])
+@pytest.fixture(scope="module", params=[9, 10, 11])
 def number(request):
     return request.param
 
@@ -81,3 +81,27 @@ def test_a_trial_with_a_held_out_validation_set_keeps_its_report_warnings_and_pa
     assert_same_values(before, now, tolerance=1e-4)
     assert now["report"]["samples"]["notes"] == json.loads((folder / "_warnings.json").read_text())
     assert_reexecuted(read("chain", "verify", "--reexecute", "--home", folder), 1)
+
+
+def settings_of(published):
+    """The parts of `task_on_new_network` that come from the trial, and not from the new network or its edition."""
+    plan, task, [dataset] = published["plan"], published["task show 0"], published["data list"]
+    return {
+        "plan": {key: plan[key] for key in ("name", "architecture", "rounds", "reward", "pay", "participants")},
+        "specification": task["specification"],
+        "terms": {key: task["terms"][key] for key in ("schema", "class_names", "epsilon_milli")},
+        "method": task["method"],
+        "dataset": {"unit": dataset["policy"]["unit"], "table": dataset["table"]},
+    }
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("archive", [pytest.param("11/trial", marks=pytest.mark.release), "11/gam"])
+def test_a_trials_folder_gives_a_new_network_the_same_dictionary_and_task(archive, short_path):
+    folder = unpack(archive, short_path / "trial")
+    before = recorded(folder, "task")
+
+    now = task_on_new_network(folder, short_path / "north")
+
+    assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
+    assert_same_values(settings_of(before), settings_of(now))

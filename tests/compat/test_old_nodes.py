@@ -24,6 +24,7 @@ from tests.compat.released import (
     FORMAT_8,
     FORMAT_9,
     FORMAT_10,
+    FORMAT_11,
     RELEASES,
     REPOSITORY,
     Released,
@@ -52,6 +53,7 @@ BY_FORMAT = {
     8: ("eighth", FORMAT_8),
     9: ("ninth", FORMAT_9),
     10: ("tenth", FORMAT_10),
+    11: ("eleventh", FORMAT_11),
 }
 """Each release's name in test ids, and its commit."""
 
@@ -250,7 +252,7 @@ def test_a_validator_and_a_follower_of_format_5_finish_their_tasks_with_updated_
     assert_reexecuted(verified, len(ARCHIVED + DONE + UNFINISHED) + 1)
 
 
-@pytest.mark.parametrize(("archive", "commit"), archive_cases("defaults", 6, 7, 9, 10))
+@pytest.mark.parametrize(("archive", "commit"), archive_cases("defaults", 6, 7, 9, 10, 11))
 def test_released_validators_finish_a_screened_task_with_updated_ones(
     archive: str, commit: str, short_path: Path, launch: Launch
 ) -> None:
@@ -303,7 +305,7 @@ def test_released_nodes_and_updated_ones_exchange_models_of_several_chunks(
 
 
 @pytest.mark.parametrize(
-    ("archive", "commit"), [*archive_cases("experiment", 5, 6, 7, 8, 9), *archive_cases("sampled", 10)]
+    ("archive", "commit"), [*archive_cases("experiment", 5, 6, 7, 8, 9), *archive_cases("sampled", 10, 11)]
 )
 def test_an_unfinished_experiment_ends_on_the_same_blocks_as_with_its_release(
     archive: str, commit: str, tmp_path: Path

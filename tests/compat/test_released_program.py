@@ -2,15 +2,18 @@
 
 import json
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from tests.node.command_line import read
-from tests.ready_python import ready_python
+from tests.ready_python import RECIPE_IMPORTS, ready_python
 
 from .answers import answer_changes, describe_outputs
 from .archives import recorded, unpack
+from .released_program_11 import experiment, results
+from .test_frozen_studies import assert_same_values
 
 PROGRAM = Path(__file__).with_name("released_program.py")
 
@@ -59,3 +62,30 @@ def test_a_program_of_version_0_9_reads_the_default_table_model_and_continues_fr
     assert all(one["predicts_by_its_tensors"] for one in now["models"].values())
     assert [one["continues_first"] for one in now["models"].values()] == [False, True, True]
     assert min(now["accuracy"].values()) > 0.8, "chance is 0.5, and the privacy noise is secret"
+
+
+@pytest.mark.slow
+def test_custom_methods_of_version_0_10_get_the_same_arguments_and_results(short_path: Path, tmp_path: Path) -> None:
+    before = json.loads((unpack("11/notebook", tmp_path) / "program.json").read_text())
+    command = [ready_python(*RECIPE_IMPORTS), PROGRAM.with_name("released_program_11.py"), short_path]
+
+    finished = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert finished.returncode == 0, finished.stderr
+    now = json.loads(finished.stdout)
+    assert now["errors"] == before["errors"] == {"refused": [1, True], "stopped": [1, True]}
+    for part in ("notes", "results"):
+        assert_same_values(before[part], now[part], tolerance=1e-4)
+
+
+@pytest.mark.slow
+def test_an_experiment_that_version_0_10_began_with_a_custom_method_resumes_to_its_results(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before = json.loads((unpack("11/notebook", tmp_path) / "program.json").read_text())["results"]["builtin"]
+    monkeypatch.setattr(sys, "executable", ready_python(*RECIPE_IMPORTS))
+
+    resumed = experiment(tmp_path, "resume", "stopped")
+
+    assert resumed.returncode == 0, resumed.stderr
+    assert_same_values(before, results(tmp_path / "stopped"), tolerance=1e-4)

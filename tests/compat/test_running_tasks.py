@@ -23,13 +23,13 @@ from tests.waiting import eventually
 from . import grouped, pending, skewed
 from .archives import awake, unpack, upgrade, without_baselines
 from .conftest import launchers
-from .released import FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, has
+from .released import FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, has
 from .shared_releases import preloaded_release, release_case
 from .skewed import KINDS, SITES, scored_kinds
 from .test_frozen_consortium import assert_reexecuted, wait_for_tasks
 from .test_old_nodes import move
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_10), reason="needs the repository's history")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_11), reason="needs the repository's history")]
 
 VERIFY = ("chain", "verify", "--reexecute", "--home")
 
@@ -52,6 +52,7 @@ ARCHIVES = (
     Archive("8/grouped", FORMAT_8, 8, grouped.RUNNING_ROUNDS, len(grouped.TASKS)),
     Archive("9/pending", FORMAT_9, 9, pending.RUNNING_ROUNDS, len(pending.TASKS)),
     Archive("10/pending", FORMAT_10, 10, pending.RUNNING_ROUNDS, len(pending.TASKS)),
+    Archive("11/pending", FORMAT_11, 11, pending.RUNNING_ROUNDS, len(pending.TASKS)),
 )
 """All have the homes of the same `SITES`."""
 
@@ -149,17 +150,19 @@ def test_after_the_software_update(outdated, archive, expected, release, short_p
 
 
 def test_across_a_chain_upgrade(archive, expected, short_path):
-    """One site is offline during the upgrade, so that the tasks cannot finish before it. It still approves."""
-    if archive.edition == LATEST_EDITION:
-        pytest.skip("there is no later edition")
+    """One site is offline during the upgrade, so that the tasks cannot finish before it. It still approves.
+
+    A chain of the latest edition continues without an upgrade, so that CI always compares one release's models.
+    """
     network = resumed(archive, short_path)
     online = replace(network.testnet, nodes=SITES[:-1])
 
     try:
         for site in online.nodes:
             network.up(site)
-        applied = upgrade(network.testnet, short_path)
-        assert applied.exit_code == 0, applied.output
+        if archive.edition < LATEST_EDITION:
+            applied = upgrade(network.testnet, short_path)
+            assert applied.exit_code == 0, applied.output
         with connect(short_path / "north") as node:
             eventually("it is upgraded", lambda: node.edition()["edition"] == LATEST_EDITION)
             for task, rounds in archive.running_rounds.items():

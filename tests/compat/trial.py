@@ -5,17 +5,19 @@ has a column mapping. Many patients share each of the `WARD_CODES`. From format 
 `RARE_WARD`, which a global model's file must omit.
 
 `sites/` has the sources, `results/` south's exported models, and `released.json` the release's JSON output for south's
-stopped home and for `testnet report`.
+stopped home and for `testnet report`. From format 11 on, it also has the task that the folder gives on a new network.
 """
 
 import json
 import sys
 from pathlib import Path
+from typing import Any
 
+from bflnode.node.testnets.folder import free_ports
 from tests.compat.invited import output
 from tests.compat.skewed import KINDS
 from tests.compat.studies import do, patients, save_table
-from tests.node.command_line import read
+from tests.node.command_line import read, run
 
 SITES, ROWS = ("north", "south"), 200
 
@@ -46,6 +48,20 @@ def save_sources(folder: Path) -> None:
     (folder / "south.toml").write_text("".join(f'value.ward.{code} = "{ward}"\n' for ward, code in codes))
 
 
+def task_on_new_network(trial: Path, home: Path) -> dict[str, Any]:
+    """Found a network with a trial's dictionary and north's table, and publish the trial's task there."""
+    table = ("--schema", trial, "--data", trial / "sites" / "north.csv")
+    address = ("--address", "127.0.0.1", "--port", *free_ports(0, 1), "--rpc-port", 0)
+    publish = ("task", "publish", trial, "--set", "participants=3", "--home", home)
+    try:
+        do("found", "--name", "north", *table, *address, "--start", "--yes", "--home", home)
+        plan = read(*publish, "--dry-run")
+        do(*publish, "--yes")
+        return {"plan": plan} | {line: read(*line.split(), "--home", home) for line in ("task show 0", "data list")}
+    finally:
+        run("stop", "--home", home)
+
+
 def main(folder: Path) -> None:
     """Make the archive's contents in a new folder."""
     save_sources(sources := folder.with_name("sites"))
@@ -57,6 +73,7 @@ def main(folder: Path) -> None:
     recorded = {
         "south": {line: output(folder, "south", line) for line in COMMANDS},
         "report": read("testnet", "report", folder),
+        "task": task_on_new_network(folder, folder.with_name("founder")),
     }
     (folder / "released.json").write_text(json.dumps(recorded).replace(str(folder), "FOLDER"))
 

@@ -1,0 +1,49 @@
+"""A reachable testnet of 0.10.0 and its guest's home open whole, verify and reconnect (see `reachable`)."""
+
+import pytest
+
+from bflnode.node.config.home import Home
+from bflnode.node.testnets.folder import load_testnet
+from tests.node.invitations.test_joining import IDLE, command
+from tests.node.networks import eventually
+from tests.node.nodes import running
+
+from .archives import awake, recorded, unpack
+from .invited import output
+from .reachable import GUEST, HOST, NODES
+from .test_frozen_consortium import assert_reexecuted
+from .test_frozen_invited import set_clock_back
+from .test_frozen_pending import assert_same_outputs
+
+
+@pytest.fixture(scope="module")
+def reachable(tmp_path_factory):
+    return unpack("11/reachable", tmp_path_factory.mktemp("reachable"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("site", [HOST, GUEST])
+def test_every_output_keeps_its_keys_types_and_values(site, reachable, monkeypatch):
+    assert_same_outputs(reachable, site, monkeypatch)
+
+
+def test_the_host_has_split_one_private_table_and_executes_its_task_again(reachable):
+    task, testnet = recorded(reachable, GUEST)["task show 0"], load_testnet(reachable / "lab")
+
+    assert (task["terms"]["epsilon_milli"], len(task["participants"])) == (2000, NODES + 1)
+    assert (testnet.options.address, testnet.options.unit, len(testnet.homes)) == ("127.0.0.1", "patient", NODES)
+    assert_reexecuted(output(reachable, HOST, "chain verify --reexecute"), 1)
+
+
+@pytest.mark.slow
+@pytest.mark.release
+async def test_the_guest_reconnects_and_fetches_the_updates_to_execute_the_task_again(short_path, monkeypatch):
+    folder = unpack("11/reachable", short_path)
+    homes = [*awake(folder / "lab", folder / GUEST).testnet.homes, Home(folder / GUEST)]
+    set_clock_back(folder, monkeypatch, HOST)
+    assert output(folder, GUEST, "chain verify --reexecute")["reexecution"][0]["missing"]
+
+    async with running(homes, **IDLE) as (host, *_, guest):
+        sent = await command(host, "transfer", "--to", recorded(folder, GUEST)["account"]["account"], "--amount", "1")
+        await eventually(lambda: guest.chain.height >= sent["height"])
+        assert_reexecuted(await command(guest, "chain", "verify", "--reexecute"), 1)

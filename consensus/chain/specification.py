@@ -165,7 +165,8 @@ class Deadlines(Record):
     """How long each phase may last, in header time, and how long it stays open for stragglers.
 
     Once most clients have acted, a phase ends `max(grace_floor_ms, elapsed * grace_permille / 1000)` after that moment,
-    or later for who usually needs longer; at its deadline at the latest. See `stragglers`.
+    or later for who usually needs longer; at its deadline at the latest. A masked REVEAL needs every client that
+    committed, so it has no grace period. See `stragglers`.
     """
 
     registration_ms: PhaseMilliseconds

@@ -211,7 +211,8 @@ class Terms(Record):
     """Set where clients send vectors that are summed, instead of models. Encoded as bytes: in a proposal, terms are
     one level above `encoding.MAX_DEPTH`."""
     waits_for_all: bool = False
-    """Whether COMMIT and REVEAL wait for every client until their deadline, however fast the others are."""
+    """Whether COMMIT and REVEAL wait for every client until their deadline, however fast the others are. A masked
+    REVEAL always does."""
     compression: Compression = Compression.NONE
     compressed_bytes: Annotated[int, Between(0, MAX_BLOB_BYTES)] = 0
     """The exact size of a compressed update; 0 without compression."""

@@ -1,6 +1,7 @@
 """How long a phase of a learning round stays open: its whole time, or less once there are enough without stragglers.
 
-That a phase ends at its deadline, and at once when nobody is missing, is said in `phases`.
+That a phase ends at its deadline, and at once when nobody is missing, is said in `phases`. A masked REVEAL is never
+shortened, because its `fewest_clients` are all that committed.
 """
 
 from collections.abc import Callable

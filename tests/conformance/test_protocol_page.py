@@ -1,14 +1,18 @@
 """The constants and formulas of the protocol specification are the code's."""
 
 import re
-from dataclasses import asdict
+from dataclasses import asdict, replace
+from hashlib import sha256
 from pathlib import Path
 
+import msgpack
 import numpy as np
 import pytest
 
 from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.transaction import TaskUnseal
 from bflnode.consensus.rounds import clustering
+from bflnode.consensus.store.task_tables import Stage
 from bflnode.fl.aggregate.optimiser import Step
 from bflnode.fl.aggregate.registry import ServerOptimiser
 from bflnode.fl.models.task_model import task_model
@@ -16,6 +20,9 @@ from bflnode.fl.sums import ring
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.mean import MeanOfUpdates
 from bflnode.fl.train.momentum import share_of_last_round
+from tests.consensus.economy import contract_harness as contracts
+from tests.consensus.economy.test_valuation import ANNA, BEN, CARA, DAN, RESERVED, Chain
+from tests.consensus.rounds import test_sums as sums
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "internals/protocol.md").read_text(encoding="utf-8")
 
@@ -62,3 +69,60 @@ def test_the_momentum_share_written_from_the_page_has_the_codes_bits() -> None:
     for number in range(1, 10_000):
         q = min(1, 5 / number)
         assert share_of_last_round(0.7, number) == 0.7 * (q * q), number
+
+
+@pytest.mark.parametrize("named", [(), (2,), (3, 0)])
+def test_the_order_of_computing_centres_written_from_the_page_is_the_codes(named: tuple[int, ...]) -> None:
+    harness = contracts.network(stakes=(10, 35, 20, 27))
+    harness.registers = False
+    centres = tuple(map(harness.account, named))
+    contracts.publish(harness, replace(contracts.VALUED_TERMS, centres=centres), rounds=1, name=f"task {named}")
+    contracts.accept(harness)
+    harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(3)))
+    harness.play_round()
+    harness.block(harness.sign(0, TaskUnseal(harness.task_id, contracts.KEY)))
+    task, valuation = harness.task, contracts.valuation_of(harness)
+
+    stakes, drawn = dict(sorted((one.account, one.stake) for one in valuation.committee)), []
+    for position in range(3):
+        slot = msgpack.packb([task.id, task.round, task.attempt + task.retries])
+        d = int.from_bytes(sha256(b"bfl1:line\0" + task.beacon + slot + bytes([position])).digest(), "big")
+        drawn.append([key for key, stake in stakes.items() for _ in range(stake)][d * sum(stakes.values()) >> 256])
+        del stakes[drawn[-1]]
+
+    assert valuation.centres == tuple(dict.fromkeys((*centres, *drawn)))
+
+
+def test_a_finished_valuation_keeps_its_fields_and_the_order_of_its_judgements() -> None:
+    chain = Chain()
+    chain.play_to(Stage.JUDGE)
+    judged, judges = chain.valuation, sorted((ANNA, BEN, CARA, DAN), key=lambda at: chain.keys[at].account)[:0:-1]
+    chain.block(*map(chain.judge, judges))
+    done, pot = chain.valuation, sum(chain.paid)
+
+    assert (judged.pot, judged.centre_income) == (0, 0)
+    assert [one.account for one in done.judgements] == [chain.keys[at].account for at in judges]
+    assert done == replace(judged, stage=Stage.DONE, judgements=done.judgements, pot=pot, centre_income=RESERVED - pot)
+
+
+def test_acceptances_ascend_by_key_and_the_last_restarts_the_clock() -> None:
+    harness = contracts.network()
+    contracts.publish(harness)
+    published_ms = harness.task.header_ms
+    contracts.accept(harness, *sorted(range(3), key=harness.account, reverse=True))
+    task = harness.task
+
+    assert task.accepted == tuple(sorted(map(harness.account, range(3))))
+    assert task.header_ms == task.clock_ms == task.opened_ms > published_ms
+
+
+@pytest.mark.parametrize("is_masked", [False, True])
+def test_only_an_unmasked_reveal_is_shortened(is_masked: bool) -> None:
+    harness = sums.masked(is_masked=is_masked)
+    vectors = [sums.reveal(harness, actor) for actor in sums.ALL]
+    plain = (harness.commit(actor, vector.body.model) for actor, vector in enumerate(vectors))
+    harness.block(*((sums.commit(harness, actor) for actor in sums.ALL) if is_masked else plain))
+    deadline_ms = harness.round.deadline_ms
+    harness.block(*vectors[:3])
+
+    assert (harness.round.deadline_ms == deadline_ms, harness.round.is_in_grace) == (is_masked, not is_masked)

@@ -8,7 +8,9 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
+import numpy as np
 import pytest
+from nacl.bindings import crypto_secretbox_open
 
 from bflnode.consensus.chain import block, genesis, specification, task, terms
 from bflnode.consensus.chain import transaction as transactions
@@ -24,11 +26,15 @@ from bflnode.consensus.store import task_tables as economy_tables
 from bflnode.consensus.store.tree import Cell, Table
 from bflnode.fl.data._input_record import ImageTransform, InputRecord
 from bflnode.fl.data.manifest import TaskManifest
+from bflnode.fl.tables.encoding import fill_inputs
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.p2p import messages
 from bflnode.node.p2p.notices import NOTICE
 from bflnode.node.p2p.transport import streams
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.p2p.transport.streams import framed
+from bflnode.node.tasks.publish import seal_validation
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "internals/wire.md").read_text(encoding="utf-8")
 ROWS = [
@@ -278,3 +284,41 @@ def test_the_examples_are_right() -> None:
     ]
     examples = PAGE.split("## Test vectors")[1]
     assert re.findall(r"\| `([0-9A-Za-z]+)` \|$", examples, flags=re.MULTILINE) == expected
+
+
+def test_the_example_of_a_schema_has_the_codes_bytes_and_inputs() -> None:
+    shown_id, text = re.findall(r"four inputs, and the blob id\s`(\w+)`:\s+```json\n(.+)\n", PAGE)[0]
+    age = NumberColumn(name="âge", low=0, centre=60, scale=15, has_indicator=True)
+    columns = age, CategoryColumn(name="sex", levels=("f", "m"), missing=("?",)), NumberColumn(name="dose")
+    target = NumberColumn(name="days", unit="d", centre=7, scale=2.5)
+    schema = Schema(version=2, target="days", classes=(), columns=columns, numeric_target=target)
+    inputs = np.zeros((2, 4), np.float32)
+    for column, part, values in zip(columns, schema.parts, ([90, np.nan], [0, np.nan], [-9, 0.5]), strict=True):
+        fill_inputs(inputs[:, part], column, np.array(values, float), schema.clip)
+
+    assert (schema.to_bytes(), manifest_of([schema.to_bytes()]).id.hex()) == (text.encode(), shown_id)
+    assert inputs.tolist() == [[2, 0, -1, -5], [0, 2, 0, 0.5]]
+
+
+def test_a_schemas_keys_have_the_order_of_the_page() -> None:
+    common = {"has_indicator": True, "codes": (0, 4), "rises_with": "yes"}
+    limits = {"low": 1e-5, "high": 9, "centre": 2, "scale": 3, "missing": (-1,), "suspect": (8,)}
+    number = NumberColumn(name="n", source="x[1]", unit="u", transform="asinh", **limits, **common)
+    category = CategoryColumn(name="c", levels=("0", "4"), missing=("?",), **common)
+    classes = TargetClass(name="no", values=("0",)), TargetClass(name="yes", at_least=1, below=2.5)
+    schema = Schema(target="y", classes=classes, columns=(number, category), time=NumberColumn(name="t", scale=2))
+    rest = '"indicator":true,"codes":[0,4],"rises_with":"yes"'
+
+    assert schema.to_bytes().decode() == (
+        '{"target":"y","clip":5,"time":[["column","t"],["scale",2]],'
+        '"classes":[["no",["0"]],["yes",{"at_least":1,"below":2.5}]],'
+        '"columns":[["n",{"source":"x[1]","unit":"u","low":1e-05,"high":9,"centre":2,"scale":3,"transform":"asinh",'
+        f'"missing":[-1],"suspect":[8],{rest}}}],["c",{{"levels":["0","4"],"missing":["?"],{rest}}}]]}}'
+    )
+
+
+def test_a_sealed_validation_set_is_a_nonce_and_libsodiums_secretbox() -> None:
+    sealed = seal_validation(b"samples")
+
+    assert len(sealed.content) == 24 + 16 + len(b"samples")
+    assert crypto_secretbox_open(sealed.content[24:], sealed.content[:24], sealed.key) == b"samples"

@@ -4,7 +4,6 @@ import os
 import subprocess
 import sys
 import tracemalloc
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -109,21 +108,31 @@ def test_one_unit_stays_within_the_sensitivity_whatever_the_schema_and_state(cla
     assert np.linalg.norm((whole.values - rest.values)[is_used] / whole.sensitivity[is_used]) <= 1
 
 
-@settings(max_examples=25, deadline=None)
-@given(st.sampled_from([1, 2, 3]), st.integers(0, 2**32))
-def test_malicious_sums_give_finite_models_or_spoil_the_round(classes, seed):
-    generator, engine, state = np.random.default_rng(seed), engine_of(schema_of(classes)), b""
-    site = sites_of(sample(true_model(classes), 5), 1)[0]
-    for number in range(1, 6):
-        magnitudes = generator.choice([0, 1e-7, 1, 1e3, 64 * LIMIT], generator.choice([1, engine.length]))
-        values = generator.uniform(-1, 1, engine.length) * magnitudes
-        start, total = RoundStart(number, {}, state), Total(values, 2, float(generator.choice([0, 1e-7, 9, LIMIT])))
-        assert np.isfinite(engine.statistic(start, site).values).all()
-        with suppress(SpoiltSumError):
-            result = engine.advance(start, total)
-            state = result.state
-            for model in (result.model, *engine.site_models(start, total, [2 * values, -values])):
-                assert all(np.isfinite(tensor).all() for tensor in model.values())
+def test_malicious_sums_give_finite_models_or_spoil_the_round():
+    are_spoilt = []
+
+    @settings(max_examples=25, deadline=None)
+    @given(st.sampled_from([1, 2, 3]), st.integers(0, 2**32))
+    def play(classes, seed):
+        generator, engine, state = np.random.default_rng(seed), engine_of(schema_of(classes)), b""
+        site = sites_of(sample(true_model(classes), 5), 1)[0]
+        for number in range(1, 6):
+            magnitudes = generator.choice([0, 1e-7, 1, 1e3, 64 * LIMIT], generator.choice([1, engine.length]))
+            values = generator.uniform(-1, 1, engine.length) * magnitudes
+            start, total = RoundStart(number, {}, state), Total(values, 2, float(generator.choice([0, 1e-7, 9, LIMIT])))
+            assert np.isfinite(engine.statistic(start, site).values).all()
+            try:
+                result = engine.advance(start, total)
+            except SpoiltSumError:
+                are_spoilt.append(True)
+            else:
+                are_spoilt.append(False)
+                state = result.state
+                for model in (result.model, *engine.site_models(start, total, [2 * values, -values])):
+                    assert all(np.isfinite(tensor).all() for tensor in model.values())
+
+    play()
+    assert np.mean(are_spoilt) < 0.25  # about three rounds in a hundred are
 
 
 def test_a_damaged_state_or_another_schemas_data_is_refused():

@@ -1,7 +1,6 @@
 """The engine of `gam`: the quality of its models, the events that it survives, its limits and its valuation."""
 
 import tracemalloc
-from contextlib import suppress
 from dataclasses import replace
 
 import numpy as np
@@ -138,21 +137,31 @@ def test_frequent_levels_among_many_are_learnt_and_an_unexpected_missing_value_i
 
 
 @pytest.mark.slow
-@settings(max_examples=15, deadline=None)
-@given(st.sampled_from([1, 2, 4]), st.integers(0, 2**32))
-def test_malicious_sums_give_finite_models_and_usable_states_or_spoil_the_round(classes, seed):
-    generator, engine, state = np.random.default_rng(seed), engine_of(schema_of(classes), MIN_ROUNDS), b""
-    data, _ = sample(classes, 20)
-    for number in range(1, MIN_ROUNDS + 1):
-        magnitudes = generator.choice([0, 1e-7, 1, 1e3, 64 * LIMIT], generator.choice([1, engine.length]))
-        values = magnitudes * generator.choice([-1, 1, 0.3], engine.length)
-        total = Total(values, 3, generator.choice([0, 1e-7, 100, 64 * LIMIT]))
-        start = RoundStart(number, {}, state)
-        assert np.abs(engine.statistic(start, Shard(data, data)).values).max() <= len(data)
-        with suppress(SpoiltSumError):
-            result = engine.advance(start, total)
-            state, models = result.state, [result.model, *engine.site_models(start, total, [values, 0 * values])]
-            assert all(np.isfinite(tensor).all() for model in models for tensor in model.values())
+def test_malicious_sums_give_finite_models_and_usable_states_or_spoil_the_round():
+    are_spoilt = []
+
+    @settings(max_examples=15, deadline=None)
+    @given(st.sampled_from([1, 2, 4]), st.integers(0, 2**32))
+    def play(classes, seed):
+        generator, engine, state = np.random.default_rng(seed), engine_of(schema_of(classes), MIN_ROUNDS), b""
+        data, _ = sample(classes, 20)
+        for number in range(1, MIN_ROUNDS + 1):
+            magnitudes = generator.choice([0, 1e-7, 1, 1e3, 64 * LIMIT], generator.choice([1, engine.length]))
+            values = magnitudes * generator.choice([-1, 1, 0.3], engine.length)
+            total = Total(values, 3, generator.choice([0, 1e-7, 100, 64 * LIMIT]))
+            start = RoundStart(number, {}, state)
+            assert np.abs(engine.statistic(start, Shard(data, data)).values).max() <= len(data)
+            try:
+                result = engine.advance(start, total)
+            except SpoiltSumError:
+                are_spoilt.append(True)
+            else:
+                are_spoilt.append(False)
+                state, models = result.state, [result.model, *engine.site_models(start, total, [values, 0 * values])]
+                assert all(np.isfinite(tensor).all() for model in models for tensor in model.values())
+
+    play()
+    assert np.mean(are_spoilt) < 0.25  # about one round in a thousand overflows
 
 
 @pytest.mark.parametrize("rounds", [1, 2, 3, 4, MIN_ROUNDS, 10, MAX_ROUNDS])

@@ -95,6 +95,12 @@ ENDS = {
 }
 """What the log says when a cause has gone. The other causes are logged by who finds them, or come and go."""
 
+_SHUT_OUT = frozenset({Cause.REMOVED, Cause.NO_ACCOUNT})
+"""As problems, these mean that the node is no member. Peers of a closed network then do not serve it."""
+
+_EFFECTS_OF_EXCLUSION = frozenset({Cause.NO_PEERS, *HALTS})
+"""The causes that such a node would find although the chain runs."""
+
 
 class MonitoredNode(Protocol):
     """The parts of a node that the health monitor reads."""
@@ -154,10 +160,10 @@ class Watch:
         return self._diagnose(self.facts(), [one.finding for one in self._rated(is_owner) if one.is_problem])
 
     def _diagnose(self, facts: Facts, problems: list[Finding]) -> tuple[Finding, ...]:
-        """All problems. Peers disconnect a removed member, so its node must not report them as absent."""
+        """All problems. A node that is shut out gets no blocks or votes, so it cannot judge its peers or the chain."""
         found = (*diagnose(facts), *problems)
-        if removal := next((one for one in problems if one.cause is Cause.REMOVED), None):
-            return (removal, *(one for one in found if one.cause not in (Cause.REMOVED, Cause.NO_PEERS, *HALTS)))
+        if exclusion := next((one for one in problems if one.cause in _SHUT_OUT), None):
+            return (exclusion, *(one for one in found if one.cause not in _SHUT_OUT | _EFFECTS_OF_EXCLUSION))
         return found
 
     def warnings(self, *, is_owner: bool = True) -> tuple[Finding, ...]:
@@ -186,7 +192,7 @@ class Watch:
         genesis, state = chain.genesis, chain.tree
         yield from self._account_findings()
         yield from self._handler_findings()
-        if node.synchroniser.is_far_behind or self._is_removed():
+        if node.synchroniser.is_far_behind or self._is_shut_out():
             return
         for one in node.decisions.revoked_admissions:
             yield Rated(Finding(Cause.REVOKED_ADMISSION, "the network's members", one.text, one.remedy, one.goes_on))
@@ -219,8 +225,8 @@ class Watch:
             chain.genesis, chain.tree, node.key.account, has_credential=has_credential, refusals=self._refusals()
         )
 
-    def _is_removed(self) -> bool:
-        return any(one.finding.cause is Cause.REMOVED for one in self._account_findings())
+    def _is_shut_out(self) -> bool:
+        return any(one.is_problem and one.finding.cause in _SHUT_OUT for one in self._account_findings())
 
     def _handler_findings(self) -> Iterator[Rated]:
         """Message handlers that keep failing.
@@ -268,7 +274,7 @@ class Watch:
             nursery.start_soon(self.presence.run)
             while True:
                 facts = self.facts()
-                if not self._is_removed():
+                if not self._is_shut_out():
                     self._tell(() if self._node.applicant.obstacle else diagnose(facts))
                 screening.follow(self._node.chain.tree, self._node.key.account)
                 if not node.participant.personaliser.is_behind():  # a round's line has the personalised model's score

@@ -25,6 +25,7 @@ from bflnode.node.p2p.messages import (
     transactions_topic,
 )
 from bflnode.node.p2p.network import RemoteRefusal
+from bflnode.node.runtime.health import Cause, diagnose
 from bflnode.node.runtime.node import Node
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.storage.durable import write_durably
@@ -48,7 +49,9 @@ def was_told(node: Node, reason: str) -> bool:
 
 
 @pytest.mark.slow
-async def test_only_members_and_admitted_newcomers_are_served_on_open_connections(tmp_path: Path) -> None:
+async def test_only_members_and_admitted_newcomers_are_served_on_open_connections(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     genesis = replace(
         genesis_of(1), accounts=genesis_of(2).accounts, edition=LATEST_EDITION, admission_pool=10_000 * TOKEN
     )
@@ -87,4 +90,8 @@ async def test_only_members_and_admitted_newcomers_are_served_on_open_connection
         await eventually(lambda: was_told(member, REMOVED))
         await observer.access.introduce(validator.network.peer_id)
         assert was_told(observer, NOT_A_MEMBER)
+        overdue = replace(observer.watch.facts(), late_s=600)
+        monkeypatch.setattr(observer.watch, "facts", lambda: overdue)
+        assert [one.cause for one in diagnose(overdue)] == [Cause.NO_QUORUM]
+        assert ([one.cause for one in observer.watch.look()], observer.watch.halt()) == ([Cause.NO_ACCOUNT], None)
         assert validator.network.banned() == ()

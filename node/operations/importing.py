@@ -15,7 +15,7 @@ from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import Home
 from bflnode.node.data._replacement import Replacement
 from bflnode.node.data.dataset_choice import choice_note
-from bflnode.node.data.datasets import IMAGES
+from bflnode.node.data.datasets import IMAGES, TABLE
 from bflnode.node.data.ingest import Source, own_folder
 from bflnode.node.data.offers import NoDictionaryError, with_offered_columns
 from bflnode.node.privacy.datasets._image_sources import remember_source
@@ -30,6 +30,7 @@ from bflnode.node.privacy.policy import Policy
 from .datasets import dataset_file, open_datasets
 from .errors import ArgumentError, OperationError
 from .sources import read_dataset, stored_table, task_inputs
+from .task_defaults import genesis_schema
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -127,6 +128,14 @@ def _check_arguments(new: NewDataset) -> None:
         raise ArgumentError("--input-shape applies only to a folder or archive of image files: leave it out.")
 
 
+def _with_genesis_schema(home: Home, source: Source) -> Source:
+    """A table that still has neither a schema nor an outcome is read for the founding task."""
+    is_table = source.data is not None and source.data[0] == TABLE and not source.text
+    if not is_table or source.table.schema or source.table.target or (schema := genesis_schema(home)) is None:
+        return source
+    return replace(source, table=replace(source.table, schema=schema, schema_file=home.genesis_file))
+
+
 def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Callable[[str], bool] | None) -> Imported:
     store, context, warnings = open_datasets(home)
     name, policy = new.name, new.policy or store.policy(new.name)
@@ -137,6 +146,7 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
         source = replacement.with_stored_schema(source)
         recorded = _recorded_offer(store, name, source)
         source, unoffered = with_offered_columns(source, replaced, is_chosen=is_chosen, recorded=recorded)
+        source = _with_genesis_schema(home, source)
         warnings += unoffered
     task, is_private = task_inputs(home, new.task) if new.task else (None, False)
     folder = None if new.encoder else own_folder(source, [task] if task else [])

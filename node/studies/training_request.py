@@ -23,7 +23,7 @@ from bflnode.node.data._class_order import is_reordered
 from bflnode.node.data._plain_manifest import plain_manifest
 from bflnode.node.data.datasets import NEEDS_OWN_MODEL, shown, summary
 from bflnode.node.founding.network_file import fitting_model
-from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary
+from bflnode.node.operations.task_defaults import DEFAULT_REWARD, with_default_schema
 from bflnode.node.operations.waiting import ignore
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import Reader, open_reader
@@ -171,7 +171,7 @@ def training_settings(
         table["architecture"] = model
     name = _dataset_name(home, data)
     if "outcome" in table and not table.keys() & _INPUT_KEYS:
-        table["schema"] = default_dictionary(home, data, 'give schema="FILE.toml", or a table in `data`')
+        table = with_default_schema(home, table, data, 'give schema="FILE.toml", or a table in `data`')
     if not table.keys() & _INPUT_KEYS and "/" not in str(table.get("architecture")):
         table = _with_inputs(home, table, DatasetStore.of(home).path(name) if name else None)
     label = table.get("recipe", str(table.get("architecture", "")).partition("/")[0])

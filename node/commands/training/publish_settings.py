@@ -17,18 +17,14 @@ from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.toml_file import TomlFileError, first_fault, parse_table, read_bytes
 from bflnode.node.data.datasets import summary
 from bflnode.node.operations.drafting import continued_settings
-from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary, founding_schema
+from bflnode.node.operations.task_defaults import COLUMN_KEYS, DEFAULT_REWARD, with_default_schema
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.studies.repeats.call import Call
 from bflnode.node.studies.repeats.identity import request_identity, with_contents
-from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.initial_model import default_model
 from bflnode.node.tasks.publish import with_absolute_paths
 from bflnode.node.tasks.schema_file import with_inline_schema
 from bflnode.node.tasks.task_file import Order, merge_settings, nest, value_faults
-
-_COLUMN_KEYS = frozenset({"analysis", "analyses", "formula", "outcome"})
-"""Settings that refer to the columns of a table."""
 
 _INPUT_KEYS = frozenset({"schema", "encoder", "recipe", "evaluate"})
 """Settings that define a task's inputs themselves."""
@@ -47,7 +43,7 @@ def publish_call(table: Mapping[str, Any], folder: Path, options: Mapping[str, A
     given = merge_settings(table, nest(assigned))
     kept = {key: value for key, value in table.items() if key not in assigned}
     others = {key: options[key] for key in ("python", "recipe_data", "node_config") if options[key]}
-    if options["dataset"] and given.keys() & _COLUMN_KEYS and not given.keys() & _INPUT_KEYS:
+    if options["dataset"] and given.keys() & COLUMN_KEYS and not given.keys() & _INPUT_KEYS:
         others["data"] = options["dataset"]  # otherwise it only concerns --approve
     contents = {**with_contents(kept, folder), **with_contents(assigned, Path()), **others}
     return Call(given, identity=request_identity(contents))
@@ -75,8 +71,9 @@ def publish_settings(
         raise click.UsageError("give a task file, or --name NAME and the settings with --set KEY=VALUE.")
     written = _file_settings(home, file, dict(file_table(file) if content is None else content), assigned)
     table = {"reward": DEFAULT_REWARD, **merge_settings(written, nest(assigned))}
-    if table.keys() & _COLUMN_KEYS and not table.keys() & _INPUT_KEYS and not isinstance(table.get("columns"), Mapping):
-        table = _with_default_schema(home.require(), table, dataset)
+    if table.keys() & COLUMN_KEYS and not table.keys() & _INPUT_KEYS and not isinstance(table.get("columns"), Mapping):
+        remedy = "give --set schema=FILE.toml, or a registered table with --data NAME"
+        table = with_default_schema(home.require(), table, dataset or str(table.get("name")), remedy)
     names_task = "initial" in assigned and not expanded(assigned["initial"]).is_file()
     if names_task and not table.keys() & {"architecture", "columns", *_INPUT_KEYS}:
         table = merge_settings(continued_settings(home.require(), assigned["initial"]), table)
@@ -104,19 +101,6 @@ def _image_options(home: Home, dataset: str, table: Mapping[str, Any]) -> str:
     if "classes" not in table:
         options += f" --set {shlex.quote(f'classes={json.dumps(known.class_names, ensure_ascii=False)}')}"
     return printable(f"for the images of dataset {names[0]}, add `{options}`")
-
-
-def _with_default_schema(home: Home, table: dict[str, Any], dataset: str) -> dict[str, Any]:
-    """Add the dictionary of this node's table, or else the network's schema."""
-    if (schema := founding_schema(home)) is None:
-        remedy = "give --set schema=FILE.toml, or a registered table with --data NAME"
-        return {**table, "schema": default_dictionary(home, dataset or str(table.get("name")), remedy)}
-    if table.keys() & _COLUMN_KEYS != {"outcome"} or table["outcome"] != schema.target:
-        raise OrderError(
-            f"the data of {home.root} is encoded only to predict {schema.target}: give --set outcome={schema.target} "
-            "and no analysis, or import a table with a dictionary (`bflnode data add --help`)"
-        )
-    return {**{key: value for key, value in table.items() if key != "outcome"}, "schema": schema}
 
 
 def _assigned(home: Home, assignments: Sequence[str], name: str | None) -> dict[str, Any]:

@@ -16,9 +16,12 @@ from bflnode.node.commands.operations import _testnet_guests
 from bflnode.node.commands.operations.invitation import join_by_invitation
 from bflnode.node.commands.operations.new_home import JoinRequest
 from bflnode.node.commands.operations.start_join import join_network
+from bflnode.node.commands.training.publish_settings import publish_settings
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.data.datasets import schema_blob
+from bflnode.node.studies.training_request import training_settings
 from bflnode.node.testnets import folder, processes
 from bflnode.node.testnets._remote_guest import follows_series, write_demo_data
 from bflnode.node.testnets.demo import live_options
@@ -228,6 +231,12 @@ async def test_the_host_learns_of_readable_rows_and_the_guest_of_a_consent_that_
         advised = re.findall("review it with `bflnode (.*?)`", screen)[0].split()
         refusal = complaint(await by_program(guest, lambda: run(*advised)), 1)
         assert "task rows: this node does not train" in refusal  # the command has found the idle guest's task
+        assert (await command(guest, "data", "add", "more", "rows.csv", "--unit", "person"))["name"] == "more"
+    by_default = (
+        publish_settings(home, None, ["outcome=state"], "second").columns,
+        training_settings(home, None, "shard", {"outcome": "state"})[0]["schema"],
+    )
+    assert {schema_blob(schema.to_bytes()) for schema in by_default} == {home.load_genesis().tasks[0].terms.schema}
 
 
 @pytest.mark.release

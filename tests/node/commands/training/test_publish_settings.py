@@ -116,5 +116,5 @@ def test_a_network_with_a_fixed_outcome_is_the_default_schema_for_that_outcome_o
     )
 
     assert publish_settings(home, None, ["outcome=died"], "second").columns.target == "died"
-    with pytest.raises(OrderError, match="only to predict died: give --set outcome=died"):
+    with pytest.raises(OrderError, match="only to predict died: give the setting outcome=died"):
         publish_settings(home, None, ["outcome=age"], "second")

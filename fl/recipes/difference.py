@@ -6,6 +6,9 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
+from bflnode.fl.support.characters import is_visible
+
+from ._source_text import review_warnings, source_lines, source_text
 from .folder import recipe_files
 
 MAX_LINES = 5000
@@ -24,12 +27,14 @@ class FileChange:
         change: `added`, `removed` or `changed`.
         lines: the hunks of a unified diff, or else one line that says why there are none.
         is_shown: whether `lines` has all changes.
+        warnings: the ways in which the new file can mislead its reviewer; each continues after the name.
     """
 
     name: str
     change: str
     lines: tuple[str, ...]
     is_shown: bool
+    warnings: tuple[str, ...] = ()
 
 
 def recipe_changes(old: Path, new: Path) -> list[FileChange]:
@@ -41,29 +46,29 @@ def recipe_changes(old: Path, new: Path) -> list[FileChange]:
         second = (new / name).read_bytes() if name in after else b""
         change = "added" if name not in before else "removed" if name not in after else "changed"
         if first != second or change != "changed":
-            changes.append(_file_change(visible(name), change, first, second))
+            changes.append(_file_change(name, change, first, second))
     return changes
 
 
 def visible(text: str) -> str:
     """Text with escapes for control, format and line-breaking characters. Tabs stay."""
-    return "".join(one if one.isprintable() or one == "\t" else f"<U+{ord(one):04X}>" for one in text)
+    return "".join(one if is_visible(one) else f"<U+{ord(one):04X}>" for one in text)
 
 
 def _file_change(name: str, change: str, first: bytes, second: bytes) -> FileChange:
-    old, new = _lines(first), _lines(second)
+    old, new, warnings = _lines(name, first), _lines(name, second), tuple(review_warnings(name, second))
     if old is None or new is None:
         digest = hashlib.sha256(second).hexdigest()[:12]
         summary = f"binary or too long to show: {len(first):,} bytes before, {len(second):,} now (SHA-256 {digest})"
-        return FileChange(name, change, (summary,), is_shown=False)
+        return FileChange(visible(name), change, (summary,), is_shown=False, warnings=warnings)
     hunks = list(difflib.unified_diff(old, new, lineterm=""))[2:]
     lines = (visible(line.removesuffix("\n")) for line in hunks)
-    return FileChange(name, change, tuple(lines), is_shown=True)
+    return FileChange(visible(name), change, tuple(lines), is_shown=True, warnings=warnings)
 
 
-def _lines(content: bytes) -> list[str] | None:
-    """Only a line feed ends a line, so that a carriage return, which Python also takes for one, is shown."""
-    if len(content) > MAX_TEXT_BYTES or b"\0" in content or content.count(b"\n") > MAX_LINES:
+def _lines(name: str, content: bytes) -> list[str] | None:
+    """Python's lines. They keep their ends, so that a change of those is shown too."""
+    if len(content) > MAX_TEXT_BYTES or b"\0" in content:
         return None
-    *whole, rest = content.decode(errors="surrogateescape").split("\n")
-    return [f"{line}\n" for line in whole] + [rest] * bool(rest)
+    lines = source_lines(source_text(name, content, "surrogateescape"))
+    return lines if len(lines) <= MAX_LINES else None

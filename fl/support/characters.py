@@ -30,6 +30,9 @@ _SUBSTITUTES = {
 }
 _BETWEEN_NEW_MARKS = re.compile(f"[^{_SYMBOLS_AND_MARKS}]+")
 
+_BLANK = re.compile("[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]")
+"""Fillers and variation selectors. They count as printable and may be part of a Python name, but show nothing."""
+
 
 def substitute_new_characters(text: str) -> str:
     """Replace each character added since Unicode 14.0 with an ASCII one of its class: letter, digit or other."""
@@ -41,6 +44,11 @@ def substitute_new_characters(text: str) -> str:
 def is_printable(text: str) -> bool:
     """`str.isprintable` according to Unicode 15.1."""
     return text.isprintable() or substitute_new_characters(text).isprintable()
+
+
+def is_visible(character: str) -> bool:
+    """Whether a reviewer of code can see a character as it is. Spaces and tabs count."""
+    return character == "\t" or (character.isprintable() and not _BLANK.match(character))
 
 
 def compose(text: str) -> str:

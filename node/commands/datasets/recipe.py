@@ -341,7 +341,7 @@ def recipe_diff(folder: Path, reference: str | None, home: "Home", as_json: bool
     """Show how a folder differs from an approved recipe, without running it.
 
     By default this compares with the most recently approved other version that has the same name. Control and
-    invisible characters appear as <U+001B>.
+    invisible characters appear as <U+001B>. Python files are decoded and divided into lines as Python does.
     """
     from bflnode.fl.recipes.difference import recipe_changes
     from bflnode.fl.recipes.folder import recipe_digest, recipe_name
@@ -371,6 +371,9 @@ def recipe_diff(folder: Path, reference: str | None, home: "Home", as_json: bool
         )
 
     emit({"approved": found[0].digest, "digest": digest, "files": list(map(asdict, changes))}, as_json, render)
+    for change in changes:
+        for warning in change.warnings:
+            notify(f"warning: {change.name} {warning}.")
 
 
 def _warn_of_build(error: "ModelBuildError") -> None:

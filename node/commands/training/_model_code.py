@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from bflnode.fl.support.characters import is_visible
 from bflnode.node.commands.console.options import CommandError, OwnPath, examples, json_option
 from bflnode.node.commands.console.output import emit
 
@@ -37,16 +38,22 @@ def model_code(file: Path, output: Path | None, as_json: bool) -> None:
     """Show the code in an own model's file and its hash, without running it.
 
     After your review, the hash lets that code run: give it as `trust` to `bflnode.load_model`, or as --trust to
-    `bflnode model predict`. An unpacked folder is a recipe. Control characters are shown as escapes.
+    `bflnode model predict`. An unpacked folder is a recipe. Control characters are shown as escapes. Python files are
+    decoded and divided into lines as Python does.
     """
+    from bflnode.fl.recipes._source_text import review_warnings
+
     digest, files = _read(file)
     if output is not None:
         _unpack(files, output)
-    texts = {name: _text(content) for name, content in files.items()}
+    texts = {name: _text(name, content) for name, content in files.items()}
     answer = {"hash": digest, "files": texts, "output": output and str(output)}
     emit(answer, as_json, lambda _: _show(texts, digest, output))
     if binary := [name for name, text in texts.items() if text is None]:
         warn(f"The code has files that are not text, and it may run or unpickle them: {', '.join(binary)}.")
+    for name, content in files.items():
+        for warning in review_warnings(name, content):
+            warn(f"{_escaped(name)} {warning}.")
 
 
 def _read(file: Path) -> tuple[str, dict[str, bytes]]:
@@ -88,28 +95,32 @@ def _unpack(files: dict[str, bytes], folder: Path) -> None:
         raise CommandError(f"cannot write {error.filename or folder}: {error.strerror}") from error
 
 
-def _text(content: bytes) -> str | None:
+def _text(name: str, content: bytes) -> str | None:
+    from bflnode.fl.recipes._source_text import source_text
+
     try:
-        return content.decode()
+        return source_text(name, content)
     except UnicodeDecodeError:
         return None
 
 
 def _show(texts: dict[str, str | None], digest: str, output: Path | None) -> None:
     """Lines are numbered, so that no file's text can pass for a heading or for the hash."""
+    from bflnode.fl.recipes._source_text import source_lines
+
     for name, text in texts.items():
         if output is not None:
             click.echo(f"wrote {_escaped(str(output / name))}")
             continue
         click.echo(f"==> {_escaped(name)}{' (not text)' * (text is None)} <==")
-        lines = (text or "").replace("\r\n", "\n").replace("\r", "\n").removesuffix("\n")  # as Python reads them
-        for number, line in enumerate(lines.split("\n") if lines else (), 1):
+        lines = (line.rstrip("\r\n") for line in source_lines((text or "").removeprefix("\N{BOM}")))
+        for number, line in enumerate(lines, 1):
             click.echo(f"{number:5}  {_escaped(line)}".rstrip())
     click.echo(f"hash: {digest}")
 
 
 def _escaped(text: str) -> str:
-    shown = "".join(one if one.isprintable() or one == "\t" else ascii(one)[1:-1] for one in text)
+    shown = "".join(one if is_visible(one) else ascii(one)[1:-1] for one in text)
     encoding = sys.stdout.encoding or "ascii"
     return shown.encode(encoding, "backslashreplace").decode(encoding)
 

@@ -129,4 +129,9 @@ def test_a_difference_shows_every_change_and_no_control_character(tmp_path):
         ("recipe.py", "changed", True),
         ("w<U+001B>.bin", "added", False),
     ]
-    assert recipe_changes(old, new)[1].lines[1:] == (" a = 1", "+# <U+001B>[2K<U+202E><U+000D>steal()", "+<U+DC9B>")
+    assert recipe_changes(old, new)[1].lines[1:] == (
+        " a = 1",
+        "+# <U+001B>[2K<U+202E><U+000D>",
+        "+steal()",
+        "+<U+DC9B>",
+    )

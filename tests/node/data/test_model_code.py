@@ -59,8 +59,8 @@ CLASSES = ["no", "yes"]
 build_model, load_data, train, evaluate = Net, print, print, print
 """
 
-PARTS = """
-import torch
+PARTS = """# coding: raw_unicode_escape
+# a remark \\u000aimport torch
 
 class Scale(torch.nn.Module):
     def forward(self, rows):
@@ -120,6 +120,8 @@ def test_the_refusal_leads_to_the_code_and_to_a_working_model():
         False,
     )
     assert (shown.stdout.splitlines()[-1], trust) == (f"hash: {digest}", digest)
+    assert "    3  import torch\n" in shown.stdout.partition("==> parts.py <==")[2].partition("==>")[0]
+    assert "parts.py declares the encoding raw_unicode_escape" in shown.stderr
     assert "not text, and it may run or unpickle them: extra.bin" in shown.stderr
     assert not Path("ran").exists()
     assert bflnode.load_model(file, trust=trust)(ROWS).item() == 9

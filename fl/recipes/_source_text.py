@@ -1,0 +1,80 @@
+"""A recipe's file as a reviewer must see it: decoded and divided into lines as by Python. Nothing here runs it.
+
+Python reads a file in the encoding that a comment in its first two lines declares (PEP 263). Under an encoding such as
+`raw_unicode_escape` or `utf-7`, what an editor shows as one comment can contain a line of code.
+"""
+
+import codecs
+import re
+import tokenize
+import unicodedata
+import warnings
+
+_LINE = re.compile(r"[^\r\n]*(?:\r\n?|\n)|[^\r\n]+")
+"""Python ends a line at CR, LF or both, and unlike `str.splitlines` at nothing else."""
+
+_RESET_INDENTATION = re.compile(r"[ \t\f]*[ \t]\f")
+
+
+def source_text(name: str, content: bytes, errors: str = "strict") -> str:
+    """A file's text: in its declared encoding if Python can import it so, and otherwise in UTF-8.
+
+    Raises:
+        UnicodeDecodeError: it is neither, and `errors` is strict.
+    """
+    if name.endswith(".py") and (encoding := _other_encoding(content)) and (text := _decoded(content, encoding)):
+        return text.replace("\r", "<U+000D>")  # Python translates line ends before it decodes, and not again
+    return content.decode(errors=errors)
+
+
+def source_lines(text: str) -> list[str]:
+    """The lines of a `source_text`, with their ends."""
+    return _LINE.findall(text)
+
+
+def review_warnings(name: str, content: bytes) -> list[str]:
+    """The ways in which a file can mislead its reviewer, although its invisible characters are escaped."""
+    found, is_python = [], name.endswith(".py")
+    if encoding := _other_encoding(content):
+        shown = "in that encoding" if is_python and _decoded(content, encoding) else "as UTF-8"
+        found.append(
+            f"declares the encoding {encoding}, so Python may run code that an editor hides: it is shown {shown}"
+        )
+    lines = source_lines(source_text(name, content, "replace")) if is_python else []
+    if number := next((number for number, line in enumerate(lines, 1) if _RESET_INDENTATION.match(line)), 0):
+        found.append(f"has a form feed in line {number}, and Python ignores the indentation before it")
+    if number := next((number for number, line in enumerate(lines, 1) if _has_right_to_left_letters(line)), 0):
+        found.append(f"has right-to-left letters in line {number}, which a screen may show in another order")
+    return found
+
+
+def _other_encoding(content: bytes) -> str:
+    """The declared encoding; empty if it gives the same text as UTF-8, or if Python refuses the declaration."""
+    mark = codecs.BOM_UTF8 if content.startswith(codecs.BOM_UTF8) else b""
+    first = b"\n".join(_with_line_feeds(content.removeprefix(mark)).split(b"\n", 2)[:2])
+    # `tokenize` refuses first lines that are not UTF-8, whereas an import finds the declaration in them.
+    lines = (mark + re.sub(rb"[\x80-\xff]", b"?", first)).splitlines(keepends=True)
+    try:
+        encoding, _ = tokenize.detect_encoding(iter(lines).__next__)
+    except SyntaxError:
+        return ""
+    if encoding in ("utf-8", "utf-8-sig"):
+        return ""
+    plain = _decoded(content, "utf-8")
+    return "" if plain is not None and plain == _decoded(content, encoding) else encoding
+
+
+def _decoded(content: bytes, encoding: str) -> str | None:
+    try:
+        with warnings.catch_warnings(action="ignore"):  # about invalid escapes
+            return _with_line_feeds(content).decode(encoding)
+    except (LookupError, ValueError):
+        return None
+
+
+def _with_line_feeds(content: bytes) -> bytes:
+    return content.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
+
+
+def _has_right_to_left_letters(line: str) -> bool:
+    return not line.isascii() and any(one.isalpha() and unicodedata.bidirectional(one) in ("R", "AL") for one in line)

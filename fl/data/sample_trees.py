@@ -20,6 +20,8 @@ from typing import Any, Self, cast
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.support.text_file import parse_json
+
 from ._input_record import InputRecord
 
 NUMBER_KINDS = "biufc"
@@ -123,16 +125,18 @@ class ArrayForm:
     def from_bytes(cls, content: bytes) -> Self:
         """The inverse of `to_bytes`."""
         try:
-            fields = json.loads(content)
+            fields = parse_json(content)
             loaders = {name: LoaderForm(**fields[name]) for name in ("train_loader", "test_loader") if name in fields}
             if "hugging_face" in fields:
-                fields["hugging_face"] = HuggingFaceForm(**fields["hugging_face"])
+                fields["hugging_face"] = form = HuggingFaceForm(**fields["hugging_face"])
+                for text in (form.features, form.format):  # later readers trust them
+                    parse_json(text)
             if "inputs" in fields:
                 fields["inputs"] = InputRecord.from_json(fields["inputs"])
             if "label_names" in fields:
                 fields["label_names"] = tuple(map(str, fields["label_names"]))
             return cls(**fields | loaders | {"sample_shape": tuple(map(int, fields["sample_shape"]))})
-        except (TypeError, KeyError, OverflowError, RecursionError) as error:
+        except (TypeError, KeyError, OverflowError) as error:
             raise ValueError("the form of the arrays is malformed") from error
 
 

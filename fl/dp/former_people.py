@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 from bflnode.fl.data.overlap import fingerprints, merged, shared_records, value_fingerprints
 from bflnode.fl.data.samples import DatasetError, Shard, read_npz
 from bflnode.fl.data.splitting import all_records, subkey, unit_hashes
+from bflnode.fl.support.text_file import parse_json
 
 from .linkage import Trace, row_values, trace_shard
 
@@ -83,7 +84,7 @@ def load_former(folder: Path, key: bytes) -> tuple[Former, ...]:
 def _load(path: Path, key: bytes) -> Former:
     try:
         arrays = read_npz(path, _ARRAYS)
-        about = json.loads(arrays["about"].tobytes())
+        about = parse_json(arrays["about"].tobytes())
         columns = tuple(map(frozenset, about["columns"]))
         return Former(
             key, about["unit"], columns, arrays["people"], arrays["records"].tobytes(), arrays["rows"].tobytes()

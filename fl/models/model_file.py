@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from bflnode.fl.data._input_record import InputRecord
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import FIRST_VERSION, TaskManifest
+from bflnode.fl.support.text_file import parse_json
 from bflnode.fl.tensors.fingerprints import Fingerprint, fingerprint
 from bflnode.fl.tensors.weights import HEADER_ALIGNMENT, SIZE_PREFIX, serialize
 
@@ -143,7 +144,7 @@ def described_header(header: bytes, description: ModelDescription) -> bytes:
         **({"text_column": description.text_column} if description.text_column else {}),
         **_completing_metadata(description),
     }
-    tensors = {name: entry for name, entry in json.loads(header[SIZE_PREFIX:]).items() if name != _METADATA}
+    tensors = {name: entry for name, entry in parse_json(header[SIZE_PREFIX:]).items() if name != _METADATA}
     return _header({_METADATA: metadata, **tensors})
 
 
@@ -170,8 +171,8 @@ def without_description(content: bytes | memoryview) -> bytes | memoryview:
         return content
     size = header_size(bytes(content[:SIZE_PREFIX]))
     try:
-        entries = json.loads(bytes(content[SIZE_PREFIX:size]))
-    except (ValueError, RecursionError):
+        entries = parse_json(bytes(content[SIZE_PREFIX:size]))
+    except ValueError:
         return content
     del entries[_METADATA]
     return b"".join([_header(entries), content[size:]])
@@ -179,7 +180,7 @@ def without_description(content: bytes | memoryview) -> bytes | memoryview:
 
 def _description_in(content: bytes) -> ModelDescription:
     """The description in a header that `described_header` has just written. The weights are not read."""
-    return _description(json.loads(content[SIZE_PREFIX : header_size(content)])[_METADATA])
+    return _description(parse_json(content[SIZE_PREFIX : header_size(content)])[_METADATA])
 
 
 def _read_written(content: bytes) -> tuple[bytes, ModelDescription | None]:
@@ -194,8 +195,8 @@ def digest_without_status(file: BinaryIO) -> str:
     start = file.read(SIZE_PREFIX + len(_MARKER))
     if start[SIZE_PREFIX:] == _MARKER and len(start) < header_size(start) <= _MAX_HEADER_BYTES:
         start += file.read(header_size(start) - len(start))
-        with suppress(ValueError, AttributeError, RecursionError):
-            entries = json.loads(start[SIZE_PREFIX:])
+        with suppress(ValueError, AttributeError):
+            entries = parse_json(start[SIZE_PREFIX:])
             added = (*_ADDED_KEYS, *_COMPLETING_KEYS)
             kept = {key: text for key, text in entries[_METADATA].items() if key not in added}
             if kept.get("inputs", "").startswith(_SAMPLES):
@@ -233,7 +234,7 @@ def read_model(content: bytes) -> tuple[bytes, ModelDescription | None]:
 
     try:
         weights = serialize(read_tensors(content))
-        metadata = json.loads(content[SIZE_PREFIX : header_size(content)]).get(_METADATA, {})
+        metadata = parse_json(content[SIZE_PREFIX : header_size(content)]).get(_METADATA, {})
         return weights, _description(metadata) if "architecture" in metadata else None
     except safetensors.SafetensorError as error:
         raise ModelFileError(f"is not a complete safetensors file ({error}): get it again") from error
@@ -273,10 +274,10 @@ def content_fingerprint(content: bytes) -> Fingerprint:
 
 
 def _description(metadata: dict[str, Any]) -> ModelDescription:
-    names = tuple(map(str, json.loads(metadata["class_names"])))
+    names = tuple(map(str, parse_json(metadata["class_names"])))
     schema, manifest = str(metadata.get("schema", "")), str(metadata.get("manifest", ""))
     version = max(FIRST_VERSION, int(metadata.get("input_version", FIRST_VERSION)))
-    rates = ClassRates.from_json(json.loads(metadata["class_rates"]), names) if "class_rates" in metadata else None
+    rates = ClassRates.from_json(parse_json(metadata["class_rates"]), names) if "class_rates" in metadata else None
     origin, mapping = str(metadata.get("origin", "")), str(metadata.get("column_mapping", ""))
     added: dict[str, Any] = {key: str(metadata.get(key, "")) for key in (*_ADDED_KEYS, *_COMPLETING_KEYS)}
     added["input_record"] = InputRecord.from_text(added["input_record"]) if added["input_record"] else None

@@ -1,11 +1,12 @@
 """The files that make up a Python environment, which a sandbox has to mount."""
 
-import json
 import os
 import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
+
+from bflnode.fl.support.text_file import parse_json
 
 from .installation import RecipeError
 
@@ -40,7 +41,7 @@ def environment_paths(python: str, variables: Mapping[str, str], work: Path) -> 
             env=variables,
             timeout=QUERY_S,
         )
-        installed, search_path = json.loads(answer.splitlines()[-1])
+        installed, search_path = parse_json(answer.splitlines()[-1])
     except (OSError, subprocess.SubprocessError, ValueError, IndexError, TypeError) as error:
         raise RecipeError(
             f"{python} does not start as a Python interpreter: give the recipe's environment with --python"

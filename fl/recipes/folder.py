@@ -90,8 +90,6 @@ def recipe_name(folder: Path) -> str:
         name = str(parse_toml_text((folder / "pyproject.toml").read_text("utf-8"))["project"]["name"])
     except TextFileError as error:
         raise RecipeError(f"{folder / 'pyproject.toml'} {error}") from error
-    except RecursionError as error:
-        raise RecipeError(f"{folder / 'pyproject.toml'} has brackets that are nested too deep: correct it") from error
     except (OSError, ValueError, KeyError, TypeError):
         name = folder.resolve().name
     return re.sub(r"[^\w.-]+", "-", name, flags=re.ASCII).strip(".-")[:64] or "recipe"

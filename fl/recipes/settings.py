@@ -70,7 +70,7 @@ def declared_settings(folder: Path) -> dict[str, Setting]:
         return {name: _setting(name, table) for name, table in tables.items()}
     except OSError as error:
         raise RecipeError(f"cannot read {path}: {error.strerror}: check its permissions") from error
-    except (ValueError, RecursionError) as error:
+    except ValueError as error:
         raise RecipeError(f"{path}: {error}") from error
 
 

@@ -1,8 +1,9 @@
 """Reads the statement of an exported graph's input from its file, without torch."""
 
 import io
-import json
 import zipfile
+
+from bflnode.fl.support.text_file import parse_json
 
 RECORD_KEY = "input_record"
 """The key of the input record in an export's `about`."""
@@ -20,7 +21,7 @@ _MAX_STATEMENT = 1000
 def input_statement(content: bytes, form: str) -> str:
     """The `input` and any `output` of a file's `about`; empty if it has none that can be read here."""
     try:
-        about = json.loads(_about(content, form)) if form in ("onnx", "torch") else {}
+        about = parse_json(_about(content, form)) if form in ("onnx", "torch") else {}
         text = f"{about['input']}. It returns {about['output']}" if "output" in about else about["input"]
     except (ValueError, LookupError, TypeError, zipfile.BadZipFile):
         return ""

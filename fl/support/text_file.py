@@ -1,23 +1,29 @@
 """Text files that people edit, read as whatever program saved them.
 
-What belongs here: from a file's bytes to its text, and from text in TOML to its table. What that says is its reader's
-business.
+What belongs here: from a file's bytes to its text, and from text in TOML or JSON to its values. What those say is its
+reader's business.
 """
 
+import json
 import os
 import re
 import tomllib
-from collections.abc import Iterator
-from contextlib import contextmanager
-from json import detect_encoding
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, TextIO
+from typing import Any, TextIO, TypeVar
 
 NO_BREAK_SPACE = "\N{NO-BREAK SPACE}"
 """What web pages and word processors put in the place of blanks; TOML has no such thing but in quotes."""
 
 MAX_KEY_PARTS = 32
 """Parts of a dotted key in TOML. The parser needs time and memory quadratic in them; real files have up to eight."""
+
+_MAX_NESTING = 100
+"""Levels of lists and tables. Parsers, and the code that walks their values, recurse: this is far below their limit."""
+
+_Text = TypeVar("_Text")
+_Parsed = TypeVar("_Parsed")
 
 _KEY_PART = r"""(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')"""
 _LONG_KEY = re.compile(rf"(?:^|[\[{{,])[ \t]*+(?:{_KEY_PART}[ \t]*+\.[ \t]*+){{{MAX_KEY_PARTS}}}", re.MULTILINE)
@@ -54,7 +60,7 @@ def decode(content: bytes) -> str:
     Raises:
         TextFileError: it is neither UTF-8 nor UTF-16, for instance of a Windows code page.
     """
-    encoding = detect_encoding(content)
+    encoding = json.detect_encoding(content)
     try:
         text = content.decode(encoding)
     except UnicodeDecodeError as error:
@@ -68,18 +74,34 @@ def parse_toml_text(text: str) -> dict[str, Any]:
 
     Raises:
         tomllib.TOMLDecodeError: it isn't TOML.
-        TextFileError: a dotted key is nested too deep.
-        RecursionError: its brackets are nested too deep.
+        TextFileError: a dotted key or its brackets are nested too deep.
     """
     if found := _LONG_KEY.search(text.replace(NO_BREAK_SPACE, " ")):
         line = text.count("\n", 0, found.start()) + 1
         raise TextFileError(f"has a key of more than {MAX_KEY_PARTS} dotted parts (line {line}): shorten or remove it")
     try:
-        return tomllib.loads(text)
+        return _parse_shallow(tomllib.loads, text)
     except tomllib.TOMLDecodeError:
         if NO_BREAK_SPACE not in text:
             raise
-        return tomllib.loads(text.replace(NO_BREAK_SPACE, " "))
+        return _parse_shallow(tomllib.loads, text.replace(NO_BREAK_SPACE, " "))
+
+
+def parse_json(text: str | bytes) -> Any:
+    """`json.loads` for a text from a file or from a peer, whose every fault is a `ValueError`."""
+    return _parse_shallow(json.loads, text)
+
+
+def _parse_shallow(parse: Callable[[_Text], _Parsed], text: _Text) -> _Parsed:
+    """Parse a text; raises `TextFileError` if it has more than `_MAX_NESTING` levels."""
+    with suppress(RecursionError):
+        document = parse(text)
+        level: list[Any] = [document]
+        for _ in range(_MAX_NESTING + 1):
+            if not (containers := [one for one in level if isinstance(one, dict | list)]):
+                return document
+            level = [item for one in containers for item in (one.values() if isinstance(one, dict) else one)]
+    raise TextFileError("has brackets that are nested too deep: correct it")
 
 
 @contextmanager

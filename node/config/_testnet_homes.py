@@ -1,13 +1,12 @@
 """Tells a testnet's own homes from those of members, and gives the advice that applies only to them."""
 
-import json
 import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from bflnode.fl.support.text_file import read_text
+from bflnode.fl.support.text_file import parse_json, read_text
 
 MAX_FILE_BYTES = 1024 * 1024
 """Far more than the options and node names in testnet.json take."""
@@ -28,7 +27,7 @@ def making_testnet(folder: Path) -> Iterator[None]:
 def is_testnet_home(root: Path) -> bool:
     """Whether a testnet has made this home. A guest's home is not one, even inside the testnet's folder."""
     root = root.resolve()
-    with suppress(OSError, ValueError, KeyError, TypeError, RecursionError):
+    with suppress(OSError, ValueError, KeyError, TypeError):
         return root.parent in _being_made or root.name in list(read_testnet_file(root.parent)["nodes"])
     return False
 
@@ -51,4 +50,4 @@ def repair_advice(root: Path) -> str:
 
 def read_testnet_file(folder: Path) -> Any:
     """The unchecked content of a folder's testnet.json; raises `OSError` or `ValueError`."""
-    return json.loads(read_text(folder / "testnet.json", MAX_FILE_BYTES))
+    return parse_json(read_text(folder / "testnet.json", MAX_FILE_BYTES))

@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from bflnode.fl.support.text_file import parse_json
 from bflnode.storage.durable import sync_folder, write_durably
 from bflnode.storage.errors import disk_errors
 
@@ -36,7 +37,7 @@ def with_notes(document: dict[str, Any], folder: Path) -> dict[str, Any]:
     """Undo `without_notes`. The reference stays if the file was deleted, or this user cannot read it."""
     if _notes_in(document):
         with suppress(OSError, ValueError):
-            return _with(document, json.loads((folder / NOTES_FILE).read_bytes()))
+            return _with(document, parse_json((folder / NOTES_FILE).read_bytes()))
     return document
 
 
@@ -45,7 +46,7 @@ def files_with_notes(folder: Path) -> list[Path]:
     found = [folder / NOTES_FILE] if (folder / NOTES_FILE).exists() else []
     for path in (folder / "testnet.json", folder / "report.json"):
         with disk_errors(path, "searching for quoted cells"), suppress(FileNotFoundError, ValueError):
-            if _has_warnings(_notes_in(json.loads(path.read_bytes()))):
+            if _has_warnings(_notes_in(parse_json(path.read_bytes()))):
                 found.append(path)
     return found
 
@@ -58,7 +59,7 @@ def delete_notes(folder: Path) -> None:
                 path.unlink()
                 sync_folder(folder)
             else:
-                text = json.dumps(without_notes(json.loads(path.read_bytes())), indent=2) + "\n"
+                text = json.dumps(without_notes(parse_json(path.read_bytes())), indent=2) + "\n"
                 write_durably(path, text.encode(), mode=path.stat().st_mode & 0o777)
 
 

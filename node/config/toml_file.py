@@ -107,7 +107,7 @@ def parse_toml(kind: type[Content], content: bytes, path: Path, what: str) -> Co
         raise TomlFileError(f"{path}: {where + ': ' if where else ''}{fault}") from error
 
 
-def parse_table(content: bytes, path: Path, what: str) -> dict[str, Any]:
+def parse_table(content: bytes, path: Path, what: str) -> dict[str, Any]:  # noqa: ARG001 - a released parameter
     """Read a file's bytes as a table.
 
     Raises:
@@ -124,8 +124,6 @@ def parse_table(content: bytes, path: Path, what: str) -> dict[str, Any]:
             else ""
         )
         raise TomlFileError(f"{path} is not valid TOML: {shown(str(error))}{hint}") from error
-    except RecursionError as error:
-        raise TomlFileError(f"{path} is not a valid {what} file: its brackets are nested too deep") from error
 
 
 def shown(text: str) -> str:

@@ -4,7 +4,6 @@ What belongs here: finding out which of the two it is, and one way to ask both. 
 connection is loaded when it is needed.
 """
 
-import json
 import math
 import time
 from collections.abc import Callable, Iterator
@@ -15,6 +14,7 @@ from pathlib import Path
 from threading import Event, Thread
 from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
 
+from bflnode.fl.support.text_file import parse_json
 from bflnode.node.api.chain_types import Audit, Snapshot, Status, Verification
 from bflnode.node.api.errors import (
     METHOD_NOT_FOUND,
@@ -287,7 +287,7 @@ def _is_at_its_address(home: Home, node: RunningNode) -> bool:
 def _read_address_file(home: Home) -> RunningNode | None:
     """What the running node wrote; None while there is nothing, or the leftover of one that was killed."""
     try:
-        content = json.loads(home.address_file.read_text(encoding="utf-8"))
+        content = parse_json(home.address_file.read_text(encoding="utf-8"))
         return RunningNode(content["pid"], content["rpc"], tuple(content["addresses"]), content["node_id"])
     except (OSError, ValueError, KeyError, TypeError):
         return None

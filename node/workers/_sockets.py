@@ -12,6 +12,8 @@ import tempfile
 from contextlib import suppress
 from pathlib import Path
 
+from bflnode.fl.support.text_file import parse_json
+
 from .process_messages import MAX_SOCKET_PATH_BYTES
 
 LAUNCHER_SOCKET, ADDRESS_FILE = "launcher.sock", "launcher.address"
@@ -37,7 +39,7 @@ def launcher_socket(folder: Path) -> Path:
     """The socket of the launcher that may be running in a folder."""
     folder = folder.resolve()
     with suppress(OSError, ValueError, KeyError, TypeError):
-        address = json.loads((folder / ADDRESS_FILE).read_bytes())
+        address = parse_json((folder / ADDRESS_FILE).read_bytes())
         path = Path(address["socket"])
         # A copy of the folder must not reach the original's launcher, nor anybody a socket of another user.
         if address["folder"] == str(folder) and path.lstat().st_uid == os.geteuid():

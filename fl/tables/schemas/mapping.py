@@ -122,7 +122,7 @@ def parse_answers(content: bytes, path: Path) -> Answers:
         document = parse_toml_text(decode(content))
     except TextFileError as error:
         raise DatasetError(f"{path} {error}") from error
-    except (ValueError, RecursionError) as error:
+    except ValueError as error:
         raise DatasetError(f"{path} is not valid TOML ({printable(str(error))}): correct the syntax") from error
     how_to_read, about_columns, unit = {}, {}, ""
     for key, value in document.items():

@@ -96,7 +96,7 @@ def _schema_in(path: Path, *, follows_path: bool = True) -> Schema | None:
         raise SchemaError(f"{path}: {error.strerror}: draft a schema with `bflnode data schema`") from error
     except TextFileError as error:
         raise SchemaError(f"{path} {error}") from error
-    except (ValueError, RecursionError) as error:
+    except ValueError as error:
         raise SchemaError(f"{path} is not valid TOML ({printable(str(error))}): correct the syntax") from error
 
 

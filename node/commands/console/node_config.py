@@ -23,7 +23,7 @@ def parse_node_config(
         if key == "data-path":
             raise click.BadParameter("data-path is always the dataset's path: choose the dataset with --data")
         settings[key] = text
-        with suppress(ValueError, RecursionError):
+        with suppress(ValueError):
             value = parse_toml_text(f"value = {text}")["value"]
             if isinstance(value, (int, str)) or (isinstance(value, float) and abs(value) < float("inf")):
                 settings[key] = value

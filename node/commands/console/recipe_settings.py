@@ -33,7 +33,7 @@ def _parse(_context: click.Context, _option: click.Parameter, assignments: tuple
             raise click.BadParameter(f"{assignment!r}: write settings.NAME=VALUE, such as settings.lr=0.1")
         try:
             value = parse_toml_text(f"value = {text}")["value"]
-        except (ValueError, RecursionError):
+        except ValueError:
             value = text  # a choice needs no quotes
         values[key.removeprefix("settings.")] = value
     try:
@@ -54,6 +54,6 @@ def parse_assignment(text: str) -> tuple[str, Any]:
         raise click.UsageError(f"--set {text!r}: write KEY=VALUE with one of the keys {keys}.")
     try:
         parsed = parse_toml_text(f"value = {value}")["value"]
-    except (ValueError, RecursionError):
+    except ValueError:
         return key, value
     return key, value if schemas.get(key, {}).get("type") == "string" and not isinstance(parsed, str) else parsed

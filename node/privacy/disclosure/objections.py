@@ -11,6 +11,7 @@ from pathlib import Path
 
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
+from bflnode.fl.support.text_file import parse_json
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.held import HeldFiles, ensure_folder
@@ -41,7 +42,7 @@ def record_objections(home: Home, task: Hash, reasons: Sequence[str]) -> None:
 def own_objections(home: Home, task: str) -> list[str]:
     """Why this site objected to analyses of the task with this id. A damaged file counts as empty."""
     try:
-        return [str(reason) for reason in json.loads(HeldFiles(home).read(_reasons_path(home, task)) or b"[]")]
+        return [str(reason) for reason in parse_json(HeldFiles(home).read(_reasons_path(home, task)) or b"[]")]
     except (ValueError, TypeError):
         return []
 

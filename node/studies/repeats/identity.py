@@ -17,6 +17,7 @@ from bflnode.fl.loaders.arrays import as_array
 from bflnode.fl.models.model_file import digest_without_status
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.installation import RecipeError
+from bflnode.fl.support.text_file import parse_json
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data._examples import PREFIX, split_source
@@ -129,7 +130,7 @@ class RequestLog:
             lines = self._path.read_bytes().splitlines() if self._path.exists() else []
         for line in lines:
             with suppress(ValueError, TypeError):  # cut off by a crash, and so never sent
-                entries.append(LoggedRequest(**json.loads(line)))
+                entries.append(LoggedRequest(**parse_json(line)))
         return entries
 
     def add(self, entry: LoggedRequest) -> None:

@@ -4,7 +4,15 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.fl.support.text_file import MAX_KEY_PARTS, TextFileError, decode, parse_toml_text, read_text
+from bflnode.fl.support.text_file import (
+    _MAX_NESTING,
+    MAX_KEY_PARTS,
+    TextFileError,
+    decode,
+    parse_json,
+    parse_toml_text,
+    read_text,
+)
 from tests.saved_texts import saved
 
 TEXT = '# Prüfnetz\nname = "Zoë"\n[p2p]\nport = 7\n'
@@ -42,3 +50,16 @@ def test_a_dotted_key_is_refused_above_the_limit_before_it_is_parsed(form, part)
 def test_dots_in_values_are_no_keys():
     text = f"x = [{', '.join(['1.5'] * 100)}]\ny = ['{'a.' * 100}']"
     assert parse_toml_text(text) == {"x": [1.5] * 100, "y": ["a." * 100]}
+
+
+@pytest.mark.parametrize("levels", [_MAX_NESTING + 1, 100_000])
+def test_deep_nesting_is_a_value_error_whether_or_not_the_parser_could_follow_it(levels: int) -> None:
+    assert parse_json("[" * _MAX_NESTING + "]" * _MAX_NESTING)
+    for parse, text in (
+        (parse_json, "[" * levels + "]" * levels),
+        (parse_json, b'{"a":' * levels + b"1" + b"}" * levels),
+        (parse_toml_text, "a = " + "[" * levels + "]" * levels),
+        (parse_toml_text, "a = " + "{b.c.d.e = " * (levels // 4) + "1" + "}" * (levels // 4)),
+    ):
+        with pytest.raises(TextFileError, match="nested too deep"):
+            parse(text)

@@ -12,6 +12,7 @@ import secrets
 import pytest
 
 MODULES = ("config.home", "privacy.store", "privacy.gate", "privacy.masking", "privacy.metric_reports")
+MODULES += ("testnets.one_dataset", "testnets.holdout.validation")
 UNPATCHED = secrets.token_bytes
 
 

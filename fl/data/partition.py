@@ -9,6 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .samples import DatasetError, LabelledData, Labels, Shard
+from .splitting import light_records, privacy_unit_hashes, subkey
 
 Indices = NDArray[np.int64]
 
@@ -192,6 +193,17 @@ def by_unit(shard: Shard, alpha: float, spread: Spread) -> tuple[Assignment, ...
         train, test = (np.flatnonzero(np.isin(side, units)) for side in (shard.train.units, shard.test.units))
         assignments.append(Assignment(train, test))
     return tuple(assignments)
+
+
+def by_key(shard: Shard, clients: int, key: bytes) -> tuple[Assignment, ...]:
+    """Assign each privacy unit to a client by a keyed hash, so that adding or removing one unit moves no other.
+
+    Differential privacy needs this wherever a client's output is readable by itself: under the seeded partitions, one
+    unit decides the client of many others. Sizes are equal only on average, and a client may get no samples.
+    """
+    owners = privacy_unit_hashes(shard, light_records(shard), subkey(key, "clients")) % np.uint64(clients)
+    train, test = np.split(owners, [len(shard.train)])
+    return tuple(Assignment(np.flatnonzero(train == one), np.flatnonzero(test == one)) for one in range(clients))
 
 
 def shards_of(shard: Shard, assignments: tuple[Assignment, ...]) -> tuple[Shard, ...]:

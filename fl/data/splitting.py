@@ -42,15 +42,19 @@ def split_by_key(shard: Shard, key: bytes) -> Shard:
     if is_split_by(shard.split, key):
         return shard
     data = light_records(shard)
-    if data.units is not None:
-        hashes = unit_hashes(data.units, subkey(key, "split units"))
-    elif shard.preprocessing.encoder is None and data.trees is None:
-        hashes = _record_hashes(data, input_hashes(data, subkey(key, "split inputs")), key)
-    elif data.digests is not None:
-        hashes = _record_hashes(data, data.digests, key)
-    else:
-        raise DatasetError("the embeddings have no digests of their records: add the raw data with `bflnode data add`")
+    hashes = privacy_unit_hashes(shard, data, key)
     return with_sides(shard, data, hashes, hashes < TEST_THRESHOLD, key)
+
+
+def privacy_unit_hashes(shard: Shard, data: LabelledData, key: bytes) -> NDArray[np.uint64]:
+    """For each of the shard's records in `data`, the keyed hash of its unit, as `split_by_key` describes it."""
+    if data.units is not None:
+        return unit_hashes(data.units, subkey(key, "split units"))
+    if shard.preprocessing.encoder is None and data.trees is None:
+        return _record_hashes(data, input_hashes(data, subkey(key, "split inputs")), key)
+    if data.digests is None:
+        raise DatasetError("the embeddings have no digests of their records: add the raw data with `bflnode data add`")
+    return _record_hashes(data, data.digests, key)
 
 
 def with_sides(

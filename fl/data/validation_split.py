@@ -1,13 +1,14 @@
 """Draws a validation set from several sites' datasets, so that no person is on both sides."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import pairwise
 
 import numpy as np
 from numpy.typing import NDArray
 
 from .samples import DatasetError, LabelledData, Shard
-from .splitting import held_out
+from .splitting import held_out, light_records, privacy_unit_hashes, subkey
 
 MIN_SAMPLES = 10
 """The smallest validation set, and the number of training samples that each site keeps."""
@@ -49,11 +50,47 @@ def validation_rows(shards: Sequence[Shard], limit: int, seed: int) -> list[NDAr
         taken = np.bincount(part_of[rows], minlength=len(parts))
         if (taken <= spare).all():
             is_chosen[rows], spare, chosen = True, spare - taken, chosen + len(rows)
+    _require_enough(chosen, total)
+    return np.split(is_chosen, np.cumsum(sizes)[1:-1:2])
+
+
+def keyed_validation_rows(shards: Sequence[Shard], limit: int, key: bytes) -> list[NDArray[np.bool_]]:
+    """`validation_rows` for a private task: a person who stays out of the set changes nobody else's place.
+
+    Persons are taken in the order of their keyed hashes. The rule that ends this reads only the hash and the samples
+    taken so far, never the total, so the set has the size of `validation_rows` only on average.
+    """
+    hashes = [_person_hashes(shard, subkey(key, "validation")) for shard in shards]
+    total = sum(map(len, hashes))
+    _require_enough(total // 5, total)
+    persons, counts = np.unique(np.concatenate(hashes), return_counts=True)
+    taken, chosen = [], 0
+    for person, count in zip(persons.tolist(), counts.tolist(), strict=True):
+        rank = person / 2**64
+        if chosen >= (limit if rank < 1 / 10 else FEW_SAMPLES if rank < 1 / 5 else MIN_SAMPLES):
+            break
+        if chosen + count <= limit:
+            taken.append(person)
+            chosen += count
+    _require_enough(chosen, total)
+    return [np.isin(own, np.array(taken, np.uint64)) for own in hashes]
+
+
+def _require_enough(chosen: int, total: int) -> None:
     if chosen < MIN_SAMPLES:
         raise DatasetError(
             f"a validation set needs {MIN_SAMPLES} samples, but only {chosen} of {total:,} can be held out by person"
         )
-    return np.split(is_chosen, np.cumsum(sizes)[1:-1:2])
+
+
+def _person_hashes(shard: Shard, key: bytes) -> NDArray[np.uint64]:
+    """A row number depends on the rows before it, so a row without an identifier is hashed by its content."""
+    data = light_records(shard)
+    hashes = privacy_unit_hashes(shard, data, key)
+    if data.units is not None and (is_numbered := data.units <= _MAX_ROW_NUMBER).any():
+        numbered = replace(data.take(np.flatnonzero(is_numbered)), units=None)
+        hashes[is_numbered] = privacy_unit_hashes(shard, numbered, key)
+    return hashes
 
 
 def _persons(parts: Sequence[LabelledData], wanted: int) -> NDArray[np.intp]:

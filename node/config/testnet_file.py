@@ -43,6 +43,20 @@ def open_testnet_file(directory: Path, command: str = "") -> Iterator[dict[str, 
         raise HomeError(f"{path} is damaged ({error}): make a new testnet in another folder") from error
 
 
+def has_seeded_division(home: Home) -> bool:
+    """Whether a home belongs to the host of a reachable testnet that divided its data by a seed; raises `HomeError`.
+
+    One person then decides the node of many others, and guests read each node's outputs, so no epsilon holds.
+    """
+    if not home.is_in_testnet():
+        return False
+    root = home.root.resolve()
+    with open_testnet_file(root.parent) as content:
+        options, nodes = content["options"], content["nodes"]
+        is_divided = ("data" in options and len(nodes) > 1) or "validation_samples" in content
+        return is_divided and "address" in options and root.name in nodes and not content.get("is_divided_by_key")
+
+
 def node_homes(directory: Path, name: str | None = None, command: str = "") -> tuple[Home, ...]:
     """The homes of all nodes in order, or of the named node; raises `HomeError`."""
     with open_testnet_file(directory, "" if name else command) as content:

@@ -212,6 +212,8 @@ class Testnet:
     samples: SampleCounts | None = None
     validation_samples: int = 0
     """The size of the validation set of a trial with Shapley pay."""
+    is_divided_by_key: bool = False
+    """Whether this reachable testnet drew its nodes' persons and its validation set as differential privacy needs."""
 
     def home(self, name: str) -> Home:
         """The home of a node.
@@ -282,6 +284,7 @@ def load_testnet(directory: Path, command: str = "") -> Testnet:
             tuple(content["nodes"]),
             content.get("samples"),
             content.get("validation_samples", 0),
+            content.get("is_divided_by_key", False),
         )
 
 
@@ -412,6 +415,8 @@ def save_testnet(testnet: Testnet) -> None:
     content: dict[str, object] = {"options": options, "nodes": list(testnet.nodes)}
     if testnet.validation_samples:
         content["validation_samples"] = testnet.validation_samples
+    if testnet.is_divided_by_key:
+        content["is_divided_by_key"] = True
     if testnet.samples is not None:
         content["samples"] = testnet.samples
         save_notes(testnet.directory, testnet.samples["notes"])

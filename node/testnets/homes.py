@@ -193,6 +193,10 @@ def _make(directory: Path, options: TestnetOptions, progress: Progress, notify: 
     settings = task_settings(options)
     fetch_if_missing(options)
     data = _load_data(effective_options(options, settings), settings, progress, partial(has_chosen, options))
+    if options.address and options.dataset in OWN_DATA and data.settings.epsilon:
+        raise HomeError(
+            "`dataset` divides your data by a seed, so epsilon would not hold against guests: give its path as `data`"
+        )
     options = effective_options(options, data.settings if settings.needs_code_approval else settings)
     try:
         with nothing_half_made(directory):

@@ -3,6 +3,7 @@
 import itertools
 import logging
 import os
+import secrets
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -13,7 +14,7 @@ from typing import Any
 
 from bflnode.fl.data import partition
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard, naming, save_shard
-from bflnode.fl.data.splitting import held_out, unit_count
+from bflnode.fl.data.splitting import held_out, split_mark, unit_count
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.support.progress import Progress
@@ -37,7 +38,7 @@ from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings
 from ._reachable import awaiting_guest
 from .folder import SampleCounts, Testnet, TestnetOptions, require_unused, save_testnet
 from .holdout.persons import read_with_persons, with_declared_units
-from .holdout.validation import hold_out, needs_hold_out
+from .holdout.validation import hold_out, is_private, needs_hold_out
 from .models import refuse_code_on_one_table
 from .sites import (
     checked_before_reading,
@@ -154,12 +155,15 @@ def make_of_dataset(directory: Path, options: TestnetOptions, progress: Progress
             write_network_file(directory, agreed, sites)
             agreement = read_agreement(directory / NETWORK_FILE, TrialFile)
             whole = read_with_persons(agreement, site, wish, progress, unused=unused)
+        key = b""
+        if options.address and is_private(agreement):  # guests read each node's outputs
+            key, whole, options = secrets.token_bytes(32), with_declared_units(whole), _without_skew(options)
         total = len(whole.train) + len(held_out(whole))
         if needs_hold_out(agreement):
             agreement, (whole,) = hold_out(agreement, [whole])
         held = total - len(whole.train) - len(held_out(whole))
         sources = {name: Source(shard=Path(scratch, f"{name}.npz")) for name in names}
-        for name, part in zip(names, _parts(whole, path, options), strict=True):
+        for name, part in zip(names, _parts(whole, path, options, key), strict=True):
             save_shard(Path(scratch, f"{name}.npz"), part)
         testnet = found_testnet(agreement, options, settings, sources, progress=progress, notify=notify)
         testnet = replace(testnet, samples=_counts(testnet.homes, held, notes))
@@ -174,6 +178,15 @@ def _check_options(options: TestnetOptions, kind: str) -> None:
         raise HomeError("--cut applies only to tables: leave it out")
     if kind not in (TABLE, IMAGES) and (options.target or options.unit):
         raise HomeError("arrays have no columns, and their labels are in y: leave out --outcome and --unit")
+
+
+def _without_skew(options: TestnetOptions) -> TestnetOptions:
+    if options.alpha:
+        _log.warning(
+            "alpha %g is not applied: with guests, a private task needs each person's node to be drawn independently",
+            options.alpha,
+        )
+    return replace(options, alpha=0.0)
 
 
 class _Recorder(logging.Handler):
@@ -225,8 +238,8 @@ def _with_schema(path: Path, wish: Wish, settings: TaskSettings, progress: Progr
     return replace(wish, cuts=(), drafting={}, settings={**others, "schema": schema.to_document()}), unused
 
 
-def _parts(whole: Shard, path: Path, options: TestnetOptions) -> Iterator[Shard]:
-    """Each site's samples."""
+def _parts(whole: Shard, path: Path, options: TestnetOptions, key: bytes) -> Iterator[Shard]:
+    """Each site's samples, drawn by `key` if there is one, and otherwise by the seed."""
     spread = partition.Spread(clients=options.nodes, seed=options.agreed.get("seed", options.seed))
     sizes = len(whole.train) // spread.min_train, len(whole.test) // spread.min_test
     most = min(*sizes, unit_count(whole.train), unit_count(whole.test))
@@ -237,10 +250,19 @@ def _parts(whole: Shard, path: Path, options: TestnetOptions) -> Iterator[Shard]
             f"nodes with {spread.min_train} and {spread.min_test} each, of different persons: {advice}"
         )
     with naming(path):
-        assignments = partition.by_unit(whole, options.alpha, spread)
+        assignments = (
+            partition.by_key(whole, options.nodes, key) if key else partition.by_unit(whole, options.alpha, spread)
+        )
+    if not all(len(own.train) for own in assignments):
+        raise DatasetError(
+            f"{path} has too few persons for {options.nodes} nodes, and one node drew no training samples: give a "
+            "lower -v, or add persons"
+        )
     rare = set(rare_cells(whole, whole.answers))
     for own in assignments:
-        part = with_declared_units(replace(whole, train=whole.train.take(own.train), test=whole.test.take(own.test)))
+        test = whole.test.take(own.test) if len(own.test) else whole.train.take(own.train[:1])
+        split = split_mark(whole.split, has_test_rows=bool(len(own.test)))
+        part = with_declared_units(replace(whole, train=whole.train.take(own.train), test=test, split=split))
         # A withdrawal finds a person's mapped cells only at the site that has their rows.
         yield replace(part, answers=without_cells(whole.answers, rare.intersection(orphaned_cells(whole, part))))
 

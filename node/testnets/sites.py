@@ -75,7 +75,14 @@ from .folder import (
     warn_of_memory,
 )
 from .holdout.persons import read_with_persons, with_declared_units
-from .holdout.validation import allowance_notes, hold_out, needs_hold_out, store_validation, with_named_validation
+from .holdout.validation import (
+    allowance_notes,
+    hold_out,
+    is_private,
+    needs_hold_out,
+    store_validation,
+    with_named_validation,
+)
 from .models import approve_recipe, fetch_if_missing, log_notes, require_approval, start_with_dataset
 from .task import flag_spelling, option_values
 
@@ -220,6 +227,7 @@ def found_testnet(
     options = replace(options, rounds=rounds, validators=validators, clients=len(homes) - validators)
     testnet = Testnet(directory, options, tuple(sources), validation_samples=validation.samples if validation else 0)
     if options.address:
+        testnet = replace(testnet, is_divided_by_key=is_private(agreement))
         open_to_guests(testnet)
     return testnet
 

@@ -137,7 +137,11 @@ def noise_text(report: Json) -> str:
         is_exact = (report["chain"].get("privacy") or "").startswith("NO DIFFERENTIAL PRIVACY")
         return "No differential privacy: the task's exact sums can show single rows to members." * is_exact
     default = ", the default" * ("epsilon" not in report["options"]["agreed"])
-    return f"The global model was trained with differential privacy (epsilon {epsilon:g}{default})."
+    text = f"The global model was trained with differential privacy (epsilon {epsilon:g}{default})."
+    options, is_gradient = report["options"], "DP-SGD" in (report["chain"].get("privacy") or "")
+    if is_gradient and options.get("data") and not options.get("address") and len(report["models"]) > 1:
+        text += " A seed divided the data, so epsilon holds for each site's part, and not for the whole dataset."
+    return text
 
 
 def few_samples_text(report: Json) -> str:

@@ -27,6 +27,9 @@ OWN_DATA_WARNING = (
     "this testnet learns from your own data, and guests can read all its models, which may reveal some of that data"
 )
 
+NO_NOISE = "NO DIFFERENTIAL PRIVACY: guests can tell who is in your data, and may reconstruct records from the updates"
+"""For images and texts without an epsilon, which have no privacy text of their own."""
+
 
 def quoted_folder(folder: Path) -> str:
     """A testnet's folder as the user would type it here."""
@@ -87,18 +90,48 @@ def host_warnings(testnet: "Testnet") -> list[str]:
 
     address, folder = testnet.options.address, quoted_folder(testnet.directory)
     change = f"run `bflnode testnet down {folder}`, then `bflnode testnet up {folder} --address HOST`"
-    warnings = [OWN_DATA_WARNING] if testnet.options.is_founded else []
-    if testnet.options.is_founded and testnet.validation_samples:
-        warnings.append(
-            f"after training, guests can read {testnet.validation_samples:,} of your records as they are: the "
-            "validation set for Shapley pay. To keep them private, create a testnet without --pay shapley"
-        )
+    warnings = _own_data_warnings(testnet) if testnet.options.is_founded else []
     if is_loopback(address):
         warnings.append(f"only this machine can reach {address}. For guests elsewhere, {change}")
     elif is_foreign(address):
         warnings.append(
             f"{address} is not an address of this machine, so it works only if the testnet's ports are forwarded. To "
             f"correct it, {change}"
+        )
+    return warnings
+
+
+def _own_data_warnings(testnet: "Testnet") -> list[str]:
+    """The task's privacy text, as its guests get it, and the host's exceptions to it."""
+    from bflnode.node.config.dataset_names import FIRST
+    from bflnode.node.config.testnet_file import has_seeded_division
+    from bflnode.node.founding.sites import NETWORK_FILE
+    from bflnode.node.privacy.datasets.store import DatasetStore
+    from bflnode.node.privacy.guarantee import founding_privacy_text
+    from bflnode.node.privacy.owner.findings import seeded_division
+
+    home = testnet.homes[0]
+    genesis, store = home.load_genesis(), DatasetStore.of(home)
+    terms, privacy = genesis.tasks[0].terms, founding_privacy_text(genesis).removesuffix(".")
+    is_private, is_seeded = terms is not None and terms.epsilon_milli > 0, has_seeded_division(home)
+    warnings = [OWN_DATA_WARNING]
+    if not (is_private and is_seeded):
+        warnings.append(f"the task's privacy: {privacy or NO_NOISE}")
+    if is_seeded:
+        found = [f"{one.text}. To limit this, {one.advice}" for one in seeded_division(store)]
+        warnings += found or ["a seed divided your data, so the epsilon of a later task would not hold against guests"]
+    if store.policy(FIRST).privacy == "optional":
+        warnings.append("your nodes' data has `--privacy optional`, so later tasks may also train without noise")
+    if is_private:
+        warnings.append(
+            f"guests also read the settings in {quoted_folder(testnet.directory / NETWORK_FILE)}. Classes and a "
+            "schema's levels and ranges have no noise if they were drafted from your data: review them before you "
+            "invite"
+        )
+    if testnet.validation_samples:
+        warnings.append(
+            f"after training, guests can read {testnet.validation_samples:,} of your records as they are: the "
+            "validation set for Shapley pay. To keep them private, create a testnet without --pay shapley"
         )
     return warnings
 

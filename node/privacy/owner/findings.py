@@ -10,9 +10,12 @@ from dataclasses import dataclass
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.installation import SECRET_SEEDS
 from bflnode.fl.tables.values.table import name_key
+from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.config.testnet_file import has_seeded_division
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.context import NO_TASK, Context
 from bflnode.node.privacy.datasets.people import Holder, Match
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.state.privacy_ledger import RELEASES, Event
 
@@ -24,7 +27,7 @@ class Finding:
     """One fault, with the next step.
 
     Attributes:
-        kind: `weaker-policy`, `public-seed`, `changed-unit` or `changed-data`.
+        kind: `weaker-policy`, `public-seed`, `changed-unit`, `changed-data` or `seeded-division`.
         dataset: the affected dataset; empty if the ledger does not name it.
         tasks: hexadecimal ids of the affected tasks.
     """
@@ -44,7 +47,24 @@ def findings(gate: Gate, context: Context, recipe_tasks: Collection[str] = ()) -
         *(finding for key in recipes for finding in _public_seeds(gate, context, key)),
         *_changed_data(gate, context),
         *(finding for name in gate.store.names() for finding in changed_unit(gate, name)),
+        *seeded_division(gate.store),
     ]
+
+
+def seeded_division(store: DatasetStore) -> Iterator[Finding]:
+    """The private outputs of a reachable testnet's node whose part of the host's data was drawn by a seed."""
+    if not has_seeded_division(store.home):
+        return
+    if spent := [one for one in store.ledger.entries() if one.cost and one.dataset == FIRST]:
+        yield Finding(
+            "seeded-division",
+            FIRST,
+            tuple(dict.fromkeys(one.task for one in spent if one.task != NO_TASK.hex())),
+            f"the epsilon of dataset {FIRST} does not hold against this testnet's guests: a seed divided your data, "
+            "so they may be able to tell whether a person is in it",
+            "invite nobody, stop the testnet, and create a new one with `bflnode testnet up NEW-FOLDER --data PATH "
+            "--address HOST`; see the security advisory for 0.10.0",
+        )
 
 
 def changed_unit(gate: Gate, name: str) -> Iterator[Finding]:

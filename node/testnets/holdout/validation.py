@@ -1,14 +1,17 @@
 """The validation set of a trial with Shapley pay. As in the demo, one site is the requester and keeps its key."""
 
 import logging
+import secrets
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+
+import numpy as np
 
 from bflnode.consensus.chain.terms import takes_size_allowance
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, concatenated
 from bflnode.fl.data.splitting import all_records
-from bflnode.fl.data.validation_split import FEW_SAMPLES, validation_rows
+from bflnode.fl.data.validation_split import FEW_SAMPLES, keyed_validation_rows, validation_rows
 from bflnode.fl.dp.row_matching import without_rows
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import derivation
@@ -35,12 +38,21 @@ def needs_hold_out(agreement: Agreement) -> bool:
     return agreement.network.pay == "shapley" and not agreement.network.validation
 
 
+def is_private(agreement: Agreement) -> bool:
+    """Whether the founding task has differential privacy."""
+    return agreement.task.body.terms.epsilon_milli > 0
+
+
 def hold_out(agreement: Agreement, shards: Sequence[Shard]) -> tuple[Agreement, list[Shard]]:
     """The agreement with a validation set from these datasets, and the datasets without it; raises `DatasetError`."""
     sample_bytes = 4 * shards[0].train.inputs[0].size + 16  # at most float32 inputs, a label and a target
     limit = min(MOST_VALIDATION_SAMPLES, MAX_SAMPLE_FILES_BYTES // 2 // sample_bytes)
     try:
-        masks = validation_rows(shards, limit, agreement.network.seed)
+        if is_private(agreement):
+            masks = keyed_validation_rows(shards, limit, secrets.token_bytes(32))
+        else:
+            masks = validation_rows(shards, limit, agreement.network.seed)
+        rest = [without_rows(shard, mask.tolist()) for shard, mask in zip(shards, masks, strict=True)]
     except DatasetError as error:
         raise DatasetError(f"--pay shapley: {error}: {_REMEDY}") from error
     pairs = list(zip(shards, masks, strict=True))
@@ -48,11 +60,13 @@ def hold_out(agreement: Agreement, shards: Sequence[Shard]) -> tuple[Agreement, 
     samples = concatenated([_task_inputs(agreement, shard, rows) for shard, rows in held])
     if not len(samples):
         raise DatasetError(f"--pay shapley: none of the held-out rows has an outcome: {_REMEDY}")
+    if is_private(agreement):  # the rows' order comes from a seeded train/test split, which depends on all persons
+        samples = samples.take(np.random.default_rng(secrets.randbits(128)).permutation(len(samples)))
     people = tuple((shard.unit, rows.units) for shard, rows in held if shard.unit and rows.units is not None)
     validation = replace(_sealed(samples), people=people)
     origin = f"{len(samples):,} of {sum(map(len, masks)):,} samples are held out by person"
     _announce(agreement, samples, origin)
-    return _with_validation(agreement, validation), [without_rows(shard, mask.tolist()) for shard, mask in pairs]
+    return _with_validation(agreement, validation), rest
 
 
 def with_named_validation(agreement: Agreement) -> Agreement:

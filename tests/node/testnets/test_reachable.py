@@ -21,6 +21,7 @@ from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.data.datasets import schema_blob
+from bflnode.node.privacy.guarantee import EXACT_TREES
 from bflnode.node.studies.training_request import training_settings
 from bflnode.node.testnets import folder, processes
 from bflnode.node.testnets._remote_guest import follows_series, write_demo_data
@@ -189,6 +190,7 @@ async def test_a_testnet_of_own_images_warns_its_owner_and_trains_with_a_guest(u
     write_digits(Path("theirs"), (1, 2))
     printed = await trio.to_thread.run_sync(up, "lab", "--data", "ours", "-v", 1, "--address", "127.0.0.1")
     assert _testnet_guests.OWN_DATA_WARNING in printed
+    assert _testnet_guests.NO_NOISE in printed
     testnet, home = folder.load_testnet(Path("lab")), Home(Path("alice").absolute())
     settings = load_configuration(testnet.homes[0])
     assert settings.tasks.automatic
@@ -218,11 +220,16 @@ async def test_the_host_learns_of_readable_rows_and_the_guest_of_a_consent_that_
     printed = await trio.to_thread.run_sync(up, "paid", *table, "--pay", "shapley")
     assert re.search(r"guests can read \d+ of your records", printed)
 
-    assert "of your records" not in await trio.to_thread.run_sync(up, "lab", *table, "--architecture", "trees")
+    printed = await trio.to_thread.run_sync(up, "lab", *table, "--architecture", "trees")
+    assert "of your records" not in printed
+    assert EXACT_TREES in printed
+    assert "has `--privacy optional`" in printed
+    assert "the epsilon of a later task would not hold" in printed
     home = Home(Path("alice").absolute())
     async with running(folder.load_testnet(Path("lab")).homes, **IDLE) as (host, *_):
         shown = await by_command(host, "invite", "alice", "-o", "alice.invitation")
         assert "--data ITS-DATA --unit person" in shown.stderr
+        assert EXACT_TREES in " ".join(shown.stderr.split())
         request = JoinRequest(target="alice.invitation", data="rows.csv", port=0, rpc_port=0, yes=True)
         await trio.to_thread.run_sync(join_by_invitation, home, replace(request, reading={"unit": "person"}))
     screen = " ".join("".join(capsys.readouterr()).split())

@@ -51,3 +51,17 @@ def test_the_advised_option_makes_trees_wait_for_all_sites(tmp_path, caplog):
 def test_the_short_report_warns_of_exact_sums():
     assert noise_text({"chain": {"epsilon": 0, "privacy": EXACT_TREES}}).startswith("No differential privacy")
     assert noise_text({"chain": {"epsilon": 0, "privacy": ""}}) == ""
+
+
+@pytest.mark.parametrize(
+    ("method", "options", "sites", "is_limited"),
+    [
+        ("DP-SGD", {"data": "rows.csv"}, 2, True),
+        ("DP-SGD", {"data": "rows.csv"}, 1, False),
+        ("DP-SGD", {"data": "rows.csv", "address": "192.0.2.7"}, 2, False),
+        ("Newton's method", {"data": "rows.csv"}, 2, False),
+    ],
+)
+def test_gradient_training_on_seeded_parts_has_no_guarantee_for_the_whole_dataset(method, options, sites, is_limited):
+    report = {"chain": {"epsilon": 2, "privacy": method}, "options": {"agreed": {}, **options}, "models": [{}] * sites}
+    assert ("not for the whole dataset" in noise_text(report)) == is_limited

@@ -55,9 +55,10 @@ def test_held_out_persons_are_at_no_site(options, caplog):
     opened = open_sealed(BlobStore(other.blobs).get(task.specification.validation_set), read_seed(key))
     held = parse_samples(opened, SampleLimits((1, 1, 2), 2)).inputs[:, 0, 0, 0]
     kept = np.concatenate([site.inputs[:, 0, 0, 0] for site in site_records()])
-    assert (len(held), len(kept), len(set(held)), len({*held, *kept})) == (40, 160, 20, 100)
+    assert (len(held) + len(kept), 2 * len(set(held)), len({*held, *kept})) == (200, len(held), 100)
+    assert len(held) == 40 if "--epsilon 0" in options else 16 <= len(held) <= 64  # a private task draws each person
     assert set(held).isdisjoint(kept)
-    assert "40 of 200 samples are held out" in said
+    assert f"{len(held)} of 200 samples are held out" in said
     assert "no differential privacy, and become readable by every node" in said
     assert ("size allowance does not apply" in said) == ("--epsilon" not in options)
     with pytest.raises(HomeError, match="needs a requester"):

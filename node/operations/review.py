@@ -21,6 +21,7 @@ from bflnode.node.api.task_names import name_in_use_warning
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Storage, load_configuration
+from bflnode.node.config.testnet_file import has_seeded_division
 from bflnode.node.formatting import short, tokens_text
 from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
 from bflnode.node.privacy.guarantee import privacy_text
@@ -40,6 +41,11 @@ from .quote import Plan
 from .site_files import FileReview, review_files
 from .training_review import training_notes
 
+SEEDED_DIVISION_WARNING = (
+    "Warning: a seed divided your data among this testnet's nodes, so this epsilon does not hold for it against "
+    "guests. For that, create a new testnet whose first task has an epsilon."
+)
+
 
 def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt | None = None) -> Plan:
     """The cost, conditions and warnings of publishing a task from this home now."""
@@ -48,6 +54,8 @@ def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt
     plan["candidate_names"] = {account: name for name, account in known_names(home).items() if account in candidates}
     files = review_files(reader, home, order)
     files.amend(plan)
+    if order.body.terms.epsilon_milli and has_seeded_division(home):
+        plan["notes"].append(SEEDED_DIVISION_WARNING)
     if is_resumed(reader, home, order, is_attempt):
         if earlier := file_refusal(files) and earlier_attempt_text(reader, home, order, is_attempt):
             plan["obstacle"] += f". {earlier}"

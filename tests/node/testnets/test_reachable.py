@@ -21,6 +21,7 @@ from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.data.datasets import schema_blob
+from bflnode.node.operations.review import SEEDED_DIVISION_WARNING
 from bflnode.node.privacy.guarantee import EXACT_TREES
 from bflnode.node.studies.training_request import training_settings
 from bflnode.node.testnets import folder, processes
@@ -230,6 +231,8 @@ async def test_the_host_learns_of_readable_rows_and_the_guest_of_a_consent_that_
         shown = await by_command(host, "invite", "alice", "-o", "alice.invitation")
         assert "--data ITS-DATA --unit person" in shown.stderr
         assert EXACT_TREES in " ".join(shown.stderr.split())
+        plan = await command(host, "task", "publish", "--name", "later", "--set", "outcome=state", "--dry-run")
+        assert SEEDED_DIVISION_WARNING in plan["notes"]
         request = JoinRequest(target="alice.invitation", data="rows.csv", port=0, rpc_port=0, yes=True)
         await trio.to_thread.run_sync(join_by_invitation, home, replace(request, reading={"unit": "person"}))
     screen = " ".join("".join(capsys.readouterr()).split())

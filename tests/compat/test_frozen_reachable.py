@@ -2,7 +2,9 @@
 
 import pytest
 
+from bflnode.node.commands.operations._testnet_guests import host_warnings
 from bflnode.node.config.home import Home
+from bflnode.node.privacy.owner import findings
 from bflnode.node.testnets.folder import load_testnet
 from tests.node.invitations.test_joining import IDLE, command
 from tests.node.networks import eventually
@@ -24,7 +26,18 @@ def reachable(tmp_path_factory):
 @pytest.mark.slow
 @pytest.mark.parametrize("site", [HOST, GUEST])
 def test_every_output_keeps_its_keys_types_and_values(site, reachable, monkeypatch):
+    monkeypatch.setattr(findings, "has_seeded_division", lambda _: False)  # the next test has that correction
     assert_same_outputs(reachable, site, monkeypatch)
+
+
+def test_the_host_is_told_that_its_epsilon_does_not_hold_and_the_guest_is_not(reachable):
+    found = {site: output(reachable, site, "data report")["report"]["findings"] for site in (HOST, GUEST)}
+    warnings = " ".join(host_warnings(load_testnet(reachable / "lab")))
+
+    assert ([one["kind"] for one in found[HOST]], found[GUEST]) == (["seeded-division"], [])
+    assert found[HOST][0]["tasks"] == [recorded(reachable, HOST)["task show 0"]["id"]]
+    assert "does not hold against this testnet's guests" in warnings
+    assert "epsilon 2" not in warnings
 
 
 def test_the_host_has_split_one_private_table_and_executes_its_task_again(reachable):

@@ -1,7 +1,6 @@
 """Testnets of a dataset with and without one person: all other rows have the same node, side and encoding."""
 
 import importlib
-import json
 from collections import Counter
 from pathlib import Path
 
@@ -181,18 +180,9 @@ def test_a_node_may_draw_no_test_rows_but_not_no_training_rows(make, monkeypatch
         draw(0)
 
 
-def test_a_testnet_that_a_seed_divided_warns_its_host_instead_of_stating_epsilon(make):
+def test_the_host_gets_the_tasks_privacy_text_and_no_finding(make):
     testnet = make("lab", data=table("rows.csv", visits()), agreed=TABLE, unit="patient_id")
     warnings = " ".join(host_warnings(folder.load_testnet(testnet.directory)))
     assert "the task's privacy: epsilon 2 over all rounds" in warnings
     assert "levels and ranges have no noise" in warnings
     assert ("seed" in warnings, _privacy_faults(DatasetStore(testnet.homes[1]))) == (False, [])
-
-    stored = json.loads(Path("lab/testnet.json").read_text())
-    del stored["is_divided_by_key"]
-    Path("lab/testnet.json").write_text(json.dumps(stored))
-
-    warnings = " ".join(host_warnings(folder.load_testnet(testnet.directory)))
-    assert "does not hold against this testnet's guests" in warnings
-    assert "epsilon 2" not in warnings
-    assert [fault.kind for fault in _privacy_faults(DatasetStore(testnet.homes[1]))] == ["seeded-division"]

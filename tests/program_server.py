@@ -26,6 +26,9 @@ from typing import Any, NoReturn
 OWN_PATHS = os.environ.get("PYTHONPATH", "").split(os.pathsep)
 """Where this process finds modules that a program may not."""
 
+MOUNTS_VARIABLE = "TESTS_BFLNODE_SHARE_MOUNTS"
+"""Where a caller has this variable, its program also gets its mounts."""
+
 PR_SET_PDEATHSIG = 1
 
 pidfd_open = runpy.run_path(str(Path(__file__).parents[1] / "storage/system_calls.py"))["pidfd_open"]
@@ -66,7 +69,7 @@ def serve(arguments: Sequence[str]) -> NoReturn:
                 if process == 0:
                     signal.signal(signal.SIGTERM, signal.SIG_DFL)
                     os.setsid()
-                    join(_process_of(caller), "user", "net")
+                    join(_process_of(caller), "user", "net", *["mnt"] * (MOUNTS_VARIABLE in program[-1]))
                     for file, given in enumerate(files):
                         os.dup2(given, file)
                     _run(*program)

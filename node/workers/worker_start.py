@@ -87,7 +87,8 @@ def worker_starter(threads: int = 1, niceness: int = 0) -> StartWorker:
 
     async def start(socket_path: Path, log_path: Path) -> WorkerProcess:
         worker = await start_anyhow(socket_path, log_path)
-        with contextlib.suppress(ProcessLookupError):  # it has ended already, which its trainer will notice
+        # It may have ended, which its trainer will notice, or belong to a launcher with more privileges than this node.
+        with contextlib.suppress(ProcessLookupError, PermissionError):
             inherited = os.getpriority(os.PRIO_PROCESS, worker.pid)
             if niceness > inherited:  # only root may raise what `nice bflnode start` has lowered
                 os.setpriority(os.PRIO_PROCESS, worker.pid, niceness)

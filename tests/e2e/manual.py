@@ -64,7 +64,7 @@ def commands(page):
     return found
 
 
-def run_page(page, folder: Path, *changes: tuple[str, str], before: str = "") -> str:
+def run_page(page, folder: Path, *changes: tuple[str, str], before: str = "", prefix: tuple[str, ...] = ()) -> str:
     """Run the page's commands after a preparing script, and return their output.
 
     Each change replaces a text that occurs once. It may add waits, ports, fewer rounds, and what the prose asks for.
@@ -74,7 +74,7 @@ def run_page(page, folder: Path, *changes: tuple[str, str], before: str = "") ->
     for old, new in changes:
         assert script.count(old) == 1, f"{page} has {script.count(old)} times: {old}"
         script = script.replace(old, new)
-    return run_script(f"{before}\n{script}", folder)
+    return run_script(f"{before}\n{script}", folder, prefix)
 
 
 def until(command, pattern):

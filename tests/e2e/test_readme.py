@@ -1,4 +1,4 @@
-"""The README's commands on real nodes. They run once, in the page's order."""
+"""The README's commands on real nodes of an offline machine. They run once, in the page's order."""
 
 import json
 import re
@@ -12,6 +12,7 @@ from bflnode.node.state.stored_chain import open_store
 from tests.e2e.manual import missing_samples, run_page
 from tests.e2e.network import Network, checks, run_program
 from tests.e2e.tutorial import ROOT
+from tests.offline import offline
 from tests.screens import assert_fits, on_terminal
 
 JOIN = "bflnode start --join testnet"
@@ -39,6 +40,7 @@ def folder(tmp_path_factory):
         ("--probe-mode aggregator", "--probe-mode aggregator --rounds 2 --keep bfln"),
         ("--tasks 3", "--tasks 3 --rounds 2 --keep wang"),
         ("\nEND\n", f"\n{SCORING}\nEND\n"),
+        prefix=offline(),
     )
     (made / "output").write_text(output)
     return made

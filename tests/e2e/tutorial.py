@@ -25,10 +25,10 @@ def run_founding(name: str, folder: Path, **variables: str) -> str:
     return run_script(settings + (SCRIPTS / name).read_text(encoding="utf-8"), folder)
 
 
-def run_script(script: str, folder: Path) -> str:
+def run_script(script: str, folder: Path, prefix: tuple[str, ...] = ()) -> str:
     """Run shell commands in the folder, and return their output. They must stop their nodes.
 
-    The folder stands in for the checkout and for the user's home.
+    The folder stands in for the checkout and for the user's home. `prefix` is a command that starts the shell.
     """
     shutil.copytree(ROOT / "examples", folder / "examples")
     (folder / "tests").symlink_to(ROOT / "tests")  # an example reads its data there
@@ -40,7 +40,7 @@ def run_script(script: str, folder: Path) -> str:
     try:
         with forking():
             finished = subprocess.run(
-                ["bash", "-eux", "-o", "pipefail", "-c", script],
+                [*prefix, "bash", "-eux", "-o", "pipefail", "-c", script],
                 cwd=folder,
                 env={**os.environ, "HOME": str(folder), "PATH": f"{programs}:{os.environ['PATH']}"},
                 stdin=subprocess.DEVNULL,

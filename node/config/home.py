@@ -16,8 +16,14 @@ from typing import TYPE_CHECKING, Self
 
 from bflnode.consensus.codec.types import AccountId, Signature
 from bflnode.fl.support.text_file import TextFileError, read_text
-from bflnode.node.keys._open_disks import CAUSE, closing_advice, lacks_permissions
-from bflnode.node.keys.private_files import make_private_folder, rights_of_others
+from bflnode.node.keys.private_files import (
+    NO_PERMISSIONS,
+    closing_advice,
+    is_on_open_disk,
+    lacks_permissions,
+    make_private_folder,
+    refused_mode,
+)
 from bflnode.storage.durable import write_durably
 
 from ._testnet_homes import is_testnet_home, is_testnet_key
@@ -271,6 +277,18 @@ def _read_admission(path: Path) -> tuple[AccountId, Signature, bytes | None]:
     return account, Signature(credential), sealed
 
 
+def require_private_disk(root: Path) -> None:
+    """Raise `HomeError` if a new home would be on a disk without permissions, unless it is a testnet's own."""
+    if is_testnet_home(root):
+        return
+    for place in (root, root / "config", root / "data"):  # a folder may be a link or a mount
+        if lacks_permissions(place):
+            raise HomeError(
+                f"cannot make a home in {place}: its disk {NO_PERMISSIONS}, so other users could read the keys and "
+                "data. Give --home a folder on a disk that has them, such as one in your Linux home directory"
+            )
+
+
 def make_home(root: Path, *, account_seed: bytes | None = None, remote_key: "RemoteKey | None" = None) -> Home:
     """Make the folders and keys of a new home. Its genesis, which whoever fills it writes last, makes it a home.
 
@@ -289,11 +307,7 @@ def make_home(root: Path, *, account_seed: bytes | None = None, remote_key: "Rem
     home = Home(root)
     if home.genesis_file.exists():
         raise HomeError(f"{root} already holds a node's keys: use another --home, or continue with this one")
-    if not is_testnet_home(root) and lacks_permissions(root):
-        raise HomeError(
-            f"cannot make a home in {root}: its disk {CAUSE}, so other users could read the keys and data. Give --home "
-            "a folder on a disk that has them, such as one in your Linux home directory"
-        )
+    require_private_disk(root)
     try:
         home.configuration_file.parent.mkdir(parents=True, exist_ok=True)
         for folder in (home.rounds.parent, home.run):
@@ -396,19 +410,21 @@ def read_account(path: Path) -> AccountId:
 
 
 def read_key_file(path: Path) -> str:
-    """Read the text of a key file that nobody else can read, or a testnet's key on a disk without permissions.
+    """Read the text of a key file that nobody else can read.
+
+    On a disk without permissions, a group may read a member's key, and everybody a testnet's.
 
     Raises:
         HomeError: unreadable, readable by others, or no text.
     """
     try:
-        others = rights_of_others(path)
+        others = 0 if is_on_open_disk(path) and is_testnet_key(path) else refused_mode(path)
         text = read_text(path, MAX_SMALL_FILE)
     except OSError as error:
         raise HomeError(f"cannot read the key {path}: {error.strerror}") from error
     except TextFileError as error:
         raise HomeError(f"the key {path} {error}; or restore it from a backup") from error
-    if others and not (is_testnet_key(path) and lacks_permissions(path)):
+    if others:
         advice = closing_advice(path, f"chmod 600 {path}", "the home" if path.parent.name == "config" else "it")
         raise HomeError(f"the key {path} can be read by others (mode {others:o}): {advice}")
     return text

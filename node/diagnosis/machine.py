@@ -1,9 +1,11 @@
 """The checks of `doctor` that need no network: limits, disk, file permissions, torch, datasets and the signer."""
 
+import os
 import re
 import resource
 from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
 
 from bflnode.node.config.environment import unknown_variables
 from bflnode.node.config.home import Home, HomeError, expanded
@@ -11,8 +13,8 @@ from bflnode.node.config.proxy import choose_proxy
 from bflnode.node.config.settings import Configuration, shard_path
 from bflnode.node.formatting import split_credentials
 from bflnode.node.founding.safeguards import safeguard_warnings
-from bflnode.node.keys._open_disks import CAUSE, lacks_permissions
-from bflnode.node.keys.private_files import is_open_to_all
+from bflnode.node.keys.keystore import PASSPHRASE_FILE_VARIABLE
+from bflnode.node.keys.private_files import NO_PERMISSIONS, is_on_open_disk, is_open_to_all
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.notifications.delivery import DeliveryError, Sender
 from bflnode.node.notifications.outbox import read_outbox
@@ -152,14 +154,19 @@ def private_data_check(home: Home, configuration: Configuration) -> Check:
         content = home.configuration_file.read_bytes()
         if any(secret and secret.encode() in content for secret in (credentials, settings.webhook_url)):
             private[home.configuration_file] = None
+    if passphrase_file := os.environ.get(PASSPHRASE_FILE_VARIABLE):
+        private[Path(passphrase_file)] = None
+    if exposed := " ".join(str(path) for path in private if is_on_open_disk(path)):
+        text = f"other users may be able to read and change {exposed}: the disk {NO_PERMISSIONS}"
+        advice = "unless this is a throw-away trial, move them to another disk, and run `chmod -R go=` on them there"
+        return warning("private-files", THIS_NODE, text, advice)
     found = " ".join(str(path) for path in private if is_open_to_all(path))
     if not found:
         return Check(
             "private-files", THIS_NODE, CheckResult.OK, "only this user, or a group, can read its data and keys"
         )
     text = f"every user of this machine can read {found}"
-    advice = f"the home's disk {CAUSE}: use another" if lacks_permissions(home.root) else f"`chmod go= {found}`"
-    return Check("private-files", THIS_NODE, CheckResult.WARNING, text, advice)
+    return warning("private-files", THIS_NODE, text, f"`chmod go= {found}`")
 
 
 def _missing_safeguards(home: Home) -> list[list[str]]:

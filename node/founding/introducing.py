@@ -19,7 +19,7 @@ from bflnode.fl.data.samples import DatasetError, Shard, numbered_classes
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.dataset_names import FIRST
-from bflnode.node.config.home import Home, HomeError, make_home, read_secret_key
+from bflnode.node.config.home import Home, HomeError, make_home, read_secret_key, require_private_disk
 from bflnode.node.config.settings import PeerToPeer, initialise_settings
 from bflnode.node.data._replacement import Replacement
 from bflnode.node.data.datasets import TABLE, shown, summary
@@ -108,6 +108,7 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
         HomeError: something given can't be used; nothing has been written then.
         StorageError: the disk is at fault.
     """
+    require_private_disk(wanted.root)
     agreement = wanted.agreement or read_agreement(wanted.network)
     network = agreement.network
     if wanted.name not in network.founders:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 
 from bflnode.consensus.chain.genesis import Genesis
-from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.home import Home, HomeError, require_private_disk
 from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.node.privacy.owner.setup import allow_training_without_noise, consent_to_sums
 from bflnode.node.task_profile import profile_of
@@ -59,6 +59,8 @@ def check_genesis(home: Home, path: Path, agreement: Agreement | None = None) ->
             f"{home.root} is not a founder's home: make one with `bflnode init --network`, or join a network that "
             f"exists already with `bflnode init --genesis {shlex.quote(str(path))}`"
         )
+    if not home.genesis_file.exists():
+        require_private_disk(home.root)
     file = read_founding_file(path)
     if file is None:
         raise HomeError(f"{path} does not list the network's founders: use the file that `bflnode found` made")

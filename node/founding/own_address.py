@@ -11,6 +11,7 @@ from typing import Any
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
 from bflnode.node.config.proxy import DISABLED, parse_proxy
 from bflnode.node.config.settings import PeerToPeer, change_settings, load_configuration
+from bflnode.node.keys.private_files import is_on_open_disk
 from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on, is_loopback, is_wildcard
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
@@ -131,4 +132,5 @@ def store_proxy(home: Home) -> str | None:
         if has_credentials:
             file.chmod(KEY_MODE)
         change_settings(home, {"p2p": changes})
-    return f"The proxy setting is stored in {file}{', which only you can read' if has_credentials else ''}."
+    is_private = has_credentials and not is_on_open_disk(file)
+    return f"The proxy setting is stored in {file}{', which only you can read' if is_private else ''}."

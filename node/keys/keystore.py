@@ -25,8 +25,7 @@ from bflnode.consensus.codec.keys import SecretKey, account_text, parse_account
 from bflnode.consensus.codec.types import AccountId
 from bflnode.fl.support.text_file import TextFileError, decode
 
-from ._open_disks import closing_advice
-from .private_files import rights_of_others
+from .private_files import closing_advice, refused_mode
 from .remote_signer import is_elsewhere
 
 PASSPHRASE_FILE_VARIABLE = "BFLNODE_PASSPHRASE_FILE"
@@ -200,7 +199,7 @@ def _passphrase_file() -> bytes | None:
     if not name:
         return None
     try:
-        others = rights_of_others(Path(name))
+        others = refused_mode(Path(name))
         with Path(name).open("rb") as file:
             content = file.read(4 * MAX_PASSPHRASE_BYTES)
     except OSError as error:

@@ -1,7 +1,7 @@
 """Files that are for their owner only: training data are often about people, and a machine has other users.
 
 A folder protects all that is in it. Which ones they are is said by who lays them out: `Home.private` and
-`Testnet.private`.
+`Testnet.private`. On a disk without Unix permissions, all files have the mode of its mount, whatever chmod says.
 """
 
 import contextlib
@@ -21,7 +21,9 @@ CREDENTIALS_VARIABLE = "CREDENTIALS_DIRECTORY"
 
 _OF_EVERYBODY, _OF_GROUP_AND_EVERYBODY = 0o007, 0o077
 
-_NO_PERMISSIONS = "has no Unix permissions (like exFAT, NTFS or WSL's /mnt/c)"
+_WRITING_BY_OTHERS = 0o022
+
+NO_PERMISSIONS = "has no Unix permissions (like exFAT, NTFS or WSL's /mnt/c)"
 """Completes a sentence about a disk."""
 
 _warned_disks: set[int] = set()
@@ -34,7 +36,10 @@ def make_private_folder(path: Path) -> None:
     Raises:
         OSError: it can't be made.
     """
+    is_new = not path.exists()
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if is_new:
+        warn_of_open_disks([path])
     close_to_others([path])
 
 
@@ -54,14 +59,8 @@ def close_to_others(paths: Iterable[Path]) -> None:
                 path.chmod(stat.S_IMODE(status.st_mode) & ~_OF_GROUP_AND_EVERYBODY)
             if not path.stat().st_mode & _OF_EVERYBODY:
                 closed.append(str(path))
-            elif status.st_dev not in _warned_disks and _lacks_permissions(path):
-                _warned_disks.add(status.st_dev)
-                _log.warning(
-                    "Warning: the disk of %s %s, so other users of this machine may be able to read and change the "
-                    "keys, data and models there. Use it only for throw-away trials.",
-                    path.parent,
-                    _NO_PERMISSIONS,
-                )
+            else:
+                warn_of_open_disks([path])
     if closed:
         _log.warning("every user of this machine could open %s: now only the owner can", ", ".join(closed))
 
@@ -73,7 +72,8 @@ def rights_of_others(path: Path) -> int:
     list, which a mode shows as rights of the group.
 
     At each mount, Kubernetes lets the pod's group (`fsGroup`) read and write a volume's files, and read secrets. So for
-    a group of this process, an own file with mode 660 is closed again, and one that cannot be closed may be readable.
+    a group of this process, an own file with mode 660 is closed again, and a read-only volume's or another user's
+    file may be readable.
 
     Raises:
         OSError: there is no such file.
@@ -93,20 +93,75 @@ def rights_of_others(path: Path) -> int:
             path.chmod(mode & ~_OF_GROUP_AND_EVERYBODY)
             if not path.stat().st_mode & _OF_GROUP_AND_EVERYBODY:
                 _log.info("the group could open %s (mode %o): now only the owner can", path, mode)
-            return 0
+                return 0
     return mode
 
 
-def _lacks_permissions(path: Path) -> bool:
-    """Whether a key would be open to others at a path, which need not exist. False if nothing can be written there."""
+def refused_mode(path: Path) -> int:
+    """`rights_of_others`, except that a disk which opens all files to a group only causes a warning.
+
+    Releases have made homes on such disks, and their owners cannot close the files. Raises `OSError`.
+    """
+    mode = rights_of_others(path)
+    if mode and not mode & _OF_EVERYBODY and lacks_permissions(path):
+        warn_of_open_disks([path])
+        return 0
+    return mode
+
+
+def lacks_permissions(path: Path) -> bool:
+    """Whether others could read or replace a key at a path, which need not exist. False if nothing can be written.
+
+    A mount sets the modes of files and of folders separately, so this tries both.
+    """
     with contextlib.suppress(OSError, StopIteration):
         place = Path(os.path.realpath(path))
-        folder = next(one for one in (place, *place.parents) if one.is_dir())
-        with tempfile.NamedTemporaryFile(prefix=".bflnode-", dir=folder) as probe:
+        parent = next(one for one in (place, *place.parents) if one.is_dir())
+        with tempfile.TemporaryDirectory(prefix=".bflnode-", dir=parent) as name:
+            folder, key = Path(name), Path(name, "key")
+            key.touch(mode=0o600)
             with contextlib.suppress(OSError):
-                os.fchmod(probe.fileno(), 0o600)
-            return rights_of_others(Path(probe.name)) != 0
+                folder.chmod(0o700)
+                key.chmod(0o600)
+            return bool(key.stat().st_mode & _OF_GROUP_AND_EVERYBODY or folder.stat().st_mode & _WRITING_BY_OTHERS)
     return False
+
+
+def is_on_open_disk(path: Path) -> bool:
+    """Whether others have rights to an existing file or folder that its disk does not let the owner remove."""
+    try:
+        return bool(path.stat().st_mode & _OF_GROUP_AND_EVERYBODY) and lacks_permissions(path)
+    except OSError:
+        return False
+
+
+def warn_of_open_disks(paths: Iterable[Path], *, again: bool = False) -> None:
+    """Log a warning for each disk without permissions that holds one of the paths.
+
+    Args:
+        paths: private files or folders; missing ones are skipped.
+        again: whether to repeat this process's earlier warnings, as a log file that was opened since needs.
+    """
+    if again:
+        _warned_disks.clear()
+    for path in paths:
+        with contextlib.suppress(OSError):
+            if (disk := path.stat().st_dev) not in _warned_disks and is_on_open_disk(path):
+                _warned_disks.add(disk)
+                _log.warning(
+                    "Warning: the disk of %s %s, so other users of this machine may be able to read and change the "
+                    "keys, data and models there. Use it only for throw-away trials, and move anything else to "
+                    "another disk.",
+                    path.parent,
+                    NO_PERMISSIONS,
+                )
+
+
+def closing_advice(path: Path, command: str, what: str = "it") -> str:
+    """The next step for a secret file that others can read: the chmod `command`, if that has any effect."""
+    if lacks_permissions(path):
+        return f"its disk {NO_PERMISSIONS}, so move {what} to a disk that has them, and run `chmod -R go=` on it there"
+    return f"run `{command}`"
 
 
 def is_open_to_all(path: Path) -> bool:

@@ -46,7 +46,7 @@ from bflnode.node.invitations.dial_back import DialBack
 from bflnode.node.invitations.reception import Reception
 from bflnode.node.invitations.stake_offers import accept_stake_offers
 from bflnode.node.keys.async_signing import KeyWatch, asked
-from bflnode.node.keys.private_files import close_to_others
+from bflnode.node.keys.private_files import close_to_others, warn_of_open_disks
 from bflnode.node.p2p.discovery import BOOK_SAMPLE
 from bflnode.node.p2p.local_discovery import announce_locally
 from bflnode.node.p2p.messages import (
@@ -134,6 +134,7 @@ class Node:
         self.started_ms = now_ms()
         genesis = home.load_genesis()
         stack.enter_context(HomeLock(home.root, is_node=True))
+        warn_of_open_disks(home.private, again=True)
         self.key = home.load_account_key()
         self.key_watch = KeyWatch(self.key)
         # A killed node leaves its address, and its process id may be ours: in a container both often are 1.

@@ -10,7 +10,16 @@ SIGNER/run/signer.sock         where it answers
 
 from pathlib import Path
 
-from bflnode.node.config.home import KEY_MODE, Home, HomeError, read_key_file, read_secret_key, replace_key_file
+from bflnode.node.config._testnet_homes import is_testnet_home
+from bflnode.node.config.home import (
+    KEY_MODE,
+    Home,
+    HomeError,
+    read_key_file,
+    read_secret_key,
+    replace_key_file,
+    require_private_disk,
+)
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.p2p.messages import hello_payload
@@ -44,6 +53,8 @@ def move_key(node: Home, signer: Home, socket: Path | None = None) -> RemoteKey:
     genesis = node.require().load_genesis()
     if signer.genesis_file.exists():
         raise HomeError(f"{signer.root} is already a home: use another --home")
+    if not is_testnet_home(node.root):
+        require_private_disk(signer.root)
     key, text = read_secret_key(node.account_key_file), read_key_file(node.account_key_file)
     greeting = hello_payload(peer_id_text(node.load_peer_seed()), key.account)
     place = socket_path(signer) if socket is None else socket.absolute()

@@ -22,7 +22,7 @@ from bflnode.node.api.chain_types import Status
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import ElsewhereError, RpcError, UnreachableError
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.keys.private_files import close_to_others
+from bflnode.node.keys.private_files import close_to_others, warn_of_open_disks
 from bflnode.node.log_reading import LOG_TAIL_LINES as LOG_TAIL_LINES
 from bflnode.node.log_reading import log_tail as log_tail
 from bflnode.node.queries.reader import RunningNode, find_node, find_running, open_reader
@@ -148,6 +148,7 @@ def up(
     """
     homes = [testnet.home(name) for name in names] or list(testnet.homes)
     close_to_others(testnet.private)
+    warn_of_open_disks(path for home in homes for path in home.private)
     stopped = [home for home in homes if running_pid(home.root) is None]
     started: dict[Path, int] = {}
     had_launcher = launcher_client(testnet).is_alive()

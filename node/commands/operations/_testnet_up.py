@@ -73,6 +73,7 @@ def up(directory: Path, name: str | None, address: str | None = None, **values: 
 
     Returns once the nodes respond to RPC requests.
     """
+    from bflnode.node.keys.private_files import NO_PERMISSIONS, lacks_permissions
     from bflnode.node.testnets import processes
     from bflnode.node.testnets.folder import remember_testnet
 
@@ -82,6 +83,11 @@ def up(directory: Path, name: str | None, address: str | None = None, **values: 
     is_absent = name is None and not (directory / "testnet.json").exists()
     wanted, settings = _wanted_data(values), {key: values[key] for key in ("rule", "election")}
     is_new = is_absent and (is_default or address is not None) and wanted is None
+    if is_absent and address and lacks_permissions(directory):
+        raise CommandError(
+            f"cannot make a testnet for guests in {directory}: its disk {NO_PERMISSIONS}, so other users could read "
+            "its keys and the guests' updates. Give a folder on a disk that has them"
+        )
     with reporting_errors():
         if is_new:
             _make_live(directory, settings, address or "")

@@ -100,9 +100,11 @@ def _was_founded_by(home: "Home", name: str) -> bool:
 def _found(home: "Home", request: JoinRequest) -> dict[str, Any]:
     from bflnode.fl.data.samples import DatasetError
     from bflnode.node.clock import now_ms
+    from bflnode.node.config.home import require_private_disk
     from bflnode.node.founding.first_member import check_founder, found_alone
 
     check_founder(request.name or "", request.address, request.port)
+    require_private_disk(home.root)  # before the owner reviews a dictionary
     try:
         wanted = _with_dictionary(home, request)
     except DatasetError as error:

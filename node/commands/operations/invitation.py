@@ -148,6 +148,7 @@ def _invited(home: "Home", names: Sequence[str], given: dict[str, Any]) -> list[
     """Issue an invitation for each name. A name or file that is refused leaves all of them unissued."""
     from bflnode.node.clock import now_ms
     from bflnode.node.invitations.issuing import inherited_role, issue, offered_role, revoke
+    from bflnode.node.keys.private_files import NO_PERMISSIONS, is_on_open_disk
     from bflnode.node.stewardship.decisions import returning_name_warnings
 
     files = _files(names, given)
@@ -162,10 +163,12 @@ def _invited(home: "Home", names: Sequence[str], given: dict[str, Any]) -> list[
     answers = []
     for name, role, out in zip(names, roles, files, strict=True):
         returning = [] if role.replaces else returning_name_warnings(home, chain, role.name)
-        replaced = revoke(home, name)
+        notes = [*revoke(home, name), *returning]
         invitation = issue(home, role, addresses, expires_ms)
         if out is not None:
             _write_invitation(out, invitation)
+            if is_on_open_disk(out):
+                notes.append(f"other users may be able to read {out}: its disk {NO_PERMISSIONS}. Delete it once sent")
         others = sum(other is not role and not other.replaces for other in roles)
         answers.append(
             {
@@ -176,7 +179,7 @@ def _invited(home: "Home", names: Sequence[str], given: dict[str, Any]) -> list[
                 "balance": role.balance,
                 "stake": role.stake,
                 "replaces": role.replaces and role.replaces.hex(),
-                "warnings": [*replaced, *returning, *_warnings(home, chain, invitation, role, others)],
+                "warnings": [*notes, *_warnings(home, chain, invitation, role, others)],
             }
         )
     return answers

@@ -58,7 +58,7 @@ def keys_unprotect(key_file: Path | None, home: "Home") -> None:
     if not is_protected(read_key_file(path)):
         raise CommandError(f"{path} is not protected")
     replace_key_file(path, f"{read_seed(path).hex()}\n")
-    click.echo(f"{path} now holds the unencrypted key, readable only by you")
+    click.echo(f"{path} now holds the unencrypted key")
 
 
 @click.command("new", epilog=examples("bflnode keys new", "bflnode keys new --json"))

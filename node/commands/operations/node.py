@@ -301,9 +301,10 @@ def _announce_background(home: "Home", running: "RunningNode", next_steps: Seque
 
 
 def _start_in_background(home: "Home", chosen: StartOptions) -> "RunningNode":
-    from bflnode.node.keys.private_files import make_private_folder
+    from bflnode.node.keys.private_files import make_private_folder, warn_of_open_disks
     from bflnode.storage.errors import disk_errors
 
+    warn_of_open_disks(home.private)
     options = chosen.arguments()
     with disk_errors(home.log_file, "opening the node's log"):
         make_private_folder(home.run)

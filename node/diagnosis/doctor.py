@@ -19,6 +19,7 @@ from bflnode.node.api import chain_types
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.founding.own_address import stated_address, undialable_address_warnings
 from bflnode.node.p2p.about import chain_fault, genesis_digests, oldest_protocol, version_fault
 from bflnode.node.p2p.adapters.libp2p_greetings import Greeting, hear_greeting
 from bflnode.node.p2p.adapters.libp2p_tcp import FAMILIES
@@ -193,7 +194,8 @@ class _Visitor:
 
 def _listening_checks(patient: Patient, targets: Sequence[str]) -> list[Check]:
     p2p = patient.configuration.p2p
-    checks = []
+    undialable = undialable_address_warnings(stated_address(p2p))
+    checks = [warning("address", THIS_NODE, *text.rsplit(": ", 1)) for text in undialable]
     remote = [address for address in targets if not _is_loopback_address(address)]
     is_outbound_only = is_loopback(p2p.host) and not p2p.external_host and remote
     if is_outbound_only and (patient.proxy or (patient.running and patient.running["peers"])):

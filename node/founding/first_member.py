@@ -25,6 +25,7 @@ from .home_setup import HomeSetup
 from .initialisation import Initialised, NewHome, initialise
 from .member import Member, SignedMember, is_host
 from .network_file import MAX_NAME
+from .own_address import require_dialable
 
 MEMBER_TOKENS = 400_000 * TOKEN
 """Each member's first balance. It pays for a year of daily tasks with the paper's 50 rounds of 20 tokens."""
@@ -44,6 +45,7 @@ def check_founder(name: str, address: str | None, port: int | None) -> None:
     check_member_name(name)
     if address is not None and (address == NOBODY or is_wildcard(address) or not is_host(address)):
         raise HomeError(f"members cannot dial {address!r}: give --address with this machine's IP address or host name")
+    require_dialable(address)
     if port == 0:
         raise HomeError("members need a fixed port for the founder's node: choose one with --port")
 

@@ -57,6 +57,7 @@ from bflnode.storage.errors import MissingError
 from .admission import check_credential, sign_credential, take_network_key, write_credential
 from .founding_file import FoundingFile, read_founding_file
 from .home_setup import HomeSetup, set_up_home
+from .own_address import require_dialable, undialable_address_warnings
 
 _PEER = re.compile(
     r"/(ip4|ip6|dns|dns4|dns6)/[^/\s]+/tcp/\d{1,5}(/[^/\s]+)*/p2p/([1-9A-HJ-NP-Za-km-z]{40,64}|b[a-z2-7]{50,80})"
@@ -219,6 +220,7 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
     except OSError as error:
         raise HomeError(f"cannot initialise the home {wanted.root}: {error.strerror}: {error.filename}") from error
     accounts = {entry.account for entry in genesis.accounts} | {entry.account for entry in genesis.validators}
+    warnings += tuple(undialable_address_warnings(wanted.address))
     return Initialised(
         home=home,
         account=account_text(own.account),
@@ -278,6 +280,8 @@ def _may_fork(wanted: NewHome, genesis: Genesis, founding: FoundingFile | None, 
 
 def _check_network(wanted: NewHome) -> None:
     """Check how the node reaches others."""
+    if wanted.address and wanted.address.isascii():  # no member file limits this name to ASCII
+        require_dialable(wanted.address)
     if wanted.network_key is not None:
         read_network_key(wanted.network_key)
     for peer in (*wanted.peers, *wanted.bootstrap):

@@ -43,6 +43,7 @@ from bflnode.storage.durable import sync_tree, write_durably
 
 from .member import SUFFIX, Member, SignedMember, read_members
 from .network_file import Agreement, NetworkFile, kept_copy, read_agreement
+from .own_address import require_dialable, undialable_address_warnings
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -168,7 +169,9 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
         sync_tree(home.root)
     except OSError as error:
         raise HomeError(f"cannot initialise the home {wanted.root}: {error.strerror}: {error.filename}") from error
-    return Introduced(home, file, member, agreement, shard, names, (*changes, *warnings))
+    return Introduced(
+        home, file, member, agreement, shard, names, (*changes, *warnings, *undialable_address_warnings(address))
+    )
 
 
 def _store(
@@ -247,6 +250,7 @@ def _as_sent(file: Path, member: Member) -> Member:
 def _addresses(wanted: NewFounder) -> tuple[dict[str, Any], str]:
     """Settings of where to listen, and the address to tell the others; empty if they can't call."""
     address, host = wanted.address, wanted.host
+    require_dialable(address)
     if address is None:
         address = PeerToPeer().host if host is None else host
         if is_wildcard(address):

@@ -12,11 +12,21 @@ from bflnode.node.config.home import KEY_MODE, Home, HomeError
 from bflnode.node.config.proxy import DISABLED, parse_proxy
 from bflnode.node.config.settings import PeerToPeer, change_settings, load_configuration
 from bflnode.node.keys.private_files import is_on_open_disk
-from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on, is_loopback, is_wildcard
+from bflnode.node.p2p.transport.hosts import (
+    NAME_RULE,
+    NOBODY,
+    host_to_listen_on,
+    is_dialable_name,
+    is_link_local,
+    is_loopback,
+    is_wildcard,
+)
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
 from .member import is_host
+
+_CHANGE = "run `bflnode stop`, then `bflnode start --background --address NEW-ADDRESS`"
 
 
 def stated_address(p2p: PeerToPeer) -> str:
@@ -26,10 +36,31 @@ def stated_address(p2p: PeerToPeer) -> str:
 
 def address_fault(address: str) -> str | None:
     """The reason why peers could not dial an address, with the next step."""
-    is_numeric = ":" in address or address.replace(".", "").isdigit()
-    if is_host(address) and not is_wildcard(address) and (_is_ip_address(address) or not is_numeric):
-        return None
-    return f"peers cannot dial {address!r}: give this machine's IP address or host name without a port, or {NOBODY}"
+    is_name = ":" not in address and not address.replace(".", "").isdigit()
+    if is_link_local(address) and "%" in address:
+        return f"peers cannot dial {address!r}: it is link-local, so give another of this machine's addresses"
+    if not is_host(address) or is_wildcard(address) or not (is_name or _is_ip_address(address)):
+        return f"peers cannot dial {address!r}: give this machine's IP address or host name without a port, or {NOBODY}"
+    if is_name and not is_dialable_name(address):
+        return f"peers cannot dial {address!r}: {NAME_RULE}, so give another name or this machine's IP address"
+    return None
+
+
+def require_dialable(address: str | None) -> None:
+    """Raise `HomeError` if `--address` is given, and peers could not dial it."""
+    if address and (fault := address_fault(address)):
+        raise HomeError(f"--address: {fault}")
+
+
+def undialable_address_warnings(address: str | None) -> list[str]:
+    """A warning for a link-local address, and for a name that an earlier release has stored although it is unusable."""
+    if address and is_link_local(address):
+        cause = "it is link-local"
+    elif address and not _is_ip_address(address) and not is_dialable_name(address):
+        cause = NAME_RULE
+    else:
+        return []
+    return [f"no node can dial {address}, since {cause}: {_CHANGE}"]
 
 
 def _is_ip_address(host: str) -> bool:
@@ -41,14 +72,14 @@ def _is_ip_address(host: str) -> bool:
 
 
 def is_foreign(host: str) -> bool:
-    """Whether a host is an IP address that none of this machine's interfaces has. Nothing is sent."""
+    """Whether a host is an IP address at which this machine cannot listen, such as another's. Nothing is sent."""
     if not _is_ip_address(host):
         return False
     try:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
             probe.bind((host, 0))
     except OSError as error:
-        return error.errno == errno.EADDRNOTAVAIL
+        return error.errno in (errno.EADDRNOTAVAIL, errno.EINVAL, errno.EAFNOSUPPORT)  # link-local; no IPv6
     return False
 
 
@@ -107,18 +138,17 @@ def record_local_address(home: Home, *, is_confirmed: bool = False) -> None:
 
 
 def lost_address_warnings(home: Home) -> list[str]:
-    """A warning if the home's address is no longer this machine's."""
+    """A warning if the home's address is no longer this machine's, or cannot be dialled at all."""
     p2p = load_configuration(home).p2p
     address = stated_address(p2p)
+    if address != NOBODY and (warnings := undialable_address_warnings(address)):
+        return warnings
     was_local = address == p2p.host
     with suppress(OSError):
         was_local |= _local_address_file(home).read_bytes() == address.encode()
     if not (was_local and is_foreign(address)):
         return []
-    return [
-        f"{address} is no longer an address of this machine, so no node can dial this one: run `bflnode stop`, "
-        "then `bflnode start --background --address NEW-ADDRESS`"
-    ]
+    return [f"{address} is no longer an address of this machine, so no node can dial this one: {_CHANGE}"]
 
 
 def store_proxy(home: Home) -> str | None:

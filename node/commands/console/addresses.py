@@ -39,7 +39,7 @@ def change_address(home: "Home", address: str, host: str | None, port: int | Non
     """Store an address, and say how the other members learn it."""
     from bflnode.node.config.settings import load_configuration
     from bflnode.node.founding.own_address import is_foreign, store_address
-    from bflnode.node.p2p.transport.hosts import NOBODY, host_part
+    from bflnode.node.p2p.transport.hosts import NOBODY, host_part, is_link_local
     from bflnode.node.p2p.transport.peer_identity import peer_id_text
 
     has_changed = store_address(home, address, host, port)
@@ -48,7 +48,7 @@ def change_address(home: "Home", address: str, host: str | None, port: int | Non
     if p2p.external_host not in ("", address):
         notify(f"warning: BFLNODE_P2P__EXTERNAL_HOST overrides --address with {p2p.external_host}: unset it.")
         return
-    if is_foreign(address):
+    if is_foreign(address) and not is_link_local(address):  # `warn_of_lost_address` explains that
         _say(f"warning: {address} is not an address of this machine. It works only if TCP port {port} is forwarded.")
     if not has_changed:
         return

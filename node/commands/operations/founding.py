@@ -162,9 +162,14 @@ def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json
     from bflnode.node.founding.genesis import refuse_late
     from bflnode.node.founding.member import read_members
     from bflnode.node.founding.network_file import read_agreement
+    from bflnode.node.founding.own_address import address_fault
 
     agreement = read_agreement(network)
-    founded = make_genesis(agreement, [signed for path in members for signed in read_members(path)])
+    introduced = [signed for path in members for signed in read_members(path)]
+    for member in (signed.member for signed in introduced):
+        if member.host and (fault := address_fault(member.host)):  # no other founder's node would start
+            raise CommandError(f"{member.name} must repeat `bflnode init --network`, because {fault}")
+    founded = make_genesis(agreement, introduced)
     refuse_late(founded.members, now_ms())
     require_free(output, given["force"])
     key = secrets.token_bytes(32) if agreement.network.private else None

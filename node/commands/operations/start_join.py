@@ -129,6 +129,10 @@ def join_network(home: "Home", request: JoinRequest) -> list[str]:
 
     Returns the lines on the next steps, which the caller prints once it has started the node.
     """
+    from bflnode.node.founding.own_address import require_dialable
+
+    if not home.genesis_file.exists():
+        require_dialable(request.address)
     steps: list[str] = []
     if (folder := _testnet_folder(request.target)) is not None:
         _join_testnet(home, request, folder)

@@ -1,11 +1,13 @@
 """Multiaddrs as people and peers give them: taking them apart."""
 
+import re
 from functools import lru_cache
 
 from libp2p.exceptions import BaseLibp2pError
 from libp2p.peer.id import ID
 from multiaddr import Multiaddr
 
+from .hosts import NAME_RULE, is_dialable_name
 from .streams import PeerId, TransportError
 
 HOST_PROTOCOLS = ("ip4", "ip6", "dns", "dns4", "dns6")
@@ -27,6 +29,10 @@ def parse_address(multiaddr: str) -> tuple[Multiaddr, PeerId]:
         address = Multiaddr(multiaddr)
         peer = PeerId(ID.from_base58(str(address.value_for_protocol("p2p"))).to_base58())
     except (ValueError, LookupError, BaseLibp2pError) as error:
+        if (named := re.match(r"/dns[46]?/([\w.-]+)/", multiaddr)) and not is_dialable_name(named[1]):
+            raise TransportError(
+                f"{multiaddr!r} cannot be dialled, since {NAME_RULE}: that node needs another --address"
+            ) from error
         raise TransportError(f"{multiaddr!r} is not a full address like /ip4/127.0.0.1/tcp/4001/p2p/12D3…") from error
     return address, peer
 

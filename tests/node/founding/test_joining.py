@@ -201,13 +201,24 @@ def test_nobody_joins_unasked(folder: Path) -> None:
     assert not Home(folder / "north").genesis_file.exists()
 
 
+def test_an_undialable_name_is_refused_by_init_and_in_an_earlier_releases_member_file(folder, monkeypatch) -> None:
+    init = ("init", "--network", folder / "network.toml", "--name", "north", "--home", folder / "north")
+    assert "peers cannot dial 'lab_pc'" in complaint(run(*init, "--address", "lab_pc"), 1)
+    monkeypatch.setattr("bflnode.node.founding.introducing.require_dialable", lambda _: None)
+    read(*init, "--address", "lab_pc", "--host", "127.0.0.1")
+
+    result = run("found", folder / "network.toml", *folder.glob("*/*.member"), "-o", folder / "other.json")
+
+    assert "north must repeat `bflnode init --network`, because peers cannot dial 'lab_pc'" in complaint(result, 1)
+
+
 def test_data_stay_where_an_address_is_corrected(folder: Path) -> None:
     options = ("--network", folder / "network.toml", "--name", "north", "--home", folder / "north", "--port", 24_001)
-    answer = read("init", *options, "--address", "n.example.org")
+    answer = read("init", *options, "--address", "192.0.2.7")
     p2p = load_configuration(Home(folder / "north")).p2p
 
     assert (answer["samples"], answer["others"]) == ({"train": 4, "test": 4}, ["south", "east"])
-    assert (p2p.host, p2p.port, p2p.external_host) == ("0.0.0.0", 24_001, "n.example.org")
+    assert (p2p.host, p2p.port, p2p.external_host) == ("0.0.0.0", 24_001, "192.0.2.7")
     assert len(load_shard(Home(folder / "north").shard).train) == 4
 
 

@@ -21,7 +21,7 @@ from bflnode.node.founding.joining import Joining
 from bflnode.node.founding.own_address import address_fault
 from bflnode.node.invitations.invitation import Role
 from bflnode.node.invitations.issuing import issue
-from bflnode.node.p2p.transport.hosts import NOBODY, host_part, host_to_listen_on, is_loopback
+from bflnode.node.p2p.transport.hosts import NAME_RULE, NOBODY, host_part, host_to_listen_on, is_loopback
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
@@ -41,9 +41,10 @@ _HOST_PART = re.compile(r"^/[^/]+/[^/]+")
 def check_address(options: TestnetOptions) -> None:
     """Raise `HomeError` if the options have an address that guests could not dial."""
     if options.address and (options.address == NOBODY or address_fault(options.address)):
+        rule = f", since {NAME_RULE}" * (NAME_RULE in (address_fault(options.address) or ""))
         raise HomeError(
-            f"guests cannot dial {options.address!r}: give --address with this machine's IP address or host name, "
-            "without a port"
+            f"guests cannot dial {options.address!r}{rule}: give --address with this machine's IP address or host "
+            "name, without a port"
         )
     if options.address and not rules_of(options.edition).has_closed_founding:
         raise HomeError(f"edition {options.edition} cannot start with members only: use the latest edition")

@@ -86,13 +86,15 @@ def announce_address(testnet: "Testnet") -> None:
 def host_warnings(testnet: "Testnet") -> list[str]:
     """The warnings for an owner who is about to invite a guest."""
     from bflnode.node.founding.own_address import is_foreign
-    from bflnode.node.p2p.transport.hosts import is_loopback
+    from bflnode.node.p2p.transport.hosts import is_link_local, is_loopback
 
     address, folder = testnet.options.address, quoted_folder(testnet.directory)
     change = f"run `bflnode testnet down {folder}`, then `bflnode testnet up {folder} --address HOST`"
     warnings = _own_data_warnings(testnet) if testnet.options.is_founded else []
     if is_loopback(address):
         warnings.append(f"only this machine can reach {address}. For guests elsewhere, {change}")
+    elif is_link_local(address):
+        warnings.append(f"no guest can dial {address}, since it is link-local. To correct it, {change}")
     elif is_foreign(address):
         warnings.append(
             f"{address} is not an address of this machine, so it works only if the testnet's ports are forwarded. To "

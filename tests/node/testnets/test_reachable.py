@@ -78,6 +78,11 @@ def test_an_address_that_guests_cannot_dial_is_refused_before_anything_is_made(u
     assert not Path("testnet").exists()
 
 
+@pytest.mark.parametrize("name", ["lab_pc", "pc--01"])
+def test_a_name_that_a_multiaddr_cannot_have_is_refused_with_the_rule(up, name):
+    assert "only letters, digits, dots and single hyphens" in complaint(run("testnet", "up", "--address", name), 1)
+
+
 @pytest.mark.slow
 def test_an_existing_testnet_is_refused_with_the_command_for_a_closed_one(up):
     up()
@@ -98,6 +103,7 @@ def test_an_existing_testnet_is_refused_with_the_command_for_a_closed_one(up):
             assert (settings.p2p.host, settings.p2p.external_host, settings.rpc.host) == (host, address, "127.0.0.1")
             assert settings.p2p.private_key_file
             assert all(peer.startswith(local) for peer in settings.p2p.persistent_peers)
+    assert "no guest can dial fe80::7, since it is link-local" in up("NEW-FOLDER", "--address", "fe80::7")
 
 
 def test_guests_get_different_digits_that_no_node_of_the_host_has():

@@ -9,6 +9,10 @@ import re
 import tokenize
 import unicodedata
 import warnings
+from collections.abc import Iterator
+from pathlib import Path
+
+from .folder import recipe_files
 
 _LINE = re.compile(r"[^\r\n]*(?:\r\n?|\n)|[^\r\n]+")
 """Python ends a line at CR, LF or both, and unlike `str.splitlines` at nothing else."""
@@ -46,6 +50,20 @@ def review_warnings(name: str, content: bytes) -> list[str]:
     if number := next((number for number, line in enumerate(lines, 1) if _has_right_to_left_letters(line)), 0):
         found.append(f"has right-to-left letters in line {number}, which a screen may show in another order")
     return found
+
+
+def encoding_warnings(folder: Path) -> Iterator[str]:
+    """For a reviewer who has read a recipe in an editor: its Python files that declare another encoding than UTF-8.
+
+    Raises:
+        RecipeError: the folder is not a recipe.
+    """
+    for name in recipe_files(folder):
+        if name.endswith(".py") and (encoding := _other_encoding((folder / name).read_bytes())):
+            yield (
+                f"{name!r} declares the encoding {encoding}, so Python may run code that an editor hides: ask its "
+                "author for a file in UTF-8"
+            )
 
 
 def _other_encoding(content: bytes) -> str:

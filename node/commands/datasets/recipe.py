@@ -245,6 +245,7 @@ def recipe_add(
     with the same name keeps the interpreter, the requesters and the sandbox. A running node needs no restart.
     """
     from bflnode.consensus.codec.keys import parse_account
+    from bflnode.fl.recipes._source_text import encoding_warnings
     from bflnode.fl.recipes.settings import declared_settings, settings_summary
     from bflnode.node.data.recipes import RecipeStore
 
@@ -262,6 +263,8 @@ def recipe_add(
         for name in datasets:
             store.dataset_file(name)
             _require_no_privacy(home, name)
+        for warning in encoding_warnings(folder):
+            notify(f"warning: {warning}.")
         is_native = (folder / "recipe.py").is_file()
         unset = [name for name, one in declared_settings(folder).items() if one.default is None]
         builds = is_native and not (unset or options["samples"])

@@ -81,3 +81,5 @@ def test_check_takes_values_and_diff_shows_the_changes_since_the_approval(tmp_pa
     assert "\n+width = { min = 1, max = 9" in run("recipe", "diff", folder).output
     assert f"recipe diff {folder} {first[:12]}" in run("recipe", "add", folder, "--data", "mine").output
     assert read("recipe", "diff", folder)["approved"] == first
+    (folder / "extra.py").write_bytes(b"# coding: raw_unicode_escape\n# a remark \\u000aVALUE = 2\n")
+    assert "'extra.py' declares the encoding" in run("recipe", "add", folder, "--data", "mine").stderr

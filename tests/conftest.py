@@ -38,6 +38,9 @@ each time."""
 PORT_RANGES = range(10_100, 20_000, 2_475)
 """The first port of each test process: above those that browsers block, and below those that child processes take."""
 
+FULL_COLLECTION_INTERVAL = 100
+"""Collections of the middle generation between two full ones. Python's 10 cost the test process 2.4 % of its time."""
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Let `make pictures` say where they go."""
@@ -76,6 +79,7 @@ def _begin_elsewhere(config: pytest.Config, number: int, processes: int) -> None
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Stop when a test imported `consensus` for `bflnode.consensus`: its classes would be second copies."""
     gc.freeze()  # what is imported stays
+    gc.set_threshold(*gc.get_threshold()[:2], FULL_COLLECTION_INTERVAL)
     gc.enable()
     loaded = sorted(name for name in sys.modules if name.split(".", maxsplit=1)[0] in SHORT_NAMES)
     if loaded:

@@ -98,7 +98,7 @@ async def test_client_in_another_language_takes_part(client: list[str], tmp_path
 
     One of four validators stays away: then whoever proposes a block gossips it.
     """
-    testnet = small_network(tmp_path)
+    testnet = small_network(tmp_path, validators=4)
     genesis = testnet.homes[0].load_genesis()
     blob = BlobStore(testnet.homes[0].blobs).put(BLOB)
     account = SecretKey.from_seed(SEED).account

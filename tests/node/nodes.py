@@ -44,12 +44,15 @@ GATHERING_S = 0.5
 def small_network(directory: Path, *more: Mapping[str, Any], **options: Any) -> Testnet:
     """A network's homes: digits, small and quick, without the control model.
 
+    It has one validator. A test of consensus, attestation, sync or failover asks for `validators=4`, the fewest that
+    go on without one of them.
+
     Args:
         directory: where its folder is made.
         more: a task for each, which is learnt after those before it: what its options change.
         options: of the testnet and its first task.
     """
-    standard = {"validators": 4, "rounds": 1, "epochs": 1, "samples": 400, "control": False} | options
+    standard = {"validators": 1, "rounds": 1, "epochs": 1, "samples": 400, "control": False} | options
     testnet = make_testnet(directory / "net", TestnetOptions(**standard))
     if more:
         genesis = testnet.homes[0].load_genesis()

@@ -192,7 +192,7 @@ async def consensus(folder, patch):
 
 async def crashes(folder, _):
     """A node is killed five times."""
-    home, scrapes = small_network(folder).homes[0], []
+    home, scrapes = small_network(folder, validators=4).homes[0], []
     for _ in range(5):
         home.address_file.unlink(missing_ok=True)
         process = fork_node(fork_server().client, home, "bflnode.node.daemon:main")
@@ -206,7 +206,7 @@ async def crashes(folder, _):
 
 async def machine(folder, _):
     """In a mount namespace of its own, a node's file system fills up and /proc/meminfo reports little memory."""
-    source, disk, memory = small_network(folder).homes[0], folder / "disk", folder / "meminfo"
+    source, disk, memory = small_network(folder, validators=4).homes[0], folder / "disk", folder / "meminfo"
     disk.mkdir()
     memory.write_text("MemTotal: 8000000 kB\nMemAvailable: 4000000 kB\n")
     script = (

@@ -52,7 +52,7 @@ def _soon_stale(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[Node]:
     """A node of four, connected to nobody, that doesn't do anything yet."""
-    async with opened(small_network(tmp_path).homes[:1], training=NO_TRAINING) as [node]:
+    async with opened(small_network(tmp_path, validators=4).homes[:1], training=NO_TRAINING) as [node]:
         yield node
 
 
@@ -93,7 +93,7 @@ def test_a_batch_holds_what_fits_and_passes_over_what_does_not() -> None:
 async def test_a_transaction_that_misses_the_leaders_is_gossiped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    homes = small_network(tmp_path).homes
+    homes = small_network(tmp_path, validators=4).homes
     async with running(homes, training=NO_TRAINING) as nodes:
         holder = nodes[0]
         await holder.network.wait_for_mesh(transactions_topic(holder.chain.genesis.chain_id), timeout_s=DEADLINE_S)
@@ -104,7 +104,7 @@ async def test_a_transaction_that_misses_the_leaders_is_gossiped(
 
 
 async def test_a_node_asks_a_new_peer_what_waits_there(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes
+    homes = small_network(tmp_path, validators=4).homes
     async with opened(homes[:1], training=NO_TRAINING) as [holder]:
         transaction = transfer(holder)
         holder.relay.submit(transaction)
@@ -168,7 +168,7 @@ async def test_a_transaction_too_large_for_gossip_is_pushed_to_all_peers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("bflnode.node.bft.transaction_relay.MAX_GOSSIP_BYTES", 10)
-    homes = small_network(tmp_path).homes[:2]
+    homes = small_network(tmp_path, validators=4).homes[:2]
     async with opened(homes, training=NO_TRAINING) as [holder, other], going([holder]):
         await eventually(lambda: holder.peers.get(other.network.peer_id) is not None)
         await eventually(lambda: other.peers.get(holder.network.peer_id) is not None)

@@ -36,7 +36,7 @@ def bad(found: dict[str, Check]) -> dict[str, str]:
 
 
 async def test_two_nodes_that_fit_are_well_whether_one_is_stopped_or_runs(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:2]
+    homes = small_network(tmp_path, validators=4).homes[:2]
     async with opened(homes[1:], **ALONE) as [other]:
         address = other.network.addresses[0]
         found = await verdicts(homes[0], address)
@@ -50,7 +50,7 @@ async def test_two_nodes_that_fit_are_well_whether_one_is_stopped_or_runs(tmp_pa
 
 
 async def test_what_a_running_node_finds_wrong_with_itself_is_a_check_of_its_own(tmp_path: Path) -> None:
-    home = small_network(tmp_path).homes[0]
+    home = small_network(tmp_path, validators=4).homes[0]
     parts = {"text": "no new block for 20 s", "whose": "the operator of a", "remedy": "ask him", "goes_on": "it will"}
     async with opened([home], **ALONE) as [node]:
 
@@ -72,7 +72,7 @@ async def test_ports_names_and_identities_that_are_wrong_are_told_apart(
 ) -> None:
     for name in ("CONNECT_TIMEOUT_S", "GREETING_TIMEOUT_S"):
         monkeypatch.setattr(limits, name, 0.3)
-    homes = small_network(tmp_path).homes[:2]
+    homes = small_network(tmp_path, validators=4).homes[:2]
     with socket.create_server(("127.0.0.1", 0)) as silent:
         quiet = f"/ip4/127.0.0.1/tcp/{silent.getsockname()[1]}/p2p/{SOMEBODY}"
         assert bad(await verdicts(homes[0], quiet)) == {
@@ -90,7 +90,7 @@ async def test_ports_names_and_identities_that_are_wrong_are_told_apart(
 
 
 async def test_a_copy_of_a_stopped_home_that_runs_elsewhere_is_told_from_a_slip(tmp_path: Path) -> None:
-    home = small_network(tmp_path).homes[0]
+    home = small_network(tmp_path, validators=4).homes[0]
     async with opened([home], **ALONE) as [copy]:
         address = copy.network.addresses[0]
         own = bad(await verdicts(home, address))["key"]
@@ -99,7 +99,7 @@ async def test_a_copy_of_a_stopped_home_that_runs_elsewhere_is_told_from_a_slip(
 
 
 def test_a_key_under_a_passphrase_needs_none_to_be_examined(tmp_path: Path) -> None:
-    home = small_network(tmp_path).homes[0]
+    home = small_network(tmp_path, validators=4).homes[0]
     account = home.load_account()
     sealed = ProtectedKey.seal(bytes.fromhex(home.account_key_file.read_text().strip()), b"correct horse battery")
     replace_key_file(home.account_key_file, sealed.to_text())
@@ -108,7 +108,9 @@ def test_a_key_under_a_passphrase_needs_none_to_be_examined(tmp_path: Path) -> N
 
 
 async def test_another_genesis_is_named_with_the_parts_that_differ(tmp_path: Path) -> None:
-    ours, theirs = (small_network(tmp_path / name, rounds=rounds) for name, rounds in (("a", 1), ("b", 2)))
+    ours, theirs = (
+        small_network(tmp_path / name, validators=4, rounds=rounds) for name, rounds in (("a", 1), ("b", 2))
+    )
     async with opened(theirs.homes[:1], **ALONE) as [other]:
         found = await verdicts(ours.homes[0], other.network.addresses[0])
         assert list(bad(found)) == ["chain"]
@@ -119,7 +121,7 @@ async def test_another_genesis_is_named_with_the_parts_that_differ(tmp_path: Pat
 
 
 async def test_a_network_key_that_one_side_lacks_or_that_differs_is_named(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:2]
+    homes = small_network(tmp_path, validators=4).homes[:2]
 
     def give_key(home: Home, digits: str) -> dict[str, object]:
         home.network_key_file.unlink(missing_ok=True)
@@ -151,7 +153,7 @@ async def test_a_network_key_that_one_side_lacks_or_that_differs_is_named(tmp_pa
 
 
 async def test_bans_of_either_side_are_named(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:2]
+    homes = small_network(tmp_path, validators=4).homes[:2]
     async with opened(homes, **ALONE) as [node, other]:
         await node.network.ban(other.network.peer_id, reason="it floods")
         found = await verdicts(homes[0], other.network.addresses[0], running=node)
@@ -167,7 +169,7 @@ async def test_bans_of_either_side_are_named(tmp_path: Path) -> None:
 async def test_a_clock_that_differs_and_a_key_that_is_online_are_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    homes = small_network(tmp_path).homes[:2]
+    homes = small_network(tmp_path, validators=4).homes[:2]
     async with opened(homes, **ALONE) as [node, other]:
         await node.network.dial(other.network.addresses[0])
         await eventually(lambda: other.peers.of_account(node.key.account) is not None)
@@ -185,7 +187,9 @@ async def test_a_clock_that_differs_and_a_key_that_is_online_are_named(
 async def test_a_refused_hello_shows_with_its_reason_and_few_files_do(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    ours, theirs = (small_network(tmp_path / name, rounds=rounds) for name, rounds in (("a", 1), ("b", 2)))
+    ours, theirs = (
+        small_network(tmp_path / name, validators=4, rounds=rounds) for name, rounds in (("a", 1), ("b", 2))
+    )
     async with opened(theirs.homes[:1], **ALONE) as [other], opened(ours.homes[:1], **ALONE) as [node]:
         await node.network.dial(other.network.addresses[0])
         await eventually(lambda: any("differ in" in refusal.reason for refusal in node.peers.refusals()))
@@ -198,7 +202,7 @@ async def test_a_refused_hello_shows_with_its_reason_and_few_files_do(
 
 
 def test_the_verb_prints_json_and_ends_with_1_where_something_is_wrong(tmp_path: Path) -> None:
-    home = small_network(tmp_path).homes[0]
+    home = small_network(tmp_path, validators=4).homes[0]
     dead = f"/ip4/127.0.0.1/tcp/1/p2p/{SOMEBODY}"
     done = CliRunner().invoke(bflnode, ["doctor", "--home", str(home.root), "--json", dead])
     answer = json.loads(done.stdout)
@@ -214,7 +218,7 @@ async def test_a_node_of_a_future_version_is_refused_with_the_reason_on_both_sid
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The future node is this code with another number: it knows no `HELLO` of ours, and we know none of its."""
-    homes = small_network(tmp_path).homes[:2]
+    homes = small_network(tmp_path, validators=4).homes[:2]
     async with opened(homes[:1], **ALONE) as [node]:
         future = HELLO.replace("/2", "/3")
         for module in ("switchboard", "p2p.peers"):

@@ -29,9 +29,9 @@ TASK, NOWHERE = Hash(bytes(32)), BlobId(bytes(range(32)))
 @asynccontextmanager
 async def validator(directory: Path) -> AsyncIterator[tuple[Node, TaskSpecification]]:
     """A node, and a task all of whose files it has."""
-    async with opened(small_network(directory, similarity="prototypes").homes[:1], p2p={"persistent_peers": ()}) as [
-        node
-    ]:
+    async with opened(
+        small_network(directory, validators=4, similarity="prototypes").homes[:1], p2p={"persistent_peers": ()}
+    ) as [node]:
         yield node, all_tasks(node.chain.tree)[0].specification
 
 

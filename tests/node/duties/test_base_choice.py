@@ -57,7 +57,10 @@ async def test_a_late_site_and_one_with_new_data_train_from_their_group_s_model(
     tmp_path, monkeypatch, model, conventions
 ):
     count, reveal, held = len(conventions), ClientWork.reveal, {4}
-    homes, recipe = small_network(tmp_path, clients=count - 3).homes, write_recipe(tmp_path / "own", IMAGES)
+    homes, recipe = (
+        small_network(tmp_path, validators=4, clients=count - 3).homes,
+        write_recipe(tmp_path / "own", IMAGES),
+    )
 
     async def reveal_later(self, duty):
         await eventually(lambda: duty.slot.number not in held)

@@ -170,7 +170,7 @@ async def test_a_wrong_aggregation_is_voted_bad_and_the_next_in_line_is_paid(
 ) -> None:
     deadlines = replace(homes._local_deadlines(4), aggregate_ms=600_000)  # on a busy machine nobody is passed over
     monkeypatch.setattr(homes, "_local_deadlines", lambda _: deadlines)
-    net = small_network(tmp_path, **asked)
+    net = small_network(tmp_path, validators=4, **asked)
     async with opened(net.homes) as nodes:
         for node in nodes:
             cheat(node)

@@ -93,9 +93,9 @@ class Bench:
 
 @asynccontextmanager
 async def bench(directory: Path) -> AsyncIterator[Bench]:
-    async with opened(small_network(directory, similarity="prototypes").homes[:1], p2p={"persistent_peers": ()}) as [
-        node
-    ]:
+    async with opened(
+        small_network(directory, validators=4, similarity="prototypes").homes[:1], p2p={"persistent_peers": ()}
+    ) as [node]:
         yield Bench(node)
 
 
@@ -274,7 +274,7 @@ async def test_a_vote_waits_for_the_rest_while_something_of_it_comes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "QUIET_S", 1.0)
-    async with opened(small_network(tmp_path).homes[:2]) as [node, slow]:
+    async with opened(small_network(tmp_path, validators=4).homes[:2]) as [node, slow]:
         at, serve = Bench(node), slow.exchange.serve_chunk
 
         def serve_late(data: bytes) -> bytes:

@@ -91,7 +91,7 @@ def reports(node):
 async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_corrects_them(
     tmp_path, hold_round, caplog
 ):
-    homes = small_network(tmp_path).homes
+    homes = small_network(tmp_path, validators=4).homes
     hold_round(2)
     async with running(homes) as nodes:
         await start_task(nodes, tmp_path, f'{BUILT_IN}rounds = 4\ncompression = "int8"\nclusters = 2\nshared = 0.3')
@@ -138,7 +138,7 @@ async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_co
 async def test_a_site_that_confirms_its_labels_is_included_again_also_after_a_restart_and_in_another_task(
     tmp_path, hold_round
 ):
-    homes = small_network(tmp_path).homes
+    homes = small_network(tmp_path, validators=4).homes
     hold_round(2)
     async with running(homes) as nodes:
         await start_task(nodes, tmp_path, f"{BUILT_IN}rounds = 4\nclusters = 1")
@@ -165,7 +165,7 @@ async def test_a_site_that_confirms_its_labels_is_included_again_also_after_a_re
 
 @pytest.mark.slow
 async def test_by_default_a_site_is_warned_at_once_and_reports_only_from_round_five(tmp_path, caplog):
-    async with running(small_network(tmp_path).homes) as nodes:
+    async with running(small_network(tmp_path, validators=4).homes) as nodes:
         await start_task(nodes, tmp_path, f"{BUILT_IN}rounds = 5")
         await until_done(nodes)
         assert [entry.round for entry in reports(nodes[0])] == [5]

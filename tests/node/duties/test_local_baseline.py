@@ -56,7 +56,7 @@ def controls_of(node: Node) -> Controls:
 
 @pytest.mark.slow
 async def test_each_round_has_the_control_and_the_global_accuracy_beside_its_own(tmp_path: Path) -> None:
-    net = small_network(tmp_path, rounds=2, control=True)
+    net = small_network(tmp_path, validators=2, rounds=2, control=True)
     async with running(net.homes) as nodes:
         await until_scored(nodes)
         entries = nodes[0].journal.entries
@@ -198,7 +198,7 @@ async def test_the_control_has_a_process_of_its_own_with_lower_priority(tmp_path
 
 
 async def test_no_round_is_left_out_on_a_slow_machine_or_for_a_pruned_model(tmp_path: Path) -> None:
-    net = small_network(tmp_path, control=True)
+    net = small_network(tmp_path, validators=4, control=True)
     async with opened(net.homes[:1]) as [node]:
         controls = controls_of(node)
         for number in range(1, 8):

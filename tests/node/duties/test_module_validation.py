@@ -31,7 +31,7 @@ async def audit(node):
 
 @pytest.mark.slow
 async def test_prototypes_and_losses_are_recomputed_exactly_where_the_code_is_approved(tmp_path, monkeypatch):
-    homes, folder = small_network(tmp_path, alpha=0).homes, module_recipe(tmp_path / "own")
+    homes, folder = small_network(tmp_path, validators=4, alpha=0).homes, module_recipe(tmp_path / "own")
     for home, datasets in zip(homes, (["shard"], ["shard"], []), strict=False):
         RecipeStore(home).add(folder, datasets, validates=True)
     (tmp_path / "task.toml").write_text(TASK.format(samples=homes[0].test_set))

@@ -82,7 +82,7 @@ async def test_a_validator_aggregates_while_others_still_fetch_and_does_not_repe
 
 @pytest.mark.slow
 async def test_validators_start_again_together_if_a_model_is_excluded_after_their_early_start(tmp_path, monkeypatch):
-    async with opened(small_network(tmp_path).homes) as nodes:
+    async with opened(small_network(tmp_path, validators=4).homes) as nodes:
 
         def drop_a_model_after_an_early_start(node, count):
             work = node.participant._work
@@ -109,7 +109,7 @@ async def test_validators_start_again_together_if_a_model_is_excluded_after_thei
 
 @pytest.mark.slow
 async def test_a_validator_that_the_quorum_overtakes_keeps_its_outputs(tmp_path, monkeypatch):
-    async with opened(small_network(tmp_path).homes) as nodes:
+    async with opened(small_network(tmp_path, validators=4).homes) as nodes:
         late = nodes[0]
 
         async def after_the_round():
@@ -126,7 +126,7 @@ async def test_a_validator_that_the_quorum_overtakes_keeps_its_outputs(tmp_path,
 
 @pytest.mark.slow
 async def test_outputs_that_are_ready_when_the_task_ends_survive_the_sweep(tmp_path, monkeypatch):
-    async with opened(small_network(tmp_path).homes) as nodes:
+    async with opened(small_network(tmp_path, validators=4).homes) as nodes:
         late, store = nodes[0], Computed.store
         monkeypatch.setattr(late.participant._work, "attest", never)
 

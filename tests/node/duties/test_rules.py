@@ -57,7 +57,14 @@ async def test_one_model_for_all_is_made_by_rows_and_an_aggregator_that_breaks_t
     tmp_path: Path,
 ) -> None:
     net = small_network(
-        tmp_path, rule="prior-rows", step_permille=1500, shared_permille=1000, rounds=2, alpha=0.1, clusters=2
+        tmp_path,
+        validators=4,
+        rule="prior-rows",
+        step_permille=1500,
+        shared_permille=1000,
+        rounds=2,
+        alpha=0.1,
+        clusters=2,
     )
     async with opened(net.homes) as nodes:
         watcher = nodes[0]
@@ -111,7 +118,7 @@ async def test_clients_with_one_class_take_part_and_are_paid(tmp_path: Path) -> 
 async def test_every_robust_combination_within_clusters_is_re_executed_and_paid(tmp_path: Path) -> None:
     first, *others = ("median", "trimmed-mean", "krum", "multi-krum", "norm-clipping")
     more = [{"combination": combination} for combination in others]
-    net = small_network(tmp_path, *more, rule="paa", combination=first, step_permille=1200, clusters=2)
+    net = small_network(tmp_path, *more, validators=4, rule="paa", combination=first, step_permille=1200, clusters=2)
     async with running(net.homes) as nodes:
         await until_done(nodes)
         rounds = [settled_rounds(nodes[0], number) for number in range(len(others) + 1)]
@@ -132,6 +139,7 @@ async def test_every_robust_combination_within_clusters_is_re_executed_and_paid(
 async def test_clients_train_from_ahead_of_what_they_received(tmp_path: Path) -> None:
     net = small_network(
         tmp_path,
+        validators=4,
         rounds=3,
         similarity="updates",
         clusters=2,

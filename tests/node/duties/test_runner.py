@@ -93,7 +93,7 @@ async def test_a_duty_takes_no_nonce_from_what_the_accounts_owner_has_sent(tmp_p
 async def test_a_duty_that_cannot_be_fulfilled_is_not_tried_again_and_the_node_lives(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    net = small_network(tmp_path)
+    net = small_network(tmp_path, validators=4)
     async with opened(net.homes) as nodes:
         tried = fail_first(nodes[0], monkeypatch, CannotFulfilError("no data fits"), times=99)
         async with going(nodes):
@@ -108,7 +108,7 @@ async def test_a_duty_that_cannot_be_fulfilled_is_not_tried_again_and_the_node_l
 async def test_a_duty_that_the_state_no_longer_asks_for_is_dropped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    net = small_network(tmp_path)
+    net = small_network(tmp_path, validators=4)
     async with opened(net.homes) as nodes:
         dropped = trio.Event()
 
@@ -131,7 +131,7 @@ async def test_a_node_that_catches_up_trains_for_no_learning_round_that_is_long_
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(synchroniser, "FAR_BLOCKS", 0)
-    net = small_network(tmp_path, rounds=3)
+    net = small_network(tmp_path, validators=4, rounds=3)
     loser, *others = net.homes
     async with running(others) as nodes:
         async with running([loser]) as [node]:
@@ -184,7 +184,7 @@ async def test_who_joins_several_tasks_at_once_signs_one_registration_after_the_
 
 
 async def test_a_node_that_does_not_train_owes_nothing_as_a_client(tmp_path: Path) -> None:
-    net = small_network(tmp_path)
+    net = small_network(tmp_path, validators=4)
     async with opened(net.homes[:1], training={"enabled": False}) as [idle], running(net.homes[1:]) as others:
         async with going([idle]):
             await until(others[0], lambda: all_tasks(others[0].chain.tree)[0].clients == 3)

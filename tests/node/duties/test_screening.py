@@ -30,7 +30,9 @@ MODEL = task_model("mlp/1x8x8/10")
 
 
 def network(folder, rounds, **settings):
-    return small_network(folder, rounds=rounds, alpha=100.0, agreed={"wait_for_all": True, **settings}).homes
+    return small_network(
+        folder, validators=4, rounds=rounds, alpha=100.0, agreed={"wait_for_all": True, **settings}
+    ).homes
 
 
 def scale_updates(node, monkeypatch, *factors):

@@ -56,7 +56,7 @@ class Valued:
 
 @asynccontextmanager
 async def valued(directory: Path) -> AsyncIterator[Valued]:
-    async with opened(small_network(directory).homes[:1], p2p={"persistent_peers": ()}) as [node]:
+    async with opened(small_network(directory, validators=4).homes[:1], p2p={"persistent_peers": ()}) as [node]:
         task = all_tasks(node.chain.tree)[0]
         work = node.participant._work
         test = load_shard(work._tools.shard).test

@@ -111,7 +111,7 @@ async def test_a_model_that_is_arriving_is_not_called_pruned_and_a_stalled_one_h
 
 @pytest.mark.slow
 async def test_status_and_the_dashboard_list_a_download(tmp_path, monkeypatch):
-    async with opened(small_network(tmp_path).homes[:2]) as [here, there], trio.open_nursery() as nursery:
+    async with opened(small_network(tmp_path, validators=4).homes[:2]) as [here, there], trio.open_nursery() as nursery:
         blob = there.blobs.put(bytes(2**21))
         monkeypatch.setattr(there.exchange, "answer_chunk", lambda *_: trio.Event().wait())
         nursery.start_soon(lambda: here.exchange.fetch(blob, max_bytes=2**21))

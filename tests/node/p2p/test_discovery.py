@@ -30,7 +30,7 @@ def knows(node: Node, other: Node) -> bool:
 
 
 async def test_a_node_that_restarts_finds_its_network_without_configuration(tmp_path: Path) -> None:
-    first_home, second_home = small_network(tmp_path).homes[:2]
+    first_home, second_home = small_network(tmp_path, validators=2).homes
     async with opened([first_home], p2p=ALONE, training=NO_TRAINING) as [first]:
         [address] = first.network.addresses
         told = {"persistent_peers": (address,)}
@@ -44,7 +44,7 @@ async def test_a_node_that_restarts_finds_its_network_without_configuration(tmp_
 
 
 async def test_a_member_learns_from_another_that_a_third_has_moved(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes
+    homes = small_network(tmp_path, validators=4).homes
     async with opened(homes[:2], p2p=ALONE, training=NO_TRAINING) as [site, hub]:
         async with opened(homes[2:3], p2p=ALONE, training=NO_TRAINING) as [mover]:
             for other in (hub, mover):
@@ -61,7 +61,7 @@ async def test_a_member_learns_from_another_that_a_third_has_moved(tmp_path: Pat
 
 
 async def test_a_configured_member_that_has_moved_is_still_redialled_at_both_addresses(tmp_path: Path) -> None:
-    site_home, mover_home = small_network(tmp_path).homes[:2]
+    site_home, mover_home = small_network(tmp_path, validators=2).homes
     async with opened([site_home], p2p=ALONE, training=NO_TRAINING) as [site]:
         async with opened([mover_home], p2p=ALONE, training=NO_TRAINING) as [mover]:
             [configured], peer = mover.network.addresses, mover.network.peer_id
@@ -78,7 +78,7 @@ async def test_a_configured_member_that_has_moved_is_still_redialled_at_both_add
 
 
 async def test_a_bootstrap_address_is_dialled_while_there_are_no_peers(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:2]
+    homes = small_network(tmp_path, validators=2).homes
     async with opened(homes[:1], p2p=ALONE, training=NO_TRAINING) as [first]:
         bootstrap = {"persistent_peers": (), "bootstrap": first.network.addresses}
         async with opened(homes[1:], p2p=bootstrap, training=NO_TRAINING) as [second]:
@@ -99,7 +99,7 @@ async def test_a_peer_tells_whom_it_knows_and_that_one_is_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "EXCHANGE_S", 0.1)
-    homes = small_network(tmp_path).homes[:3]
+    homes = small_network(tmp_path, validators=4).homes[:3]
     async with opened(homes, p2p=ALONE, training=NO_TRAINING) as [middle, left, right]:
         await left.network.dial(middle.network.addresses[0])
         await eventually(lambda: knows(left, middle) and knows(middle, left))
@@ -110,7 +110,7 @@ async def test_a_peer_tells_whom_it_knows_and_that_one_is_found(
 
 
 async def test_addresses_are_told_to_greeted_peers_only_and_as_often_as_allowed(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     async with (
         opened(homes, p2p=ALONE, training=NO_TRAINING) as [node],
         stranger_of(node, seed=98) as known,
@@ -124,7 +124,7 @@ async def test_addresses_are_told_to_greeted_peers_only_and_as_often_as_allowed(
 
 
 async def test_nonsense_instead_of_addresses_counts_against_its_sender(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     async with opened(homes, p2p=ALONE, training=NO_TRAINING) as [node], stranger_of(node) as stranger:
         stranger.answers[PEERS] = b"\xc1 nonsense"
         await node.peers.discovery.ask(stranger.network.peer_id)

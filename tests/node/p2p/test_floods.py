@@ -155,7 +155,7 @@ async def test_a_full_node_and_one_that_bans_say_so() -> None:
 
 @pytest.mark.slow
 async def test_worthless_transactions_get_their_sender_banned_and_the_chain_goes_on(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes
+    homes = small_network(tmp_path, validators=4).homes
     async with running(homes, training=NO_TRAINING) as nodes, stranger_of(nodes[0]) as stranger:
         poor: list[Transaction] = []
         for number in range(60):
@@ -171,14 +171,14 @@ async def test_worthless_transactions_get_their_sender_banned_and_the_chain_goes
 
 
 async def test_a_gossiped_block_is_passed_on_only_with_a_good_commit_and_once(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes
+    homes = small_network(tmp_path, validators=4).homes
     async with opened(homes, training=NO_TRAINING) as nodes, going(nodes):
         mine = transfer(nodes[0])
         nodes[0].relay.submit(mine)
         await until(nodes[0], lambda: nodes[0].chain.height >= 1)
         store = nodes[0].chain.store
         good = FinalBlock(store.block(1), store.commit(1))
-    fresh = small_network(tmp_path / "fresh")
+    fresh = small_network(tmp_path / "fresh", validators=4)
     late = fresh.homes[0]
     late.genesis_file.write_bytes(homes[0].genesis_file.read_bytes())
     async with opened([late], **ALONE) as [node]:
@@ -206,7 +206,7 @@ async def test_a_gossiped_block_is_passed_on_where_votes_were_quicker(tmp_path: 
 
 
 async def test_statuses_and_requests_for_models_in_masses_leave_the_node_answering(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     async with opened(homes, **ALONE) as [node], stranger_of(node) as stranger:
         blob = node.chain.genesis.tasks[0].specification.initial_model
         for _ in range(900):
@@ -219,7 +219,7 @@ async def test_statuses_and_requests_for_models_in_masses_leave_the_node_answeri
 
 @pytest.mark.slow
 async def test_validators_are_taken_by_a_full_node_and_strangers_are_told(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:2]
+    homes = small_network(tmp_path, validators=4).homes[:2]
     flags = {"p2p": {"persistent_peers": (), "max_peers": 1}, "training": NO_TRAINING}
     async with (
         opened(homes, **flags) as [node, validator],
@@ -235,7 +235,7 @@ async def test_validators_are_taken_by_a_full_node_and_strangers_are_told(tmp_pa
 
 
 async def test_a_ban_outlives_the_process(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     async with opened(homes, **ALONE) as [node], stranger_of(node) as stranger:
         await node.network.ban(stranger.network.peer_id, reason="by hand")
         assert node.network.peers() == ()

@@ -21,7 +21,10 @@ async def test_nodes_of_one_chain_find_each_other_and_no_others(
 ) -> None:
     monkeypatch.setattr(limits, "DISCOVERY_DELAY_S", 0.0)
     flags = {"p2p": {"persistent_peers": (), "mdns": True}, "training": {"enabled": False}}
-    ours, theirs = small_network(short_path / "ours"), small_network(short_path / "theirs", rounds=2)
+    ours, theirs = (
+        small_network(short_path / "ours", validators=4),
+        small_network(short_path / "theirs", validators=4, rounds=2),
+    )
     async with (
         opened(ours.homes[:2], **flags) as [first, second],
         opened(theirs.homes[:1], **flags) as [other],

@@ -28,7 +28,7 @@ def peer_of(node: Node, stranger: Stranger) -> limits.Peer | None:
 
 
 async def test_both_sides_know_account_version_and_height_after_a_hello(tmp_path: Path) -> None:
-    async with opened(small_network(tmp_path).homes[:2]) as [first, second]:
+    async with opened(small_network(tmp_path, validators=2).homes) as [first, second]:
         for here, there in ((first, second), (second, first)):
             await eventually(lambda here=here, there=there: here.peers.get(there.network.peer_id) is not None)
             peer = here.peers.of_account(there.key.account)
@@ -50,7 +50,7 @@ async def test_both_sides_know_account_version_and_height_after_a_hello(tmp_path
 async def test_a_hello_that_does_not_belong_here_is_refused_with_the_reason(
     tmp_path: Path, change: dict[str, object], reason: str
 ) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     async with opened(homes) as [node], stranger_of(node, greets=False) as stranger:
         stranger.chain_id = replace(node.chain.genesis, name="another").chain_id
         await eventually(lambda: HELLO in stranger.asked)
@@ -60,14 +60,14 @@ async def test_a_hello_that_does_not_belong_here_is_refused_with_the_reason(
 
 
 async def test_a_hello_signed_for_another_connection_is_refused(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     async with opened(homes) as [node], stranger_of(node) as honest, stranger_of(node, seed=98) as thief:
         with pytest.raises(RemoteRefusal, match="bad-signature"):
             await thief.ask(HELLO, honest.hello())
 
 
 async def test_a_node_with_this_nodes_own_account_is_refused(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     async with opened(homes) as [node], stranger_of(node) as twin:
         key = node.key
         payload = hello_payload(twin.network.peer_id, key.account)
@@ -77,7 +77,7 @@ async def test_a_node_with_this_nodes_own_account_is_refused(tmp_path: Path) -> 
 
 
 async def test_addresses_that_are_none_are_passed_over_and_not_passed_on(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     junk = ("", "nonsense", "/ip4/1.2.3.4", f"nonsense/p2p/{SOMEBODY}", "/" * 256, "/ip4/1.2.3.4/tcp/1/p2p/x")
     async with opened(homes) as [node], stranger_of(node, greets=False) as stranger:
         stranger.addresses = (*junk, f"junk/p2p/{stranger.network.peer_id}")
@@ -92,7 +92,7 @@ async def test_addresses_that_are_none_are_passed_over_and_not_passed_on(tmp_pat
 
 @pytest.mark.slow
 async def test_a_peer_that_a_hello_names_is_dialled_and_greeted(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:2]
+    homes = small_network(tmp_path, validators=2).homes
     flags = {"p2p": {"persistent_peers": ()}}
     async with (
         opened(homes, **flags) as [first, second],
@@ -106,7 +106,7 @@ async def test_a_peer_that_a_hello_names_is_dialled_and_greeted(tmp_path: Path) 
 
 @pytest.mark.slow
 async def test_a_flood_of_addresses_is_bounded_and_nobody_unknown_is_dialled_for_ever(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     async with opened(homes, p2p={"persistent_peers": ()}) as [node], stranger_of(node) as liar:
         for batch in range(12):
             liar.addresses = tuple(
@@ -126,7 +126,7 @@ async def test_peers_that_are_dialled_again_are_bounded_and_configured_ones_stay
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MAX_KEPT", 2)
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     configured = f"/ip4/127.0.0.1/tcp/1/p2p/{SOMEBODY}"
     async with opened(homes, p2p={"persistent_peers": (configured,)}) as [node]:
         seen = []
@@ -139,7 +139,7 @@ async def test_peers_that_are_dialled_again_are_bounded_and_configured_ones_stay
 
 
 async def test_a_peer_that_left_is_forgotten(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     async with opened(homes) as [node]:
         async with stranger_of(node) as stranger:
             assert node.peers.of_account(stranger.key.account) is not None
@@ -147,7 +147,7 @@ async def test_a_peer_that_left_is_forgotten(tmp_path: Path) -> None:
 
 
 async def test_a_height_is_believed_until_it_proves_wrong(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     async with opened(homes) as [node], stranger_of(node) as stranger:
         peer = stranger.network.peer_id
         node.peers.note_height(peer, 7)
@@ -158,7 +158,7 @@ async def test_a_height_is_believed_until_it_proves_wrong(tmp_path: Path) -> Non
 
 
 async def test_a_node_behind_another_address_tells_that_one_to_its_peers(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     for host, start in (("node.example.org", "/dns/node.example.org"), ("203.0.113.7", "/ip4/203.0.113.7")):
         async with opened(homes, p2p={"external_host": host}) as [node], stranger_of(node) as stranger:
             answer = Hello.from_bytes(await stranger.ask(HELLO, stranger.hello()), max_bytes=limits.MAX_HELLO_BYTES)
@@ -168,14 +168,14 @@ async def test_a_node_behind_another_address_tells_that_one_to_its_peers(tmp_pat
 
 
 async def test_a_forwarded_port_is_advertised(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     for host, start in (("node.example.org", "/dns/node.example.org"), ("", "/ip4/127.0.0.1")):
         async with opened(homes, p2p={"external_host": host, "external_port": 443}) as [node]:
             assert node.peers.advertised == (f"{start}/tcp/443/p2p/{node.network.peer_id}",)
 
 
 async def test_a_node_listens_on_ipv6(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:1]
+    homes = small_network(tmp_path).homes
     async with opened(homes, p2p={"host": "::1"}) as [node]:
         assert node.network.addresses[0].startswith("/ip6/::1/tcp/")
 

@@ -88,7 +88,7 @@ async def test_a_nonce_that_comes_in_pieces_is_read_whole() -> None:
 
 
 async def test_a_node_takes_its_key_from_the_home(tmp_path: Path) -> None:
-    homes = small_network(tmp_path).homes[:2]
+    homes = small_network(tmp_path, validators=2).homes
     for home in homes:
         home.network_key_file.write_text(KEY)
         home.network_key_file.chmod(0o600)

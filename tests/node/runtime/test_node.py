@@ -61,7 +61,9 @@ from tests.node.strangers import Stranger, stranger_of
 
 @pytest.mark.slow
 async def test_a_probe_of_the_aggregators_own_data_and_means_by_samples_work_end_to_end(tmp_path: Path) -> None:
-    net = small_network(tmp_path, probe_mode="aggregator", similarity="prototypes", weighting="samples", rounds=2)
+    net = small_network(
+        tmp_path, validators=4, probe_mode="aggregator", similarity="prototypes", weighting="samples", rounds=2
+    )
     async with running(net.homes) as nodes:
         await until_done(nodes)
         roots = {node.chain.tree.root for node in nodes}
@@ -78,7 +80,7 @@ async def test_a_probe_of_the_aggregators_own_data_and_means_by_samples_work_end
 async def test_a_client_whose_uplink_takes_seconds_for_its_model_is_paid(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with opened(small_network(tmp_path).homes) as nodes:
+    async with opened(small_network(tmp_path, validators=4).homes) as nodes:
         serve = nodes[3].exchange.serve_chunk
 
         def serve_late(data: bytes) -> bytes:
@@ -94,7 +96,7 @@ async def test_a_client_whose_uplink_takes_seconds_for_its_model_is_paid(
 
 @pytest.mark.slow
 async def test_a_validator_without_training_votes_and_a_newcomer_is_admitted_and_learns(tmp_path: Path) -> None:
-    net = small_network(tmp_path, rounds=3)
+    net = small_network(tmp_path, validators=4, rounds=3)
     idle, *others = net.homes
     _, newcomer = add_node(net)
     one = load_configuration(newcomer).p2p.persistent_peers[1]
@@ -115,7 +117,7 @@ async def test_a_validator_without_training_votes_and_a_newcomer_is_admitted_and
 
 @pytest.mark.slow
 async def test_a_node_that_restarts_between_commit_and_reveal_opens_its_commitment(tmp_path: Path) -> None:
-    net = small_network(tmp_path)
+    net = small_network(tmp_path, validators=4)
     sleeper, *others = net.homes
     async with opened(others) as nodes:
         async with opened([sleeper]) as [before], going([*nodes, before]):
@@ -138,7 +140,7 @@ async def test_a_node_that_restarts_between_commit_and_reveal_opens_its_commitme
 
 @pytest.mark.slow
 async def test_a_node_whose_chain_is_lost_fetches_it_again_and_votes_again(tmp_path: Path) -> None:
-    net = small_network(tmp_path, rounds=2)
+    net = small_network(tmp_path, validators=4, rounds=2)
     lost, *others = net.homes
     async with opened(others) as nodes, going(nodes):
         async with running([lost]) as [before]:
@@ -183,7 +185,7 @@ async def test_a_home_in_use_is_refused(tmp_path: Path) -> None:
 
 
 async def test_a_port_in_use_ends_the_start_and_leaves_the_home_as_it_was(tmp_path: Path) -> None:
-    first, second, *_ = small_network(tmp_path).homes
+    first, second, *_ = small_network(tmp_path, validators=2).homes
     async with opened([first]) as [node]:
         port = int(host_and_port(node.network.addresses[0])[1])
         before = set(second.run.glob("**/*.sock"))
@@ -197,7 +199,7 @@ async def test_a_port_in_use_ends_the_start_and_leaves_the_home_as_it_was(tmp_pa
 
 @pytest.mark.parametrize("name", ["account_key_file", "peer_key_file"])
 async def test_an_unreadable_key_ends_the_start_by_name_and_frees_the_home(tmp_path: Path, name: str) -> None:
-    (home, *_) = small_network(tmp_path).homes
+    [home] = small_network(tmp_path).homes
     path: Path = getattr(home, name)
     content = path.read_text()
     path.write_text("nonsense")
@@ -212,7 +214,7 @@ async def test_an_unreadable_key_ends_the_start_by_name_and_frees_the_home(tmp_p
 async def test_the_address_of_a_killed_node_is_not_taken_for_that_of_a_new_one_with_its_process_id(
     tmp_path: Path,
 ) -> None:
-    (home, *_) = small_network(tmp_path).homes
+    [home] = small_network(tmp_path).homes
     left = {"pid": os.getpid(), "rpc": "http://127.0.0.1:1", "addresses": [], "node_id": ""}
     home.address_file.write_text(json.dumps(left))
     async with opened([home]):
@@ -228,7 +230,7 @@ async def test_a_subclass_that_a_program_connects_hears_what_peers_send(tmp_path
             heard.append((protocol, sender, data))
             super().on_push(protocol, sender, data)
 
-    (home, *_) = small_network(tmp_path).homes
+    [home] = small_network(tmp_path).homes
     async with AsyncExitStack() as stack:
         node = Listener(home, load_configuration(home), stack)
         assert node.network.addresses == ()
@@ -263,7 +265,7 @@ def forged(node: Node, stranger: Stranger) -> list[tuple[str, bytes]]:
 
 @pytest.mark.slow
 async def test_no_message_of_a_peer_stops_a_node(tmp_path: Path) -> None:
-    net = small_network(tmp_path, rounds=2)
+    net = small_network(tmp_path, validators=4, rounds=2)
     async with running(net.homes) as nodes:
         target = nodes[0]
         for number, junk in enumerate(JUNK):
@@ -297,7 +299,7 @@ async def test_requests_beyond_what_is_there_are_refused_with_a_reason(tmp_path:
 
 
 async def test_a_flood_of_bad_votes_gets_its_sender_banned(tmp_path: Path) -> None:
-    net = small_network(tmp_path)
+    net = small_network(tmp_path, validators=4)
     async with running(net.homes[:1]) as [node], stranger_of(node) as stranger:
         key = SecretKey.from_seed(bytes([7]) * 32)
         for round_ in range(8):

@@ -37,7 +37,7 @@ def network(
 ) -> testnet_homes.Testnet:
     original: Callable[[int], Parameters] = testnet_homes.local_parameters
     monkeypatch.setattr(testnet_homes, "local_parameters", lambda count: replace(original(count), **changes))  # type: ignore[arg-type]  # by name
-    return small_network(tmp_path, edition=edition)
+    return small_network(tmp_path, validators=4, edition=edition)
 
 
 def standing_at(node: Node, account: AccountId) -> Standing:

@@ -41,7 +41,7 @@ def votes(node: Node) -> dict[bytes, int]:
 
 @pytest.mark.slow
 async def test_a_node_at_its_quota_says_so_and_votes_for_what_it_has(tmp_path: Path) -> None:
-    async with opened(small_network(tmp_path).homes) as nodes, going(nodes):
+    async with opened(small_network(tmp_path, validators=4).homes) as nodes, going(nodes):
         await until(nodes[0], lambda: learning_round(nodes[0]) is not None)
         current = learning_round(nodes[0])
         assert current is not None

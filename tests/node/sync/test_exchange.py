@@ -23,7 +23,7 @@ MANIFEST = manifest_of([DATA])
 
 
 def homes_of(directory: Path, count: int) -> tuple[Home, ...]:
-    return small_network(directory).homes[:count]
+    return small_network(directory, validators=4).homes[:count]
 
 
 async def connected(first: Node, second: Node) -> None:

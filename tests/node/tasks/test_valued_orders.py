@@ -122,7 +122,7 @@ def silence(node: Node, pass_time: Callable[[Callable[[], bool]], Awaitable[None
 
 @pytest.mark.slow
 async def test_contracts_are_valued_whoever_lies_or_is_silent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with running(small_network(tmp_path).homes) as nodes:
+    async with running(small_network(tmp_path, validators=4).homes) as nodes:
         pass_time = partial(let_pass, nodes, monkeypatch)
         _, honest, liar, silent = nodes
         valuation, worths = found(nodes[0], await order(nodes, tmp_path, honest, rounds=2))

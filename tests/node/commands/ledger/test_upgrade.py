@@ -18,7 +18,7 @@ from tests.node.nodes import small_network
 @pytest.fixture
 def homes(tmp_path: Path) -> tuple[Home, ...]:
     """Stopped validators of a chain of the first edition."""
-    return small_network(tmp_path, edition=1).homes
+    return small_network(tmp_path, validators=4, edition=1).homes
 
 
 def approved(home: Home, file: Path, *options: object) -> Path:

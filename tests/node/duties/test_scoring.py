@@ -35,6 +35,8 @@ from tests.node.command_line import complaint, read, run
 from tests.node.pages.test_site import visitor
 from tests.node.stored_homes import home_of
 
+pytestmark = pytest.mark.usefixtures("cached_baselines")
+
 DRAW = np.random.default_rng(0)
 X = DRAW.normal(size=(600, 2)).round(3)
 ILL = (DRAW.random(600) < 1 / (1 + np.exp(2 - 2 * X[:, 0]))).astype(int)

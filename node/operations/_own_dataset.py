@@ -34,10 +34,10 @@ from bflnode.node.queries.reader import Reader
 from bflnode.node.state._dataset_choices import save_advance_choice
 from bflnode.node.state.privacy_ledger import bound_dataset
 from bflnode.node.state.unconfirmed import IsAttempt, unconfirmed_payments
+from bflnode.node.stewardship._approval_plan import needed_embedding
 from bflnode.node.tasks.publish import Draft
 from bflnode.storage.blob_store import BlobStore
 
-from ._approval import needed_embedding
 from .datasets import open_gate
 from .errors import OperationError
 from .quote import Plan

@@ -33,7 +33,7 @@ from bflnode.node.stewardship.approvals import abstention_advice, load_gate
 from bflnode.node.stewardship.descriptions import ABSTAINED, policy_badge, policy_facts
 from bflnode.node.stewardship.label_status import LabelStatus, label_status, status_text
 from bflnode.node.stewardship.pending_decisions import awaits_signature, decision_key, stored_decisions
-from bflnode.node.stewardship.query_report import query_facts
+from bflnode.node.stewardship.query_report import offer_facts
 from bflnode.node.stewardship.sent_decisions import SentDecisions
 from bflnode.node.stewardship.task_review import review_task
 from bflnode.storage.task_archives import MissingArchiveError
@@ -98,18 +98,9 @@ class StewardViews:
         }
         if task is not None and is_open and (is_reopened or not (decision or has_joined)):
             review = review_task(gate, context, task, dataset)
-            query = review.offer.get("query") if review.offer else None
-            warned = query or review.offer
             content |= {
                 "review": review,
-                "query": [
-                    one
-                    for one in query_facts(query)
-                    if one[0] not in ("warning", "own consent", "risk", "optional risk")
-                ]
-                if query
-                else [],
-                "warnings": warned.get("warnings", []) if warned else [],
+                "query": offer_facts(review.offer) if review.offer else [],
                 "can_reject": not task.takes_part,
                 "can_abstain": abstention_advice(gate, context, task) not in ("", ABSTAINED),
             }

@@ -68,10 +68,14 @@ class Gate:
     """The gate of one home.
 
     Methods raise `PolicyError` to refuse, and otherwise as `DatasetStore` does. They block on the disk.
+
+    Attributes:
+        stand_in: for planning an approval only. This dataset need not fit the task: it stands for one that will be
+            derived from it, with its people and its restrictions.
     """
 
-    def __init__(self, store: DatasetStore) -> None:
-        self.store = store
+    def __init__(self, store: DatasetStore, *, stand_in: str = "") -> None:
+        self.store, self.stand_in = store, stand_in
         self.ledger = store.ledger
 
     def release(self, context: Context, task: TaskView, entry: Entry) -> None:
@@ -82,6 +86,7 @@ class Gate:
             task: receives the output.
             entry: describes the output. An approval passes here too, because it reserves budget.
         """
+        assert not self.stand_in, "a gate with a stand-in only plans"
         entry = replace(entry, task=task.key)
         recover(self.store, context)
         with self.ledger.locked():

@@ -17,7 +17,7 @@ from bflnode.node.api.chain_types import PendingTask
 from bflnode.node.api.methods import Questions
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.formatting import short
+from bflnode.node.formatting import listed, short
 from bflnode.node.privacy.accounting.history import import_history
 from bflnode.node.privacy.accounting.recovery import recover
 from bflnode.node.privacy.context import Context, TaskView
@@ -64,7 +64,6 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.privacy_ledger import Entry, Event, bound_dataset
 
-from ._missing_consents import MissingConsentsError
 from .descriptions import _AT_START, ABSTAINED, MAX_REASON, NEXT_ROUND
 from .model_origins import model_origins, split_sources
 
@@ -90,13 +89,13 @@ class Choices:
         names = frozenset(self.named) | ({EXACT} if self.consent else set())
         return names | DIFFERENCING_RISKS if self.consent is Consent.DIFFERENCING else names
 
-    def _with(self, lacking: Sequence[Risk], risks: Sequence[Risk]) -> "Choices":
+    def accepting(self, lacking: Sequence[Risk], risks: Sequence[Risk]) -> "Choices":
         """These choices with further consents, in the order of a task's `risks`."""
-        listed = [risk.name for risk in risks if risk in lacking or risk.name in self.named]
-        named = tuple(one for one in dict.fromkeys((*listed, *self.named)) if one != EXACT)
-        return replace(self, consent=self.consent or (Consent.EXACT if EXACT in listed else Consent.NONE), named=named)
+        names = [risk.name for risk in risks if risk in lacking or risk.name in self.named]
+        named = tuple(one for one in dict.fromkeys((*names, *self.named)) if one != EXACT)
+        return replace(self, consent=self.consent or (Consent.EXACT if EXACT in names else Consent.NONE), named=named)
 
-    def _options(self, recipe: str = "--recipe FOLDER") -> str:
+    def options(self, recipe: str = "--recipe FOLDER") -> str:
         """The options of `task approve` that give these consents; `recipe` is the one for the task's code."""
         options = ["--exact"] * bool(self.consent) + ["--allow-differencing"] * (self.consent is Consent.DIFFERENCING)
         return " ".join(
@@ -121,6 +120,11 @@ class PreparedApproval:
     offer: PendingTask
     entry: Entry
     risks: tuple[Risk, ...] = ()
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """The offer's warnings, which stand in its query if it has one."""
+        return tuple(self.offer["query"]["warnings"] if "query" in self.offer else self.offer.get("warnings", ()))
 
     def check(self) -> None:
         """Refuse what `record` would refuse."""
@@ -183,10 +187,41 @@ def open_task(reader: Questions, context: Context, reference: str) -> TaskView:
 
 
 def prepare_approval(gate: Gate, context: Context, task: TaskView, choices: Choices) -> PreparedApproval:
-    """Choose the dataset, and compute the cost and the query of an approval. Records nothing."""
+    """Choose the dataset, and compute the cost and the query of an approval. Adds no consent; records nothing."""
+    choices, choice = resolve_dataset(gate, context, task, choices)
+    if choice.refusal:
+        _refuse_with_risks(gate, context, task, replace(choices, dataset=choice.dataset), choice.options)
+        raise PolicyError(choice.refusal)
+    if choice.options:
+        raise SeveralDatasetsError(choice.options)
+    return prepare_chosen(gate, context, task, choices, choice)
+
+
+def resolve_dataset(gate: Gate, context: Context, task: TaskView, choices: Choices) -> tuple[Choices, DatasetChoice]:
+    """The choices with the consent that an approval implies, and their dataset. Raises if no consent can help.
+
+    A choice with a `refusal` is the best one under further consents. With `options`, the owner has yet to choose.
+    """
     require_room(context, task, choices, bound_dataset(gate.store.home, task.key))
     choices = _with_empty_cells(gate, context, task, choices)
-    choice = _chosen_dataset(gate, context, task, choices)
+    found = {} if choices.dataset else candidates(gate, context, task, choices.consent, named=choices.named)
+    choice = choose_dataset(gate, context, task, choices.dataset, found=found)
+    if task.takes_part and not choice.is_fixed and len(gate.store.names()) > 1:
+        known = ", ".join(gate.store.names())
+        raise PolicyError(f"this node is registered for the task: give its dataset with --data NAME, one of {known}")
+    if not (choice.refusal and choice.dataset in found):
+        return choices, require_usable(gate, context, task, choice, choices.consent, named=choices.named)
+    found = candidates_with_all_consents(gate, context, task, asks_owner=True)
+    best = choose_dataset(gate, context, task, found=found)
+    if best.refusal:
+        raise PolicyError(best.refusal if choice.reason == TASK_NAME else "; ".join(dict.fromkeys(found.values())))
+    return choices, replace(best, refusal=choice.refusal)
+
+
+def prepare_chosen(
+    gate: Gate, context: Context, task: TaskView, choices: Choices, choice: DatasetChoice
+) -> PreparedApproval:
+    """The rest of `prepare_approval`, after `resolve_dataset`."""
     name = choice.dataset
     try:
         risks = task_risks(gate, context, task, name, asks_owner=True)
@@ -211,14 +246,36 @@ def prepare_approval(gate: Gate, context: Context, task: TaskView, choices: Choi
     return PreparedApproval(gate, context, task, choices, answer, entry, tuple(risks))
 
 
+def missing_consents(gate: Gate, context: Context, task: TaskView, choices: Choices) -> tuple[list[Risk], Choices]:
+    """The consents that choices lack for their dataset, and the choices with them. Raises if no consent can help."""
+    risks = task_risks(gate, context, task, choices.dataset, asks_owner=True)
+    _require_known(choices, risks)
+    if all(risk.name in choices.accepted for risk in risks if risk.is_required):
+        return [], choices
+    # A newcomer to a model's cohort is refused once an earlier site has registered, so it is asked now.
+    needed = [risk for risk in risks if risk.is_required or (risk.name == SITE_TOTALS and task.profile.has_model)]
+    lacking = [risk for risk in needed if risk.name not in choices.accepted]
+    return lacking, choices.accepting(lacking, risks)
+
+
+def refusal_text(lacking: Sequence[Risk], command: str, other_datasets: Sequence[str] = ()) -> str:
+    """The missing consents, and the complete command that gives them."""
+    reasons = ". Also, ".join(
+        "; ".join(risk.details if risk.name in RISKS and risk.details else (risk.text, *risk.details))
+        for risk in lacking
+    )
+    others = f". --data can also name {listed(other_datasets)}" if other_datasets else ""
+    return f"{reasons}{others}. To accept {'these risks' if lacking[1:] else 'that risk'}, run `{command}`"
+
+
 def task_warnings(gate: Gate, context: Context, task: TaskView, name: str) -> list[str]:
     """The warnings about using a dataset for a task that has no query. A new kind must pass `may_have_warnings`."""
     sources = context.split_sources.get(task.key, ())
     about_data = (split_warning(gate.store, task, sources, name), shape_warning(gate.store, task, name))
-    return list(filter(None, (*about_data, *_recipe_warnings(gate.store.home, task))))
+    return list(filter(None, (*about_data, *recipe_warnings(gate.store.home, task))))
 
 
-def _recipe_warnings(home: Home, task: TaskView, folder: Path | None = None) -> Iterator[str]:
+def recipe_warnings(home: Home, task: TaskView, folder: Path | None = None) -> Iterator[str]:
     """Read from the site's own copy of the recipe, or the `folder` that becomes it, and never from the requester."""
     if not task.profile.needs_code_approval:
         return
@@ -319,47 +376,15 @@ def _with_empty_cells(gate: Gate, context: Context, task: TaskView, choices: Cho
     return replace(choices, dataset=choice.dataset, consent=Consent.EXACT) if is_covered else choices
 
 
-def _chosen_dataset(gate: Gate, context: Context, task: TaskView, choices: Choices) -> DatasetChoice:
-    """The result of `choose_dataset`, unless only the order of the datasets would decide."""
-    found = {} if choices.dataset else candidates(gate, context, task, choices.consent, named=choices.named)
-    choice = choose_dataset(gate, context, task, choices.dataset, found=found)
-    if task.takes_part and not choice.is_fixed and len(gate.store.names()) > 1:
-        known = ", ".join(gate.store.names())
-        raise PolicyError(f"this node is registered for the task: give its dataset with --data NAME, one of {known}")
-    if choice.refusal and choice.dataset in found:
-        _refuse_choice(gate, context, task, choices, choice)
-    if choice.options:
-        raise SeveralDatasetsError(choice.options)
-    return require_usable(gate, context, task, choice, choices.consent, named=choices.named)
-
-
-def _refuse_choice(gate: Gate, context: Context, task: TaskView, choices: Choices, choice: DatasetChoice) -> None:
-    """No dataset is usable under these choices, or the one with the task's name is not. Raise with all that lacks."""
-    found = candidates_with_all_consents(gate, context, task, asks_owner=True)
-    best = choose_dataset(gate, context, task, found=found)
-    if not best.refusal:
-        _refuse_with_risks(gate, context, task, replace(choices, dataset=best.dataset), best.options)
-    elif choice.reason == TASK_NAME:
-        raise PolicyError(best.refusal)
-    else:
-        raise PolicyError("; ".join(dict.fromkeys(found.values())))
-
-
 def _refuse_with_risks(
     gate: Gate, context: Context, task: TaskView, choices: Choices, datasets: Sequence[str] = ()
 ) -> None:
     """The gate stops at the first refusal. Raise one that no consent ends, or else all that the choices lack."""
-    risks = task_risks(gate, context, task, choices.dataset, asks_owner=True)
-    _require_known(choices, risks)
-    if all(risk.name in choices.accepted for risk in risks if risk.is_required):
-        return
-    # A newcomer to a model's cohort is refused once an earlier site has registered, so it is asked now.
-    needed = [risk for risk in risks if risk.is_required or (risk.name == SITE_TOTALS and task.profile.has_model)]
-    lacking = [risk for risk in needed if risk.name not in choices.accepted]
-    complete = choices._with(lacking, risks)
-    data = f" --data {choices.dataset}" * (len(gate.store.names()) > 1)
-    command = f"bflnode task approve {short(task.key)}{data} {complete._options()}"
-    raise MissingConsentsError(lacking, risks, choices.dataset, datasets, command)
+    lacking, complete = missing_consents(gate, context, task, choices)
+    if lacking:
+        data = f" --data {choices.dataset}" * (len(gate.store.names()) > 1)
+        command = f"bflnode task approve {short(task.key)}{data} {complete.options()}"
+        raise PolicyError(refusal_text(lacking, command, [one for one in datasets if one != choices.dataset]))
 
 
 def _require_code(gate: Gate, context: Context, task: TaskView, entry: Entry) -> None:

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
+from bflnode.node.api.chain_types import PendingTask
 from bflnode.node.api.query_types import Query, QueryPart, QueryRisk
 
 if TYPE_CHECKING:
@@ -25,6 +26,12 @@ def queries_of(gate: "Gate", context: "Context", datasets: Mapping[str, str]) ->
 def query_facts(query: Query, indent: str = "") -> list[tuple[str, object]]:
     """A query as names and values."""
     return [(indent + name, value) for name, value in _facts(query)]
+
+
+def offer_facts(offer: PendingTask) -> list[tuple[str, object]]:
+    """The lines about a task in an approval, at a terminal and on a page. Its risks and warnings are shown apart."""
+    query = offer.get("query")
+    return query_facts({**query, "risks": [], "consents": {}, "warnings": []}) if query else []
 
 
 def part_facts(parts: list[QueryPart]) -> list[tuple[str, str]]:

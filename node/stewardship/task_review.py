@@ -2,15 +2,14 @@
 
 import json
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api.chain_types import PendingTask
 from bflnode.node.privacy.context import Context, TaskView
-from bflnode.node.privacy.disclosure._task_consents import CODE
 from bflnode.node.privacy.disclosure.cohort_rules import absent_sites
-from bflnode.node.privacy.disclosure.consent import needed_consents
 from bflnode.node.privacy.disclosure.exact import other_analyses
 from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS, OTHER_SITES
 from bflnode.node.privacy.gate import Gate
@@ -21,7 +20,8 @@ from bflnode.node.privacy.owner.risk_list import Risk as Risk
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Entry
 
-from .approvals import Choices, PreparedApproval, prepare_approval
+from ._approval_plan import DASHBOARD, ApprovalPlan, ApprovalRequest, declared_choices, plan_approval
+from .approvals import Choices, PreparedApproval, absence_warnings, prepare_approval
 
 REFUSALS = (PolicyError, DatasetError, UnknownArchitecture)
 
@@ -42,6 +42,7 @@ class TaskReview:
         refusal: why no consent makes an approval possible; empty if it is possible.
         entry: the ledger entry of an approval with all the risks.
         facts: the shown terms. Pay and registered sites are none of them: they change after an approval too.
+        warnings: those of the approval's plan.
     """
 
     task: str
@@ -52,28 +53,30 @@ class TaskReview:
     refusal: str = ""
     entry: Entry | None = None
     facts: frozenset[str] = field(default_factory=frozenset)
+    warnings: tuple[str, ...] = ()
 
 
 def review_task(gate: Gate, context: Context, task: TaskView, dataset: str = "") -> TaskReview:
     """Review an open task for a dataset: by default that of `choose_dataset`."""
     review = TaskReview(task.key)
     try:
-        named = tuple(needed_consents(gate.store, task))
-        consent = Consent.EXACT if task.profile.needs_exact_consent else Consent.NONE
-        found = candidates(gate, context, task, consent, named=named)
-        choice = choose_dataset(gate, context, task, found=found)
-        if not choice.dataset:
-            usable_datasets(gate, context, task, consent, named=named)  # raises with the next step
-        dataset = dataset if dataset in found else choice.dataset
+        declared = declared_choices(gate, task)
+        found = candidates(gate, context, task, declared.consent, named=declared.named)
+        if not (default := choose_dataset(gate, context, task, found=found).dataset):
+            usable_datasets(gate, context, task, declared.consent, named=declared.named)  # raises with the next step
+        dataset = dataset if dataset in found else default
         review = replace(review, dataset=dataset, datasets=tuple(found))
-        plain = prepare_approval(gate, context, task, Choices(dataset, consent, named))
-        review = replace(review, offer=plain.offer)
-        every = [risk.name for risk in plain.risks if risk.name not in (EXACT, CODE)] or named  # no page runs code
-        entry = approval_entry(gate, context, task, dataset, consent, named=every)
-        gate.check(context, task, entry)
+        plan = plan_approval(gate, context, task, ApprovalRequest(Choices(dataset), front_end=DASHBOARD))
+        every = [risk.name for risk in plan.risks if risk.name != EXACT]
+        entry = approval_entry(gate, context, task, dataset, declared.consent, named=every)
     except REFUSALS as error:
+        if review.dataset:
+            with suppress(*REFUSALS):  # the page of a refused task still shows its query and its cost, if it has them
+                refused = prepare_approval(gate, context, task, declared_choices(gate, task, dataset))
+                review = replace(review, offer=refused.offer, warnings=refused.warnings)
         return replace(review, refusal=str(error))
-    return replace(review, risks=plain.risks, entry=entry, facts=_facts(plain, entry))
+    offer, facts = plan.prepared.offer, _facts(plan, entry)
+    return replace(review, offer=offer, risks=plan.risks, entry=entry, facts=facts, warnings=plan.warnings)
 
 
 def approve_reviewed(
@@ -104,19 +107,21 @@ def approve_reviewed(
     return prepared
 
 
-def _facts(plain: PreparedApproval, entry: Entry) -> frozenset[str]:
-    gate, context, task, offer = plain.gate, plain.context, plain.task, plain.offer
+def _facts(plan: ApprovalPlan, entry: Entry) -> frozenset[str]:
+    gate, context, task, offer = plan.prepared.gate, plan.prepared.context, plan.prepared.task, plan.prepared.offer
     facts: list[object] = [
         ("data", entry.dataset, entry.version, entry.view, gate.store.policy(entry.dataset).model_dump(mode="json")),
         ("cost", offer["epsilon"], offer["delta"], offer["epsilon_after"], offer.get("shared_noise")),
         ("decision", gate.ledger.decision(task.key)),
-        *(("risk", risk.name, risk.is_required) for risk in plain.risks),
+        *(("risk", risk.name, risk.is_required) for risk in plan.risks),
         *(("override", other) for other in entry.overrides),
     ]
-    facts += [("warning", one) for one in offer.get("warnings", ())]
+    warnings = set(plan.warnings)
     if query := offer.get("query"):
-        facts += [("query", query["parts"], query["filters"]), *(("warning", one) for one in query["warnings"])]
-    if OTHER_SITES in entry.consents:
+        facts.append(("query", query["parts"], query["filters"]))
+    if OTHER_SITES in entry.consents:  # site by site, so that one of them may register during the review
         others = list(other_analyses(gate.store, context, task, entry.budget))
         facts += [("absent", site) for site in absent_sites(gate.store, task, others)]
+        warnings -= set(absence_warnings(gate, context, task, entry.dataset))
+    facts += [("warning", one) for one in warnings]
     return frozenset(map(json.dumps, facts))

@@ -21,13 +21,12 @@ from bflnode.node.founding.home_setup import HomeSetup, set_up_home
 from bflnode.node.operations.waiting import WAIT_S, Notify
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.repeated_rows import mark_repeats_across
-from bflnode.node.privacy.owner.enrolment import Consent
 from bflnode.node.privacy.owner.importing import store_dataset
-from bflnode.node.privacy.owner.risk_list import EXACT, task_risks
 from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.privacy_ledger import Approval
-from bflnode.node.stewardship.approvals import Choices, load_gate, prepare_approval
+from bflnode.node.stewardship._approval_plan import PROGRAM, ApprovalRequest, plan_approval
+from bflnode.node.stewardship.approvals import Choices, load_gate
 from bflnode.node.tasks.recipe_task import recipe_errors
 
 from ._dataset_choice import settle_dataset
@@ -142,10 +141,10 @@ def approve_task(home: Home, identifier: str, notify: Notify, dataset: str = "")
     task = context.task(identifier)
     if task is None or not task.is_open or gate.ledger.decision(identifier) is not None:
         return
-    name = settle_dataset(gate, context, task, dataset, notify)
-    risks = [risk for risk in task_risks(gate, context, task, name) if risk.is_required]
-    consent = Consent.EXACT if task.profile.needs_exact_consent else Consent.NONE
-    named = tuple(risk.name for risk in risks if risk.name != EXACT)
-    prepare_approval(gate, context, task, Choices("", consent, named)).record()
-    if named:
+    settle_dataset(gate, context, task, dataset, notify)
+    plan = plan_approval(gate, context, task, ApprovalRequest(Choices(), front_end=PROGRAM))
+    plan.prepared.record()
+    for warning in plan.warnings:
+        notify(f"Warning from {home.root.name}: {warning}")
+    if named := plan.prepared.choices.named:
         notify(f"{home.root.name} accepted risks that a real site may refuse: {', '.join(named)}")

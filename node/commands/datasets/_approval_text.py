@@ -6,17 +6,16 @@ import click
 
 from bflnode.node.commands.console.options import FAILURE, CommandError
 from bflnode.node.commands.console.output import printable
-from bflnode.node.operations._approval import ApprovalPlan
 from bflnode.node.privacy.owner.query import risk_json
 from bflnode.node.privacy.owner.risk_list import EXACT
-from bflnode.node.stewardship._missing_consents import refusal_text
-from bflnode.node.stewardship.query_report import query_facts, risk_facts
+from bflnode.node.stewardship._approval_plan import ApprovalPlan
+from bflnode.node.stewardship.approvals import refusal_text
+from bflnode.node.stewardship.query_report import offer_facts, risk_facts
 
 
 def plan_facts(plan: ApprovalPlan) -> Iterator[tuple[str, object]]:
     """The query, the warnings, and one named line for each consent that a yes gives or withholds."""
-    if query := plan.prepared.offer.get("query"):
-        yield from query_facts({**query, "risks": [], "consents": {}, "warnings": []})
+    yield from offer_facts(plan.prepared.offer)
     yield from (("warning", one) for one in plan.warnings)
     accepted = plan.request.choices.accepted
     for risk in plan.risks:

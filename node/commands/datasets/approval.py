@@ -30,7 +30,7 @@ from bflnode.node.formatting import short
 from bflnode.node.stewardship.descriptions import ENDED, MAX_REASON
 from bflnode.node.stewardship.descriptions import NEXT_ROUND as NEXT_ROUND
 from bflnode.node.stewardship.descriptions import next_step as next_step
-from bflnode.node.stewardship.query_report import queries_of, query_facts, risk_facts
+from bflnode.node.stewardship.query_report import offer_facts, queries_of, query_facts, risk_facts
 
 from ._dataset_question import ask_dataset
 from ._recipe_output import show_output
@@ -42,10 +42,10 @@ if TYPE_CHECKING:
     from bflnode.node.api.learning_types import Task
     from bflnode.node.api.query_types import Query
     from bflnode.node.config.home import Home
-    from bflnode.node.operations._approval import ApprovalPlan, ApprovalRequest
     from bflnode.node.privacy.context import Context, TaskView
     from bflnode.node.privacy.gate import Gate
     from bflnode.node.queries.reader import Reader
+    from bflnode.node.stewardship._approval_plan import ApprovalPlan, ApprovalRequest
     from bflnode.node.stewardship.approvals import Choices, PreparedApproval
 
 approval_option = click.option(
@@ -161,8 +161,8 @@ def task_approve(
     cost, and the node registers as soon as it runs and the task is open. A recipe with frozen weights runs once, and
     must build the same ones as the requester's.
     """
-    from bflnode.node.operations._approval import ApprovalRequest
     from bflnode.node.privacy.disclosure._task_consents import CODE
+    from bflnode.node.stewardship._approval_plan import ApprovalRequest
 
     flags = {"exact": exact, "allow_differencing": allow_differencing, "share_metrics": share_metrics}
     with reading(home) as reader:
@@ -195,10 +195,10 @@ def _owners_choices(gate: "Gate", task: "TaskView", name: str, flags: Mapping[st
 
 def _risks_of_sums(named: tuple[str, ...]) -> list[str]:
     """The names that no task without exact sums needs."""
-    from bflnode.node.operations._approval import STEPS
     from bflnode.node.privacy.disclosure._task_consents import TASK_CONSENTS
     from bflnode.node.privacy.disclosure.consent import FEW_TEST_SAMPLES, METRICS_CONSENTS
     from bflnode.node.privacy.disclosure.risks import CHANGED_DATA, REPEATED_QUERY, SMALL_FILTER
+    from bflnode.node.stewardship._approval_plan import STEPS
 
     others = {CHANGED_DATA, FEW_TEST_SAMPLES, REPEATED_QUERY, SMALL_FILTER, *TASK_CONSENTS, *STEPS}
     return [one for one in named if one not in others and one not in METRICS_CONSENTS]
@@ -216,9 +216,10 @@ def _approve(
     agreed: "ApprovalPlan | None" = None,
 ) -> None:
     """Plan an approval, ask or refuse once, and carry it out. `agreed` is the plan for the draft of an own task."""
-    from bflnode.node.operations._approval import carry_out, plan_approval
+    from bflnode.node.operations._approval import carry_out
     from bflnode.node.privacy.disclosure._task_consents import CODE
     from bflnode.node.privacy.disclosure.on_chain import chain_facts
+    from bflnode.node.stewardship._approval_plan import plan_approval
     from bflnode.node.stewardship.descriptions import few_rounds_warning
 
     from ._approval_text import consent_clause, plan_facts, refusal
@@ -255,7 +256,7 @@ def _complete_command(plan: "ApprovalPlan", *, yes: bool, as_json: bool) -> str:
     request = plan.request
     options = [
         f"--data {request.choices.dataset}" * bool(request.choices.dataset),
-        request.choices._options(recipe=f"--recipe {shlex.quote(str(request.code or 'FOLDER'))}"),
+        request.choices.options(recipe=f"--recipe {shlex.quote(str(request.code or 'FOLDER'))}"),
         *("--sandbox" * request.sandbox, "--yes" * yes, "--json" * as_json),
     ]
     return " ".join(filter(None, (f"bflnode task approve {short(plan.prepared.task.key)}", *options)))
@@ -280,8 +281,7 @@ def _report_approval(
     risks = list(map(risk_json, plan.risks))
     lines: list[tuple[str, object]] = [("approved", offer), *_choice_facts(answer)]
     if not is_shown:
-        if query := answer.get("query"):
-            lines += query_facts({**query, "risks": [], "consents": {}, "warnings": []})
+        lines += offer_facts(answer)
         lines += [*(("warning", one) for one in plan.warnings), *chain_facts(answer.get("on_chain"))]
         lines += risk_facts(risks, plan.request.choices.accepted)
     lines += [("next", when), *[("waits for", missing)] * bool(missing)]

@@ -19,13 +19,13 @@ from bflnode.node.commands.datasets._approval_text import consent_clause, plan_f
 from bflnode.node.commands.datasets.approval import _owners_choices
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import short
-from bflnode.node.operations._approval import ApprovalPlan, ApprovalRequest, plan_approval
 from bflnode.node.operations._own_dataset import DRAFT_ID, draft_context
 from bflnode.node.operations.quote import Plan
 from bflnode.node.privacy.disclosure._task_consents import CODE
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state.unconfirmed import IsAttempt
+from bflnode.node.stewardship._approval_plan import ApprovalPlan, ApprovalRequest, plan_approval
 from bflnode.node.tasks.publish import Draft
 
 _CONSENT_OPTIONS = ("exact", "allow", "allow_differencing", "share_metrics")
@@ -80,7 +80,7 @@ def question(approval: ApprovalPlan) -> str:
 
 
 def _options(approval: ApprovalPlan) -> str:
-    return approval.request.choices._options(recipe="--allow code")
+    return approval.request.choices.options(recipe="--allow code")
 
 
 def _for_draft(text: str) -> str:

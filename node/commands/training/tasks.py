@@ -48,10 +48,10 @@ if TYPE_CHECKING:
     from bflnode.consensus.codec.types import Hash
     from bflnode.node.api import chain_types, learning_types
     from bflnode.node.config.home import Home
-    from bflnode.node.operations._approval import ApprovalPlan
     from bflnode.node.operations._own_dataset import OwnDataset
     from bflnode.node.privacy.owner._binding import DatasetChoice
     from bflnode.node.queries.reader import Reader
+    from bflnode.node.stewardship._approval_plan import ApprovalPlan
     from bflnode.node.studies.repeats.matching import Repetition
     from bflnode.node.tasks.publish import Draft
     from bflnode.node.tasks.task_file import TaskSettings

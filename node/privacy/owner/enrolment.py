@@ -55,12 +55,19 @@ def candidates(
     for name in gate.store.names():
         with suppress(DatasetError):
             if not gate.store.misfit(name, task.specification, task.terms):
-                try:
-                    gate.check(context, task, approval_entry(gate, context, task, name, consent, named=named))
-                    found[name] = ""
-                except PolicyError as refusal:
-                    found[name] = str(refusal)
+                found[name] = gate_refusal(gate, context, task, name, consent, named=named)
     return found
+
+
+def gate_refusal(
+    gate: Gate, context: Context, task: TaskView, name: str, consent: Consent, *, named: Sequence[str]
+) -> str:
+    """Why the gate would refuse an approval for a dataset; empty if it would not."""
+    try:
+        gate.check(context, task, approval_entry(gate, context, task, name, consent, named=named))
+    except PolicyError as refusal:
+        return str(refusal)
+    return ""
 
 
 def usable_datasets(
@@ -103,7 +110,8 @@ def approval_entry(
     Others see whether a node takes part, so the cost is estimated from published counts alone. `named` lists the
     accepted `NAMED_CONSENTS` and `RISKS`.
     """
-    _require_fit(gate, task, name)
+    if name != gate.stand_in:
+        _require_fit(gate, task, name)
     entry = replace(gate.store.describe_view(Event.APPROVED, name, task.terms), task=task.key, approval=Approval.MANUAL)
     entry = replace(entry, consents=tuple(named))
     entry = with_view_digest(gate.store, task, entry)

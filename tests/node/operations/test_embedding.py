@@ -10,14 +10,18 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from bflnode.fl.data.samples import load_shard
+from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.node.commands.datasets.approval import open_gate
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.operations._embedding import embed, plan_embedding
+from bflnode.node.operations._approval import embed
 from bflnode.node.privacy.datasets._image_sources import image_sources
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.stewardship._approval_plan import PROGRAM, ApprovalRequest, plan_approval
+from bflnode.node.stewardship._embedding import plan_embedding
+from bflnode.node.stewardship.approvals import Choices
+from bflnode.node.stewardship.task_review import review_task
 from bflnode.node.testnets.folder import free_ports
 from tests.fl.encoders.tiny import install_tiny
 from tests.node.command_line import complaint, read, run
@@ -151,6 +155,12 @@ async def test_a_privacy_warning_of_the_import_comes_before_the_approval(owner):
     photographs("flat", "{label}/{number}.png", seed=1)
     owner.command("data", "add", "plain", "flat", "--input-shape", "3x8x8", "--disjoint")
     approve = ("task", "approve", "pets", "--allow", "embedding", "--home", owner.home.root, "--data")
+
+    with open_reader(owner.home) as reader:  # only a command embeds
+        gate, context = open_gate(owner.home, reader)
+    assert "`bflnode task approve" in review_task(gate, context, context.tasks[0]).refusal
+    with pytest.raises(DatasetError, match="was prepared with no encoder"):
+        plan_approval(gate, context, context.tasks[0], ApprovalRequest(Choices("plain"), front_end=PROGRAM))
 
     refused = run(*approve, "plain")
     assert (refused.exit_code, "people who have withdrawn cannot be left out" in refused.stderr) == (1, True)

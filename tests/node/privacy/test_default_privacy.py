@@ -5,12 +5,13 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.operations._approval import ApprovalRequest, carry_out, plan_approval
+from bflnode.node.operations._approval import carry_out
 from bflnode.node.privacy.disclosure.risks import RISKS, RiskError
 from bflnode.node.privacy.owner.enrolment import Consent, approve
 from bflnode.node.privacy.owner.risk_list import task_risks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import RELEASES, Event
+from bflnode.node.stewardship._approval_plan import ApprovalRequest, plan_approval
 from bflnode.node.stewardship.approvals import Choices, prepare_approval, reject_task
 from bflnode.node.stewardship.task_review import approve_reviewed, review_task
 

@@ -1,8 +1,8 @@
-"""Serves an encoder task from images that the owner has imported before, by importing their folder again."""
+"""Plans how images that the owner has imported before serve an encoder task: their folder is imported again."""
 
 import re
 import shlex
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
@@ -10,7 +10,6 @@ from pathlib import Path
 from bflnode.fl.data.manifest import EncoderSpec
 from bflnode.fl.data.samples import DatasetError, read_npz
 from bflnode.fl.images.listing import list_images
-from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.schemas._stored_mapping import StoredMapping, entry_names
 from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import Home
@@ -22,9 +21,6 @@ from bflnode.node.privacy.datasets._image_sources import ImageSource, has_lost_p
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import Policy, load_policies
 from bflnode.node.privacy.preparation import manifest_model
-
-from .errors import OperationError
-from .importing import Imported, NewDataset, import_dataset
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,20 +78,6 @@ def plan_embedding(home: Home, task: TaskView, dataset: str = "") -> Embedding |
         problem = f"the images of datasets {listed(list(choices.values()))} could serve: choose one with --data NAME"
         return replace(usable[0], problems=(problem,))
     return usable[0]
-
-
-def embed(
-    home: Home, plan: Embedding, task: str, *, progress: Progress = silent, ask: Callable[[str], bool] | None = None
-) -> Imported:
-    """Carry out a plan as `data add --task` does. `task` is published, and its encoder is installed.
-
-    Raises:
-        HomeError: the plan has problems, or as `import_dataset`.
-    """
-    if plan.problems:
-        raise OperationError("; ".join(plan.problems))
-    new = NewDataset(name=plan.name, source=plan.source, task=task, policy=plan.policy)
-    return import_dataset(home, new, progress=progress, ask=ask)
 
 
 def _selection(plan: Embedding) -> object:

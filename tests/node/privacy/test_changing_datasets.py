@@ -7,6 +7,7 @@ import pytest
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.stewardship.approvals import Choices, prepare_approval
 from bflnode.node.stewardship.descriptions import NEXT_ROUND
+from bflnode.node.stewardship.task_review import review_task
 
 from .sites import Site, patients
 
@@ -62,6 +63,8 @@ def test_a_node_that_has_left_can_consent_for_another_dataset(tmp_path):
     with pytest.raises(PolicyError, match="needs your consent"):
         site.register(0, "march")
 
+    on_page = review_task(site.gate, site.context, site.task(0), "march")
+    assert (on_page.refusal, [risk.name for risk in on_page.risks]) == ("", ["site-metrics"])
     approval = prepared(site, 0, wanted)
     approval.record()
     assert approval.next_step(NEXT_ROUND).endswith("--data march`")

@@ -22,7 +22,8 @@ from bflnode.node.operations import _approval
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.testnets.folder import free_ports
-from tests.fl.encoders.tiny import install_tiny
+from tests.contrib.test_recipe_sandbox import skip_without_bubblewrap
+from tests.fl.encoders.tiny import install_tiny, tiny_checkpoint
 from tests.fl.recipes.tiny import tiny_recipe
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import by_command, by_program, running, until
@@ -168,6 +169,27 @@ async def test_code_runs_only_after_the_answer_and_an_interrupt_takes_its_approv
         assert (await until_trained(node), latest(node)[0].consents) == ({"shard"}, ("no-privacy", "code"))
 
 
+async def test_code_that_is_approved_with_the_sandbox_is_built_and_trains_only_there(tmp_path):
+    skip_without_bubblewrap()
+    [home] = founded(tmp_path, settings="rounds = 1", join=("--yes", "--approval", "manual"))
+    outside, escaped = tmp_path / "outside", tmp_path / "escaped"
+    outside.touch()
+    in_train = f"(config.state / 'sees-outside').write_text(str(os.path.exists({str(outside)!r})))"
+    source = tiny_recipe(Path("own"), features=2, classes=2, in_train=in_train) / "recipe.py"
+    source.write_text(f"{source.read_text()}\nif os.path.exists({str(outside)!r}): open({str(escaped)!r}, 'w')\n")
+    Path("own.toml").write_text('name = "own"\nrecipe = "own"\nrounds = 1\nparticipants = 1\n')
+    read("task", "reject", "first", "--home", home.root)
+    async with running([home], training={"control": False}) as [node]:
+        assert (await by_command(node, "task", "publish", "own.toml", "--yes")).exit_code == 0
+        escaped.unlink()  # the requester has built the initial model without a sandbox
+        done = await by_command(node, "task", "approve", "own", "--allow", "no-privacy", "--recipe", "own", "--sandbox")
+        assert done.exit_code == 0, done.output
+        await until_trained(node)
+    [approval] = RecipeStore(home).approvals()
+    seen = [file.read_text() for file in RecipeStore(home).place(approval.architecture_id).rglob("sees-outside")]
+    assert (approval.sandbox, escaped.exists(), seen) == (True, False, ["False"])
+
+
 async def test_an_own_task_is_approved_with_the_interpreter_and_the_node_settings_of_its_draft(tmp_path):
     [home] = founded(tmp_path, settings="rounds = 1", join=("--yes", "--approval", "manual"))
     source, python = tiny_recipe(Path("own"), features=2, classes=2) / "recipe.py", tmp_path / "python"
@@ -216,6 +238,14 @@ async def test_the_encoder_is_downloaded_and_the_images_are_embedded_only_after_
             True,
         )
         assert (downloads, installed_encoders(), store.names(), latest(node)) == ([], (), ("shard",), ())
+
+        with monkeypatch.context() as patch:  # the repository has other weights than the task's
+            other = tiny_checkpoint("dinov2", tmp_path / "other", seed=1)
+            patch.setattr(fetching, "_download", lambda *_: read_checkpoint(other))
+            patch.setattr(_approval, "import_dataset", lambda *_, **__: pytest.fail("the import has begun"))
+            failure = await by_command(node, *approve, "--allow", "download", "--allow", "embedding")
+        assert (failure.exit_code, f"({encoder.digest[:12]}) is not installed" in failure.stderr) == (1, True)
+        assert (store.names(), latest(node)) == (("shard",), ())
 
         assert json.loads((await follow(node, refusal)).stdout)["dataset"] == "pets"
         assert (downloads, await until_trained(node)) == ([encoder.name], {"pets"})

@@ -76,6 +76,11 @@ def keyed_validation_rows(shards: Sequence[Shard], limit: int, key: bytes) -> li
     return [np.isin(own, np.array(taken, np.uint64)) for own in hashes]
 
 
+def shuffled(samples: LabelledData, key: bytes) -> LabelledData:
+    """The samples in an order that a secret key draws, and that therefore says nothing about other samples."""
+    return samples.take(np.random.default_rng(list(key)).permutation(len(samples)))
+
+
 def _require_enough(chosen: int, total: int) -> None:
     if chosen < MIN_SAMPLES:
         raise DatasetError(

@@ -5,13 +5,11 @@ import secrets
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-import numpy as np
-
 from bflnode.consensus.chain.terms import takes_size_allowance
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, concatenated
 from bflnode.fl.data.splitting import all_records
-from bflnode.fl.data.validation_split import FEW_SAMPLES, keyed_validation_rows, validation_rows
+from bflnode.fl.data.validation_split import FEW_SAMPLES, keyed_validation_rows, shuffled, validation_rows
 from bflnode.fl.dp.row_matching import without_rows
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import derivation
@@ -61,7 +59,7 @@ def hold_out(agreement: Agreement, shards: Sequence[Shard]) -> tuple[Agreement, 
     if not len(samples):
         raise DatasetError(f"--pay shapley: none of the held-out rows has an outcome: {_REMEDY}")
     if is_private(agreement):  # the rows' order comes from a seeded train/test split, which depends on all persons
-        samples = samples.take(np.random.default_rng(secrets.randbits(128)).permutation(len(samples)))
+        samples = shuffled(samples, secrets.token_bytes(32))
     people = tuple((shard.unit, rows.units) for shard, rows in held if shard.unit and rows.units is not None)
     validation = replace(_sealed(samples), people=people)
     origin = f"{len(samples):,} of {sum(map(len, masks)):,} samples are held out by person"

@@ -10,7 +10,9 @@ from bflnode.consensus.chain.terms import THIRD_TRAINING_VERSION, training_versi
 from bflnode.consensus.chain.transaction import TaskAbstain
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.frozen_names import consent_text, declared_names
+from bflnode.fl.recipes._source_text import encoding_warnings
 from bflnode.fl.recipes.in_process import defined_names
+from bflnode.fl.recipes.installation import RecipeError
 from bflnode.node.api._dataset_choice import TASK_NAME
 from bflnode.node.api._open_namesake import open_namesake
 from bflnode.node.api.chain_types import PendingTask
@@ -285,6 +287,8 @@ def recipe_warnings(home: Home, task: TaskView, folder: Path | None = None) -> I
             yield consent_text(entries)
         if "get_weights" in defined_names(code) and training_version(task.terms) < THIRD_TRAINING_VERSION:
             yield _UNCHECKED_BASE
+        with suppress(RecipeError):  # the gate refuses a missing or damaged copy
+            yield from encoding_warnings(code)
 
 
 def reject_task(

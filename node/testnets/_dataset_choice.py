@@ -25,7 +25,7 @@ def recipe_dataset(home: Home, task: TaskPublish, dataset: str) -> str:
     return FIRST
 
 
-def settle_dataset(gate: Gate, context: Context, task: TaskView, dataset: str, notify: Notify) -> str:
+def settle_dataset(gate: Gate, context: Context, task: TaskView, dataset: str, notify: Notify) -> None:
     """Fix and report a site's dataset for a task; `dataset` counts as named if the site has it."""
     home, names = gate.store.home, gate.store.names()
     found = candidates_with_all_consents(gate, context, task) if names[1:] else dict.fromkeys(names, "")
@@ -36,4 +36,3 @@ def settle_dataset(gate: Gate, context: Context, task: TaskView, dataset: str, n
         notify(f"{home.root.name} has no dataset {dataset}, and uses {choice.dataset}")
     facts = choice.facts if choice.dataset else choose_dataset(gate, context, task, FIRST).facts  # for the refusal
     save_advance_choice(home, task.key, facts)
-    return facts["dataset"]

@@ -13,7 +13,7 @@ from bflnode.node.privacy.disclosure._task_consents import TaskConsentError
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.stewardship._approval_plan import PROGRAM, ApprovalRequest, plan_approval
-from bflnode.node.stewardship.approvals import Choices
+from bflnode.node.stewardship.approvals import Choices, recipe_warnings
 from bflnode.node.stewardship.task_review import review_task
 from bflnode.node.testnets.consortium import approve_task
 from tests.node.command_line import read, run
@@ -102,6 +102,13 @@ def test_only_a_command_offers_the_consent_to_code(site):
         plan(site, front_end=PROGRAM)
     review = review_task(site.gate, site.context, site.task(1), "scans")
     assert (review.refusal, review.risks, review.offer["dataset"]) == (str(refusal.value), (), "scans")
+
+
+def test_code_in_another_encoding_gets_a_warning(site):
+    assert plan(site, code=site.code).warnings == ()
+    (site.code / "extra.py").write_bytes(b"# coding: raw_unicode_escape\n# a remark \\u000aVALUE = 2\n")
+    [warning] = recipe_warnings(site.home, site.task(1), site.code)
+    assert warning.startswith("'extra.py' declares the encoding raw_unicode_escape")
 
 
 def test_the_sandbox_is_refused_for_code_that_is_approved_without_it(site):

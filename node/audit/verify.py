@@ -292,8 +292,7 @@ class _Walk:
         if by_id is None or by_id.height != height:
             raise fault_at(height, Check.INDEX, "block-id", block.id.hex(), f"height {height}", "not indexed there")
         for position, transaction in enumerate(block.transactions):
-            stored = self._store.transaction(transaction.id)
-            place = None if stored is None else (stored.height, stored.index)
+            place = self._store.place(transaction.id)
             if place != (height, position):
                 expected, got = f"block {height}, position {position}", f"indexed at {place}"
                 raise fault_at(height, Check.INDEX, "transaction", transaction.id.hex(), expected, got)

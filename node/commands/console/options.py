@@ -372,7 +372,21 @@ class Root(click.Group):
             if not options.pop("standalone_mode", True):
                 return run(*arguments, standalone_mode=False, **options)
             advice = HomeAdvice(self)
-            sys.exit(_outcome(lambda: run(*arguments, standalone_mode=False, **{"obj": advice, **options}), advice))
+            options = {"obj": advice, **options}
+            try:
+                sys.exit(_outcome(lambda: run(*arguments, standalone_mode=False, **options), advice))
+            finally:
+                _discard_unread_output()
+
+
+def _discard_unread_output() -> None:
+    """After `| head`, Python's flush at exit would fail again, with a message and the exit code 120."""
+    for stream in filter(None, (sys.stdout, sys.stderr)):
+        with suppress(OSError, ValueError):  # other failures have had their message
+            try:
+                getattr(stream, "wrapped", stream).flush()  # click's wrapper would hide the error
+            except BrokenPipeError:
+                os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
 def _outcome(run: Callable[[], Any], advice: HomeAdvice) -> int:
@@ -401,8 +415,6 @@ def _outcome(run: Callable[[], Any], advice: HomeAdvice) -> int:
         _complain(". ".join(("interrupted", *notes)))
         return INTERRUPTED
     except BrokenPipeError:
-        # The reader of our output has gone (`| head`); nothing more can be written, at exit neither.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return FAILURE
     except Exception as error:  # the edge: whatever it is, a person gets one line
         if isinstance(error, OSError) and error.errno in UNWRITABLE and error.filename is None:

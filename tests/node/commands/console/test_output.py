@@ -1,6 +1,9 @@
 """How answers look: tables in wide and narrow terminals, and output that can't be written."""
 
 import errno
+import os
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -152,3 +155,19 @@ def test_a_progress_bar_follows_a_second_pass(monkeypatch, capsys):
             show(done, 4)
 
     assert [one[-1] for one in capsys.readouterr().err.split("/4")[:-1]] == ["2", "0", "1", "2", "3"]
+
+
+@pytest.mark.parametrize("closed", ["stdout", "stderr"])
+def test_buffered_output_without_a_reader_ends_without_a_message(closed):
+    program = (
+        "import click; from bflnode.node.commands.console.options import Root; root = Root(); "
+        f"root.command('say')(lambda: click.echo('text', err={closed == 'stderr'})); root(['say'])"
+    )
+    reader, writer = os.pipe()
+    os.close(reader)
+    streams = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, closed: writer}
+
+    ended = subprocess.run([sys.executable, "-I", "-c", program], check=False, **streams)
+
+    os.close(writer)
+    assert (ended.returncode, ended.stdout or b"", ended.stderr or b"") == (1, b"", b"")

@@ -200,7 +200,7 @@ class Tasks(_Section):
     repetitions: bool = False
     """Without `automatic`, still register for each repetition of a task in the genesis, as a testnet's guest does."""
     requesters: tuple[Annotated[str, AfterValidator(_checked_account)], ...] = ()
-    """Accounts for which this node works; for everybody when empty."""
+    """Accounts for which this node works without an approval; for everybody when empty."""
     least_reward: Annotated[float, Field(ge=0, allow_inf_nan=False)] = 0.0
     """This node's minimum net pay per learning round in tokens, assuming equal shares."""
     longest_round: Annotated[int, Field(ge=1)] = 3600

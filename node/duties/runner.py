@@ -231,6 +231,7 @@ class DutyRunner:
             series_requesters=tuple(
                 task.requester for task in self._chain.genesis.tasks if task.repeats and self._settings.repetitions
             ),
+            automatic_requesters=tuple(self._settings.requesters),
             is_client=self.is_client,
         )
 

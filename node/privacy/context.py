@@ -201,6 +201,7 @@ class Context:
         split_sources: by id of an open task, its `sources_with_other_split`; only for the owner's screens.
         former_keys: of removed members that had this account's name; only for the node, so not in the JSON.
         series_requesters: with `tasks.repetitions`, the keyless requesters of repeating tasks; not in the JSON.
+        automatic_requesters: `tasks.requesters`; empty for any account, and not in the JSON.
     """
 
     tasks: tuple[TaskView, ...] = ()
@@ -216,6 +217,7 @@ class Context:
     split_sources: Mapping[str, Sequence[TaskView]] = field(default_factory=dict, compare=False, repr=False)
     former_keys: tuple[AccountId, ...] = field(default=(), compare=False)
     series_requesters: tuple[AccountId, ...] = field(default=(), compare=False)
+    automatic_requesters: tuple[str, ...] = field(default=(), compare=False)
 
     def task_index(self) -> TaskIndex | None:
         """The index; None if there is none, or if this is a copy with other tasks."""
@@ -290,6 +292,7 @@ class ContextReader:
             accepts_unchanged_models=current_rules(state).accepts_unchanged_models,
             is_automatic=settings is None or settings.tasks.automatic,
             is_client=settings is None or settings.training.enabled,
+            automatic_requesters=() if settings is None else tuple(settings.tasks.requesters),
         )
 
     def _index(self, state: StateReader) -> TaskIndex:

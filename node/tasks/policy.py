@@ -91,7 +91,7 @@ class TaskPolicy:
         """What speaks against working for this requester and reward."""
         settings, reward = self._settings, net_round_pay(task.specification, task.terms, task.clients + 1)
         if settings.requesters and account_text(task.requester) not in settings.requesters:
-            yield "its requester is not among tasks.requesters"
+            yield "its requester is not among tasks.requesters, so it needs `bflnode task approve`"
         if reward < settings.least_reward * TOKEN:
             pay = f"a learning round pays each participant about {tokens_text(reward)} net"
             yield f"{pay}, tasks.least_reward is {settings.least_reward:g}"

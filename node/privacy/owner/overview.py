@@ -99,8 +99,7 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
     for task in context.open_tasks:
         decision, has_manifest = gate.ledger.decision(task.key), plain_manifest_id(task.terms) != NO_BLOB
         profile = task.profile
-        is_automatic = context.is_automatic or task.requester in context.series_requesters
-        is_manual = not is_automatic or needs_new_approval(gate.store, task)
+        is_manual = not _is_automatic(context, task) or needs_new_approval(gate.store, task)
         needs_decision = decision is None and (is_manual or _has_filters(gate, task))
         needs_consent = profile.needs_code_approval or profile.needs_exact_consent or bool(selection_of(task.terms))
         has_prerequisite = has_manifest or needs_consent or not profile.has_model
@@ -121,6 +120,13 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
             elif not name and (needs_decision or needs_consent or has_manifest or not profile.has_model):
                 pending.append(offer(gate, context, task, "", _advice_to_prepare(gate, task)))
     return pending
+
+
+def _is_automatic(context: Context, task: TaskView) -> bool:
+    """Whether the settings let the node take a task of this requester without an approval."""
+    listed = context.automatic_requesters
+    is_listed = not listed or task.is_founding or task.terms is None or account_text(task.requester) in listed
+    return task.requester in context.series_requesters or (context.is_automatic and is_listed)
 
 
 def _awaits_resumption(gate: Gate, task: TaskView) -> bool:

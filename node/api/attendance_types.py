@@ -56,6 +56,6 @@ def start_text(expected: int, fewest: int, members: int, registration_ms: int, r
         awaited = f"{missing} more site{'s' * (missing > 1)}: {registered} of {expected} "
         awaited += f"{'have' if registered > 1 else 'has'} registered"
     if 0 < members < expected:
-        awaited += f" (the network has {network})"
+        awaited += f" (the network has {network} with a vote)"
     later = f"; after {duration(registration_ms)} it starts with {fewest}" if fewest < expected else ""
     return f"The task waits for {awaited}{later}."

@@ -145,7 +145,8 @@ class CodingCheck:
         if mistyped:
             text += f"The mapping's {mapping_line('value', name, mapped[example], example)} names none of these. "
         text += (
-            f'To map a value, write {mapping_line("value", name, "…", example)} with a level, or with "" for missing'
+            f"To map a value, write {mapping_line('value', name, '…', example)} in the column mapping file, with a "
+            'level, or with "" for missing'
         )
         is_only_other = has_other and not (is_serious or unread or mistyped)
         yield (OtherFinding if is_only_other else Finding)(name, text, is_serious=is_serious)

@@ -105,6 +105,7 @@ def host_warnings(testnet: "Testnet") -> list[str]:
 
 def _own_data_warnings(testnet: "Testnet") -> list[str]:
     """The task's privacy text, as its guests get it, and the host's exceptions to it."""
+    from bflnode.consensus.chain.terms import NO_BLOB
     from bflnode.node.config.dataset_names import FIRST
     from bflnode.node.config.testnet_file import has_seeded_division
     from bflnode.node.founding.sites import NETWORK_FILE
@@ -124,16 +125,27 @@ def _own_data_warnings(testnet: "Testnet") -> list[str]:
         warnings += found or ["a seed divided your data, so the epsilon of a later task would not hold against guests"]
     if store.policy(FIRST).privacy == "optional":
         warnings.append("your nodes' data has `--privacy optional`, so later tasks may also train without noise")
-    if is_private:
+    if is_private and (unit := store.policy(FIRST).unit):
+        warnings.append(f"the privacy unit is one person, identified by {unit}")
+    elif is_private:
         warnings.append(
-            f"guests also read the settings in {quoted_folder(testnet.directory / NETWORK_FILE)}. Classes and a "
-            "schema's levels and ranges have no noise if they were drafted from your data: review them before you "
-            "invite"
+            "the privacy unit is one row or image, so a person with several is protected less. If there are such "
+            "persons, create a new testnet with --unit COLUMN"
         )
+    settings = quoted_folder(testnet.directory / NETWORK_FILE)
+    if terms is not None and terms.schema != NO_BLOB:
+        warnings.append(
+            f"guests read the schema in {settings}. A drafted one has your table's levels and ranges without noise. "
+            "Editing that file has no effect: correct a copy, save it as schema.toml beside your table, and create a "
+            "new testnet without drafting options such as --exclude"
+        )
+    else:
+        warnings.append(f"guests read the class names and the input size in {settings}, which come from your data")
     if testnet.validation_samples:
         warnings.append(
             f"after training, guests can read {testnet.validation_samples:,} of your records as they are: the "
-            "validation set for Shapley pay. To keep them private, create a testnet without --pay shapley"
+            "validation set for Shapley pay, which no epsilon covers. To keep them private, create a testnet without "
+            "--pay shapley"
         )
     return warnings
 

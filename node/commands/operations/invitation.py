@@ -516,7 +516,7 @@ def _show_offer(genesis_file: Path, terms: "JoinTerms", of_testnet: Sequence[tup
     inviter = next((row.name for row in rows if row.account == terms.inviter), "-")
     offer = [
         ("decisions", f"need more than two thirds of the {'members' if terms.has_member_votes else 'stake'}"),
-        ("admission", "only by a decision"),
+        ("admission", "by the owner's invitation" if of_testnet else "only by a decision"),
         ("invited by", f"{inviter} ({short(terms.inviter.hex())})"),
         ("your name", role.name),
         ("you get", f"{token_count(role.balance)} and {'a' if role.has_vote else 'no'} vote"),

@@ -91,6 +91,6 @@ def test_a_removal_never_lowers_the_minimum_and_the_task_names_the_next_step():
     harness = waiting_for_four(clients_min=4)
     harness.block(decision(harness, removal(harness, 3)))
     assert start_of(harness) == (
-        "The task waits for 1 more site: 3 of 4 have registered (the network has 3 members). "
+        "The task waits for 1 more site: 3 of 4 have registered (the network has 3 members with a vote). "
         "Unless more sites join, its requester must cancel it and publish it for fewer."
     )

@@ -1,6 +1,7 @@
 """Testnets of a dataset with and without one person: all other rows have the same node, side and encoding."""
 
 import importlib
+import re
 from collections import Counter
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.methods import engine_for
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.commands.operations._testnet_guests import host_warnings
 from bflnode.node.config.home import HomeError, read_seed
 from bflnode.node.diagnosis.data_faults import _privacy_faults
@@ -184,5 +186,18 @@ def test_the_host_gets_the_tasks_privacy_text_and_no_finding(make):
     testnet = make("lab", data=table("rows.csv", visits()), agreed=TABLE, unit="patient_id")
     warnings = " ".join(host_warnings(folder.load_testnet(testnet.directory)))
     assert "the task's privacy: epsilon 2 over all rounds" in warnings
-    assert "levels and ranges have no noise" in warnings
+    assert "the privacy unit is one person, identified by patient_id" in warnings
     assert ("seed" in warnings, _privacy_faults(DatasetStore(testnet.homes[1]))) == (False, [])
+
+
+def test_a_corrected_copy_of_the_drafted_schema_serves_a_new_testnet_as_the_warning_says(make):
+    options = {"data": table("rows.csv", visits()), "target": "died", "validators": 1}
+    warnings = " ".join(host_warnings(make("first", **options)))
+    assert "the privacy unit is one row" in warnings
+    assert "guests read the schema in first/network.toml" in warnings
+    drafted = Path("first/network.toml").read_text()
+    Path("schema.toml").write_text(re.sub(r"centre = [\d.]+", "centre = 41.5", drafted))
+
+    schema = Schema.from_bytes(load_shard(make("second", **options).homes[0].shard).schema)
+
+    assert [column.centre for column in schema.columns] == [41.5, 41.5]

@@ -16,7 +16,7 @@ import pytest
 from tests.installation import ROOT
 
 PAGE = (ROOT / "docs/reference/python-api.md").read_text(encoding="utf-8")
-MODULES = sorted(f"bflnode.{path.stem}".removesuffix(".__init__") for path in (ROOT / "package").glob("*.py"))
+MODULES = ["bflnode", *sorted(f"bflnode.{path.stem}" for path in (ROOT / "package").glob("[!_]*.py"))]
 _, NODE, EXPERIMENT, *_, DATASET, WEIGHTS = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 

@@ -135,9 +135,10 @@ def _own_data_warnings(testnet: "Testnet") -> list[str]:
     settings = quoted_folder(testnet.directory / NETWORK_FILE)
     if terms is not None and terms.schema != NO_BLOB:
         warnings.append(
-            f"guests read the schema in {settings}. A drafted one has your table's levels and ranges without noise. "
-            "Editing that file has no effect: correct a copy, save it as schema.toml beside your table, and create a "
-            "new testnet without drafting options such as --exclude"
+            f"guests read the schema in {settings}. Unless you supplied it, it has your table's levels and ranges "
+            "without noise. Editing that file has no effect. To change the schema, save a corrected copy as "
+            "schema.toml beside your table, stop this testnet, and create one in a new folder, without drafting "
+            "options such as --exclude"
         )
     else:
         warnings.append(f"guests read the class names and the input size in {settings}, which come from your data")
@@ -166,7 +167,7 @@ def guest_terms(genesis: "Genesis") -> list[tuple[str, str]]:
     from bflnode.node.task_profile import profile_of
     from bflnode.node.testnets._remote_guest import follows_series
 
-    task = "the task above and its repetitions" if follows_series(genesis) else "the task above"
+    task = "the task above" + (" and its repetitions" if follows_series(genesis) else ", unless it has ended")
     if any(profile_of(one).needs_exact_consent for one in genesis.tasks):
         task = "nothing yet: the task above needs your consent to exact sums, in `bflnode task approve`"
     return [

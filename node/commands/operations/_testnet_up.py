@@ -168,7 +168,10 @@ def _require_data(loaded: "Testnet", wanted: "TestnetOptions") -> None:
             f"{loaded.directory} was created with other data or options: leave them out, or name a new folder, as in "
             "`bflnode testnet up NEW-FOLDER --data PATH`"
         )
-    notify("The testnet exists, and its nodes keep the data that they got when it was created.")
+    notify(
+        "The testnet exists, and its nodes keep the data that they got when it was created. For a changed table or "
+        "schema.toml, name a new folder."
+    )
 
 
 def _show_end(loaded: "Testnet", node: "NodeStatus") -> None:

@@ -308,7 +308,7 @@ def _kind_to_export(found: "learning_types.Model", which: str, options: list[str
         raise CommandError(
             "this site's best model is the local-only one, which was trained on its data alone and has no privacy "
             f"noise: export it with `{command} {LOCAL_ONLY}`, or the federated model with `{command} {federated}`"
-            + f". A model that you share should be the global one: `{command} {GLOBAL}`"
+            + f". A model that you share should be the global one (--which {GLOBAL})"
             * (federated != GLOBAL)
         )
     return kind

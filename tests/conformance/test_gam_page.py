@@ -91,7 +91,7 @@ def gains(before, after, factors, sigma, gradient, classes):
 
 
 def loss(model, shapes, data):
-    """Of a model on `COLUMNS`; `shapes` has its other tensors."""
+    """The loss of a model with the columns `COLUMNS`; `shapes` has its other tensors."""
     t = (2 * np.arange(1, 63) / 63 - 1) / 1.4
     x, edges = data.inputs[:, 0, 0], (2 * t / (1 - abs(t))).astype("f4")
     first, second = ((x[:, [column]] >= edges).sum(axis=1) for column in (0, 1))

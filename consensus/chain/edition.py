@@ -15,7 +15,7 @@ from types import MappingProxyType
 FIRST_EDITION = 1
 """The released rules, which a genesis that names no edition has."""
 
-LATEST_EDITION = 11
+LATEST_EDITION = 12
 """What new networks begin with."""
 
 
@@ -280,6 +280,10 @@ class Rules:
     has_gam: bool = False
     """A task on a table may train a differentially private additive model with pairwise interactions."""
 
+    bounds_updates: bool = False
+    """New tasks leave out impossible private sums, and clip updates near the median norm. Else one broken site can
+    spoil the model, and is paid."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -385,7 +389,12 @@ _TENTH = replace(_NINTH, has_stable_groups=True, has_size_allowance=True)
 
 _ELEVENTH = replace(_TENTH, has_input_records=True, has_gam=True)
 
-_EDITIONS = (Rules(), _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH, _ELEVENTH)
+_TWELFTH = replace(_ELEVENTH, bounds_updates=True)
+
+_EDITIONS = (
+    *(Rules(), _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH),
+    *(_SEVENTH, _EIGHTH, _NINTH, _TENTH, _ELEVENTH, _TWELFTH),
+)
 
 _RULES: Mapping[int, Rules] = MappingProxyType(dict(enumerate(_EDITIONS, FIRST_EDITION)))
 

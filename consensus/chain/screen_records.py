@@ -12,11 +12,17 @@ NORM_SCALE, COSINE_SCALE = 10**9, 10**4
 MAX_NORM = 2**53 - 1
 """Larger norms are recorded as this one, about nine million: JSON readers still hold it exactly."""
 
+SUM_SCALE = 1000
+"""The integer that stands for 1 in a `SumMeasurement`. The largest norm is then that of nine trillion persons."""
+
+NOISE_DEVIATIONS = 6
+"""The standard deviations of noise that the bounds on sums allow."""
+
 RECENT_ROUNDS = 3
 """Screened rounds whose median norms are remembered, so that one round of tiny updates rejects nobody."""
 
 Norm = Annotated[int, Between(0, MAX_NORM)]
-"""The L2 norm of an update, in units of 1e-9."""
+"""The L2 norm of an update, in units of 1e-9. A measurement of a sum has units of 1e-3."""
 
 Agreement = Annotated[int, Between(-COSINE_SCALE, COSINE_SCALE)]
 """The cosine similarity of an update and a close peer's update, in units of 1e-4."""
@@ -39,6 +45,21 @@ NO_REPORT, CONFUSED = 0, 0x10
 
 AgreementSum = Annotated[int, Between(-(2**53), 2**53)]
 Position = Annotated[int, Between(0, MAX_CLIENTS - 1)]
+
+
+@dataclass(frozen=True, slots=True)
+class SumMeasurement(Record):
+    """The measurements of a private sum, divided by its sensitivity: one person adds a norm of at most `SUM_SCALE`."""
+
+    norm: Norm
+    noise: Norm
+    """The standard deviation of each value's noise, as the vector reports it."""
+    deficit: Norm
+    """How far the sum of the values that count rows is below zero, scaled to the noise of one value."""
+    dimensions: Norm
+    """The number of values that have noise in this round."""
+    noise_factor: Norm
+    """The round's planned noise variance over that of one release with the whole budget, times `SUM_SCALE`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +113,12 @@ class ScreenContext(Record):
     """BatchNorm statistics are aggregated by the median."""
     is_second_version: bool = False
     """The task has the second training version, and with it the screening rules of edition 8."""
+    clips_near_median: bool = False
+    """Updates are clipped by this round's median norm alone, with the factor of edition 12."""
+    sums_epsilon_milli: Unsigned = 0
+    """The epsilon of a task whose sums are bounded; 0 where clients send models."""
+    is_masked: bool = False
+    """Only the total of the sums can be measured."""
 
     @property
     def uses_sketches(self) -> bool:
@@ -132,6 +159,20 @@ class ScreenedUpdate(Record):
     """As in `SiteContext`, with this round."""
     sketch_hash: Hash | None = None
     """Replaces `sketch` in a settled round of the second version, so that re-execution can still check it."""
+    sums: SumMeasurement | None = None
+    """Set for a vector of sums, which is never clipped. `norm` and both thresholds then have its units."""
+    max_noise: Norm = 0
+    """A vector of sums that reports more noise is rejected."""
+
+    @property
+    def norm_scale(self) -> int:
+        """The integer that stands for a norm of 1."""
+        return NORM_SCALE if self.sums is None else SUM_SCALE
+
+    @property
+    def max_deficit(self) -> int:
+        """A vector of sums whose counts are further below zero is rejected."""
+        return 0 if self.sums is None else NOISE_DEVIATIONS * min(self.sums.noise, self.max_noise)
 
     @property
     def has_outlying_statistics(self) -> bool:
@@ -145,7 +186,9 @@ class ScreenedUpdate(Record):
 
     @property
     def is_oversized(self) -> bool:
-        """Whether the update is rejected for its norm."""
+        """Whether the update is rejected for its norm, or a vector of sums for its noise or its negative counts."""
+        if self.sums is not None and (self.sums.noise > self.max_noise or self.sums.deficit > self.max_deficit):
+            return True
         return self.norm > self.maximum
 
     @property

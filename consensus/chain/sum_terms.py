@@ -77,6 +77,7 @@ class MethodRules:
         needs_schema: the method works only on tables.
         has_curves: a task may choose the times at which survival is reported.
         takes_epsilon: an analysis has a differentially private form.
+        is_bounded: with an epsilon, a site's registered count limits its vector; see `rounds._sum_bounds`.
     """
 
     is_enabled: Callable[[Rules], bool]
@@ -84,6 +85,7 @@ class MethodRules:
     needs_schema: bool = True
     has_curves: bool = False
     takes_epsilon: bool = False
+    is_bounded: bool = False
 
 
 def analysis_version(rules: Rules) -> int:
@@ -100,7 +102,7 @@ def _has_sums(rules: Rules) -> bool:
 METHOD_RULES: Mapping[Method, MethodRules] = MappingProxyType(
     {
         Method.MEAN: MethodRules(is_enabled=_has_sums, is_analysis=False, needs_schema=False),
-        Method.NEWTON: MethodRules(is_enabled=_has_sums, is_analysis=False),
+        Method.NEWTON: MethodRules(is_enabled=_has_sums, is_analysis=False, is_bounded=True),
         Method.DESCRIBE: MethodRules(is_enabled=_has_sums, has_curves=True, takes_epsilon=True),
         Method.LINEAR: MethodRules(is_enabled=_has_sums),
         Method.LOGISTIC: MethodRules(is_enabled=_has_sums),
@@ -108,9 +110,9 @@ METHOD_RULES: Mapping[Method, MethodRules] = MappingProxyType(
         Method.EVALUATE: MethodRules(is_enabled=_has_sums, needs_schema=False, takes_epsilon=True),
         Method.POISSON: MethodRules(is_enabled=lambda rules: rules.has_poisson),
         Method.TREES: MethodRules(is_enabled=lambda rules: rules.has_trees, is_analysis=False),
-        Method.GAM: MethodRules(is_enabled=lambda rules: rules.has_gam, is_analysis=False),
+        Method.GAM: MethodRules(is_enabled=lambda rules: rules.has_gam, is_analysis=False, is_bounded=True),
         Method.CLASS_MEANS: MethodRules(
-            is_enabled=lambda rules: rules.has_class_means, is_analysis=False, needs_schema=False
+            is_enabled=lambda rules: rules.has_class_means, is_analysis=False, needs_schema=False, is_bounded=True
         ),
     }
 )

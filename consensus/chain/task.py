@@ -413,6 +413,8 @@ class Aggregation(Record):
     """With stable groups: the clusters whose members' updates make the last output."""
     keeps_result: bool = False
     """With stable groups: the last output is an earlier round's model, because a group has no accepted update."""
+    total: ScreenedUpdate | None = None
+    """Under masks: the verdict on the total of the vectors, in place of `screened`. Its position means nothing."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -145,7 +145,7 @@ class Screen(IntEnum):
     """Whether updates are screened before aggregation; see `rounds.screening`."""
 
     UNSET = 0
-    """Off in a stored task. `terms_in_force` replaces it by `AUTO` where the rules screen."""
+    """Off in a stored task, unless it bounds its sums. For models, `terms_in_force` replaces it by `AUTO`."""
     AUTO = 1
     """On for models that bflnode trains and that are combined by the mean."""
     OFF = 2
@@ -250,6 +250,8 @@ class Terms(Record):
     plain_manifest: BlobId | None = None
     """If the manifest has an input record: its id without that record, or `NO_BLOB` if the task would have none. Sites
     match datasets against it before they have the manifest. Consensus never reads it."""
+    bounds_updates: bool = False
+    """Whether screening bounds private sums, or clips updates without noise near the median. The chain sets it."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -301,10 +303,18 @@ def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
         has_stable_groups=rules.has_stable_groups and terms.has_group_models,
         has_size_allowance=rules.has_size_allowance and takes_size_allowance(terms),
         screens_mistakes=rules.screens_mistakes and terms.sums is None,
+        bounds_updates=rules.bounds_updates and _takes_bounds(terms),
         serves_best_model=rules.serves_best_model and not is_analysis(terms),
         has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0,
         input_version=CORRECTED_INPUT_VERSION if rules.has_input_versions and terms.schema == NO_BLOB else 0,
     )
+
+
+def _takes_bounds(terms: Terms) -> bool:
+    """Whether `Rules.bounds_updates` changes a task's screening. Private gradient training keeps its clip."""
+    if terms.sums is None:
+        return not terms.epsilon_milli
+    return terms.epsilon_milli > 0 and METHOD_RULES[terms.sums.method].is_bounded
 
 
 def approval_time_ms(specification: TaskSpecification, terms: Terms | None, rules: Rules) -> int:
@@ -338,6 +348,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "has_stable_groups": rules.has_stable_groups,
         "has_size_allowance": rules.has_size_allowance,
         "plain_manifest": rules.has_input_records,
+        "bounds_updates": rules.bounds_updates,
         "screen": rules.screens_updates,
         "local_training": rules.has_regularised_training,
         "min_steps": rules.has_regularised_training,
@@ -437,7 +448,9 @@ def scores_initial_model(terms: Terms | None) -> bool:
 
 def screen_of(specification: TaskSpecification, terms: Terms | None) -> Screen:
     """`OFF`, `ON` or `STRICT`, for a task whose terms are in force."""
-    if terms is None or terms.sums is not None or terms.screen is Screen.UNSET:
+    if terms is not None and terms.sums is not None:
+        return Screen.ON if terms.bounds_updates and terms.screen is not Screen.OFF else Screen.OFF
+    if terms is None or terms.screen is Screen.UNSET:
         return Screen.OFF
     if terms.screen is not Screen.AUTO:
         return terms.screen

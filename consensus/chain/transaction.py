@@ -35,7 +35,7 @@ from bflnode.consensus.codec.types import (
     Unsigned,
 )
 
-from .screen_records import Agreement, Norm, Sketch, VarianceExponent
+from .screen_records import Agreement, Norm, Sketch, SumMeasurement, VarianceExponent
 from .selection_terms import ReportBytes
 from .specification import TaskSpecification
 from .terms import MAX_LOSSES_BYTES, Terms
@@ -92,6 +92,7 @@ class Kind(IntEnum):
     ACCEPT_VOTE = 30
     CHOICE_COMMIT = 31
     TASK_PAUSE = 32
+    SCREENED_SUM = 33
 
 
 class Fault(IntEnum):
@@ -489,6 +490,16 @@ class SumAggregate(AggregateBody):
 
 
 @dataclass(frozen=True, slots=True)
+class ScreenedSum(SumAggregate):
+    """A SUM_AGGREGATE with measurements of all included vectors, or under masks of their total.
+
+    Its outputs cover the accepted vectors.
+    """
+
+    measurements: Annotated[tuple[SumMeasurement, ...], AtMost(MAX_CLIENTS)]
+
+
+@dataclass(frozen=True, slots=True)
 class Attest(Record):
     """A committee member's verdict on an AGGREGATE: good if `fault` is NONE.
 
@@ -543,6 +554,7 @@ BODIES: dict[Kind, type[Body]] = {
     Kind.ACCEPT_VOTE: AcceptVote,
     Kind.CHOICE_COMMIT: ChoiceCommit,
     Kind.TASK_PAUSE: TaskPause,
+    Kind.SCREENED_SUM: ScreenedSum,
 }
 KINDS = {body: kind for kind, body in BODIES.items()}
 ROUND_KINDS = frozenset(
@@ -560,6 +572,7 @@ ROUND_KINDS = frozenset(
         Kind.CHECKED_REVEAL,
         Kind.SKETCHED_AGGREGATE,
         Kind.CHOICE_COMMIT,
+        Kind.SCREENED_SUM,
     }
 )
 """Kinds that belong to a learning round."""

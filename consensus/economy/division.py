@@ -85,6 +85,8 @@ def divide(
         unpaid: positions of the clients that earn nothing. The others share the reward as if these were absent; if
             there are no others, it stays in the escrow.
     """
+    if not included:  # screening has rejected every vector of a round on sums
+        return Division({}, 0)
     entries = list(zip(included, labels, standings, strict=True))
     if idle := {position: Share(label, 0) for position, label, _ in entries if position in unpaid}:
         earning = [entry for entry in entries if entry[0] not in idle]

@@ -46,7 +46,7 @@ def accept_aggregation(
     _check_opening(work, current, specification.probe_mode, body.opening)
     screened = claimed_verdicts(current, body)
     if sums_of(task.terms) is not None or isinstance(body, SumAggregate):
-        return accept_sum(task, current, sender, body, transaction)
+        return accept_sum(task, current, sender, body, transaction, screened)
     accounts = [current.clients[position].account for position in current.included]
     bases = [current.clients[position].base for position in current.included]
     history, roster = round_history(work.view, task, current), round_roster(work.view, task, current)

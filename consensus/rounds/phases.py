@@ -42,6 +42,7 @@ from bflnode.consensus.chain.transaction import (
     Reveal,
     RoundBody,
     ScreenedAggregate,
+    ScreenedSum,
     SketchedAggregate,
     Slot,
     SumAggregate,
@@ -129,6 +130,8 @@ def apply(work: Workspace, transaction: Transaction, body: RoundBody) -> None:
     if isinstance(body, ScreenedAggregate) and not work.rules.screens_updates:
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
     if isinstance(body, ChoiceCommit) and not work.rules.has_group_models:
+        raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
+    if isinstance(body, ScreenedSum) and not work.rules.bounds_updates:
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
     match body:
         case Probe():

@@ -158,10 +158,11 @@ def leave(work: Workspace, sender: AccountId, body: TaskLeave) -> None:
 def largest_cluster(labels: Sequence[int]) -> int:
     """The label of the largest cluster; of equal ones the cluster of the client with the lowest key.
 
-    Labels are numbered by first appearance in the order of keys, so that is the lowest label.
+    Labels are numbered by first appearance in the order of keys, so that is the lowest label. A round on sums that
+    accepted no vector has no labels, and its model is output 0.
     """
     sizes = Counter(labels)
-    return min(sizes, key=lambda label: (-sizes[label], label))
+    return min(sizes, key=lambda label: (-sizes[label], label), default=0)
 
 
 def newcomers_base(reader: StateReader, task: Task) -> BlobId:

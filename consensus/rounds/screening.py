@@ -2,7 +2,8 @@
 
 The aggregator publishes each update's norm and agreement, which the committee recomputes bit for bit with
 `fl.aggregate.screen`. Every node derives the verdicts from these integers; start at `judge`. They take effect only when
-the round is settled, so a false measurement that the committee refuses harms nobody.
+the round is settled, so a false measurement that the committee refuses harms nobody. Private sums have an absolute
+bound instead, which is in `_sum_bounds`.
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -30,13 +31,14 @@ from bflnode.consensus.chain.terms import (
     screen_of,
     training_version,
 )
-from bflnode.consensus.chain.transaction import AggregateBody, ScreenedAggregate, SketchedAggregate
+from bflnode.consensus.chain.transaction import AggregateBody, ScreenedAggregate, ScreenedSum, SketchedAggregate
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import Workspace
 
+from ._sum_bounds import judge_sums
 from .groups.bases import only_warned, previous_base
 from .label_check import NO_REPORT, failing_sites, label_report
 from .opposition import AGREEING, is_learning, mark_opposed
@@ -47,6 +49,9 @@ MIN_SITES = 3
 
 CLIP_MULTIPLE, REJECT_MULTIPLE = 2, 10
 """Multiples of the usual norm. Clipping costs an honest site little, so only rejection needs a wide margin."""
+
+MEDIAN_CLIP_MULTIPLE = Fraction(5, 4)
+"""Replaces `CLIP_MULTIPLE` from edition 12, as a multiple of the round's own median norm."""
 
 PEAK_MULTIPLE = 3
 """Up to this multiple of the peak norm nothing is rejected: a latecomer to a converged task still has much to learn."""
@@ -76,7 +81,8 @@ def judge(
     sketches: Sequence[bytes] = (),
 ) -> tuple[ScreenedUpdate, ...]:
     """The verdicts on the measured updates of `context.sites`. At least one update is always accepted."""
-    usual = max(median_norm(context, norms), context.recent_norm)
+    median, ratios = median_norm(context, norms), _size_ratios(context)
+    usual = max(median, context.recent_norm)
     tolerated = max(REJECT_MULTIPLE * usual, PEAK_MULTIPLE * context.peak_norm)
     ceiling = max(usual, MAX_NORM - 1)  # the true norm behind MAX_NORM is unknown, so it cannot be clipped
     updates = [
@@ -89,7 +95,7 @@ def judge(
             agreement_sum=site.agreement_sum,
             expected_sum=site.expected_sum,
         )
-        for site, ratio, norm, agreement in zip(context.sites, _size_ratios(context), norms, agreements, strict=True)
+        for site, ratio, norm, agreement in zip(context.sites, ratios, norms, agreements, strict=True)
     ]
     if context.uses_median_statistics and variance_exponents:
         measured = zip(updates, variance_exponents, strict=True)
@@ -97,6 +103,9 @@ def judge(
     if context.uses_sketches and sketches:
         updates = [replace(update, sketch=sketch) for update, sketch in zip(updates, sketches, strict=True)]
         updates = _test_opposition(context, updates)
+    if context.clips_near_median:  # only now: a slightly long update must not prolong an episode of opposition
+        limits = (int(MEDIAN_CLIP_MULTIPLE * median * min(ratio, Fraction(MOST_MEDIAN_SAMPLES))) for ratio in ratios)
+        updates = [replace(one, limit=min(ceiling, limit)) for one, limit in zip(updates, limits, strict=True)]
     if not context.is_noisy:
         updates = _test_agreement(context, updates)
     updates = _test_labels(context, updates)
@@ -188,7 +197,13 @@ def opening_context(
     The `dropped` sites take no part in the round, but still count in their groups.
     """
     specification, mode = task.specification, screen_of(task.specification, task.terms)
-    if task.terms is None or mode is Screen.OFF or len(participants) < MIN_SITES:
+    if task.terms is None or mode is Screen.OFF:
+        return None
+    if (sums := task.terms.sums) is not None:
+        counts = tuple(SiteContext(position, one.samples, NO_BLOB) for position, one in enumerate(participants))
+        epsilon_milli = task.terms.epsilon_milli
+        return ScreenContext(counts, is_noisy=True, sums_epsilon_milli=epsilon_milli, is_masked=sums.is_masked)
+    if len(participants) < MIN_SITES:
         return None
     last = previous_round(reader, task) if specification.momentum_permille else None
     warned = only_warned(task, [*participants, *dropped])
@@ -221,6 +236,7 @@ def opening_context(
         checks_labels=checks_labels(specification, task.terms) and task.round > 1 and not task.only_evaluates,
         uses_median_statistics=task.terms.screens_mistakes and is_averaged,
         is_second_version=training_version(task.terms) >= SECOND_TRAINING_VERSION,
+        clips_near_median=task.terms.bounds_updates,
     )
 
 
@@ -231,7 +247,7 @@ def measured_positions(found: LearningRound | SettledRound) -> tuple[int, ...]:
 
 def context_for(found: LearningRound | SettledRound, positions: Collection[int]) -> ScreenContext | None:
     """A round's context for the clients at these positions; None if they are not screened."""
-    if found.screen is None or len(positions) < MIN_SITES:
+    if found.screen is None or len(positions) < (1 if found.screen.sums_epsilon_milli else MIN_SITES):
         return None
     sites = []
     for position in positions:
@@ -243,17 +259,23 @@ def context_for(found: LearningRound | SettledRound, positions: Collection[int])
 
 
 def claimed_verdicts(current: LearningRound, body: AggregateBody) -> tuple[ScreenedUpdate, ...]:
-    """The verdicts that follow from an aggregation. A plain AGGREGATE claims that screening finds nothing.
+    """The verdicts that follow from an aggregation. One without measurements claims that screening finds nothing.
+
+    Under masks there is a single verdict, on the total.
 
     Raises:
         Rejection: UNSUPPORTED, WRONG_SIZE.
     """
-    if not isinstance(body, ScreenedAggregate):
+    if not isinstance(body, (ScreenedAggregate, ScreenedSum)):
         return ()
     context = context_for(current, current.included)
-    if context is None:
+    if context is None or isinstance(body, ScreenedSum) != (context.sums_epsilon_milli > 0):
         raise Rejection(Reason.UNSUPPORTED, fault="this round is not screened")
-    expected = len(context.sites)
+    expected = 1 if context.is_masked else len(context.sites)
+    if isinstance(body, ScreenedSum):
+        if len(body.measurements) != expected:
+            raise Rejection(Reason.WRONG_SIZE, measurements=len(body.measurements), expected=expected)
+        return judge_sums(context, body.measurements)
     if not len(body.norms) == len(body.agreements) == expected:
         raise Rejection(Reason.WRONG_SIZE, norms=len(body.norms), agreements=len(body.agreements), expected=expected)
     if not isinstance(body, SketchedAggregate):
@@ -328,7 +350,7 @@ def record_history(work: Workspace, current: LearningRound, task: Task) -> Task:
     """Store the agreement sums of a round that is being settled, and return the task with its median norm."""
     updates = verdicts_of(current)
     context = context_for(current, updates)
-    if context is None:
+    if context is None or context.sums_epsilon_milli:  # the bound on sums needs no history
         return task
     tested = _tested(context, updates.values())
     for position, update in updates.items():

@@ -15,6 +15,7 @@ from dataclasses import replace
 from nacl.bindings import crypto_scalarmult
 from nacl.exceptions import CryptoError
 
+from bflnode.consensus.chain.screen_records import ScreenedUpdate
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.task import Aggregation, Exclusion, LearningRound, SettledRound, Task, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB, is_masked, sums_of
@@ -69,9 +70,16 @@ def masking_key(task: Task, current: LearningRound, body: Commit) -> Hash | None
 
 
 def accept_sum(
-    task: Task, current: LearningRound, sender: AccountId, body: AggregateBody, transaction: TransactionId
+    task: Task,
+    current: LearningRound,
+    sender: AccountId,
+    body: AggregateBody,
+    transaction: TransactionId,
+    verdicts: tuple[ScreenedUpdate, ...] = (),
 ) -> Aggregation:
-    """The aggregation of a sum task, in which all clients form one cluster.
+    """The aggregation of a sum task, in which all accepted clients form one cluster.
+
+    `verdicts` are those of screening: one for each included vector, or under masks one for their total.
 
     Raises:
         Rejection: UNSUPPORTED (the other kind of AGGREGATE, or an early end that is no analysis'), WRONG_OUTPUTS.
@@ -85,7 +93,11 @@ def accept_sum(
         raise Rejection(Reason.WRONG_OUTPUTS, outputs=len(outputs), expected="model, optional solver state, model")
     if body.outcome is SumOutcome.SPOILT and outputs != sum_outputs(current.clients[0].base, current.state):
         raise Rejection(Reason.WRONG_OUTPUTS, fault="a spoilt round keeps its model and solver state")
-    return Aggregation(transaction, sender, b"", outputs, None, (0,) * len(current.included), (0,), body.outcome)
+    if verdicts and not any(verdict.is_accepted for verdict in verdicts) and body.outcome is not SumOutcome.SPOILT:
+        raise Rejection(Reason.WRONG_OUTPUTS, fault="a round without an accepted sum is spoilt")
+    screened, total = ((), verdicts[0]) if verdicts and sums.is_masked else (verdicts, None)
+    labels = (0,) * (len(current.included) - sum(not verdict.is_accepted for verdict in screened))
+    return Aggregation(transaction, sender, b"", outputs, None, labels, labels[:1], body.outcome, screened, total=total)
 
 
 def sum_outputs(model: BlobId, state: BlobId) -> tuple[BlobId, ...]:

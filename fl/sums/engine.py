@@ -7,6 +7,9 @@ elementwise + - * / and square roots in a fixed order: no BLAS, no reductions of
 from dataclasses import dataclass
 from typing import Protocol
 
+import numpy as np
+from numpy.typing import NDArray
+
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.tensors.weights import Tensors
 
@@ -50,6 +53,19 @@ class Statistic:
 
 
 @dataclass(frozen=True, slots=True)
+class Bounds:
+    """The public limits on one person's share of a private vector, in one round.
+
+    Attributes:
+        sensitivity: (length,), equal to that of every site's `Statistic`.
+        counts: the positions of values that count rows, and so are negative only through noise.
+    """
+
+    sensitivity: Vector
+    counts: NDArray[np.intp]
+
+
+@dataclass(frozen=True, slots=True)
 class RoundResult:
     """The next global model and solver state, and whether an analysis needs no further round."""
 
@@ -77,3 +93,10 @@ class Engine(Reducer, Protocol):
 
     def statistic(self, start: RoundStart, shard: Shard) -> Statistic:
         """The site's vector; raises `DatasetError` if the data may not or cannot be used."""
+
+
+class BoundedEngine(Engine, Protocol):
+    """A method whose private vectors validators screen."""
+
+    def bounds(self, start: RoundStart) -> Bounds:
+        """The round's bounds, the same on every CPU; raises `SpoiltSumError` for an invalid solver state."""

@@ -17,7 +17,7 @@ from bflnode.fl.models.architectures import SPLINES
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensors
 
-from .engine import RoundResult, RoundStart, Statistic, UnsupportedTaskError
+from .engine import Bounds, RoundResult, RoundStart, Statistic, UnsupportedTaskError
 from .linalg import Array, ordered_sum, product
 from .newton_budget import budget_share
 from .newton_design import Design, linear_model, logit_count
@@ -79,7 +79,14 @@ class NewtonEngine:
         except StateError as error:
             raise DatasetError(f"{error}: check the task with `bflnode chain verify --reexecute`") from error
         values = site_sums(design, state, data, is_private=self.is_private).ravel()
-        return Statistic(values, np.tile(sensitivity(design, state), design.logits) if self.is_private else None)
+        return Statistic(values, self.bounds(start).sensitivity if self.is_private else None)
+
+    def bounds(self, start: RoundStart) -> Bounds:
+        """The first entry of each logit's Hessian counts rows, weighted by their curvature."""
+        design = self.design
+        with _checked_arithmetic():
+            of_logit = sensitivity(design, self._state(start))
+        return Bounds(np.tile(of_logit, design.logits), design.inputs + 1 + design.width * np.arange(design.logits))
 
     def advance(self, start: RoundStart, total: Total) -> RoundResult:
         """The next global model and solver state."""

@@ -242,6 +242,8 @@ class AggregationAudit(_Audit):
         screened = inputs.screened(measured)
         if wrong := wrong_measurement(screened, self.aggregation):
             raise self._found(Check.OUTPUT, "screen", f"{self._name()}, {wrong.subject}", wrong.computed, wrong.claimed)
+        if self.scheme.is_exact:
+            return screened
         # The ledger derived its verdicts from these measurements, and from earlier sketches that it does not keep.
         return replace(inputs, triangle=measured.triangle).with_verdicts(self.aggregation.screened or screened.verdicts)
 
@@ -259,9 +261,10 @@ class AggregationAudit(_Audit):
             raise self._found(Check.OUTPUT, "level-2", subject, wrong.computed, wrong.claimed)
 
     def _check_similarities(self, inputs: RoundInputs, paths: Paths) -> None:
-        scheme, claim, place = self.scheme, self.aggregation, Path(paths[inputs.updates[0]])
+        scheme, claim = self.scheme, self.aggregation
         if (job := scheme.similarity_job(inputs, paths)) is None:
             return
+        place = Path(paths[inputs.updates[0]])
         job = self._with_code(job) if isinstance(job, MatrixJob) else job
         result = self._run(job, place) if inputs.triangle is None else MatrixResult(inputs.triangle)
         exempt = b""

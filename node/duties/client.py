@@ -13,9 +13,10 @@ from pathlib import Path
 
 import trio
 
+from bflnode.consensus.chain.screen_records import ScreenedUpdate, SumMeasurement
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.chain.task import Exclusion, SettledClient
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, update_bytes
+from bflnode.consensus.chain.terms import NO_BLOB, Screen, Terms, screen_of, update_bytes
 from bflnode.consensus.chain.transaction import (
     Commit,
     MaskedCommit,
@@ -29,6 +30,7 @@ from bflnode.consensus.chain.transaction import (
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.rounds._sum_bounds import vector_verdict
 from bflnode.consensus.rounds.duties import MaskUpdate, Register, ReleaseUpdate, RevealModel, Train
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.scoring.metrics import metrics_of
@@ -91,6 +93,8 @@ class ClientWork(Work):
         super().__init__(tools)
         self.recipe_warnings: dict[bytes, tuple[str, ...]] = {}
         """By task: what a recipe's last training did differently from its author's intent."""
+        self.own_verdicts: dict[bytes, tuple[int, ScreenedUpdate]] = {}
+        """By task: the last round in which this site screened its own sums, and the verdict. It stays at the site."""
         self._steps = steps = OutputSteps(replace(tools, gate=self._gate))
         self._reporting = Reporting(replace(tools, gate=self._gate))
         self._labels = LabelChecking(replace(tools, gate=self._gate))
@@ -336,13 +340,24 @@ class ClientWork(Work):
             scale = tools.update_scale if profile.scales_sums else 1.0
             if scale != 1:
                 _log.warning("training.update_scale multiplies this node's sums by %g", scale)
-            result = await tools.trainer.run(StatisticJob(current, str(plan.path), str(path), rules, scale))
+            noise = plan.noise if screen_of(duty.specification, duty.terms) is not Screen.OFF else None
+            result = await tools.trainer.run(StatisticJob(current, str(plan.path), str(path), rules, scale, noise))
+            if noise is not None and result.measurement:
+                self._screen_own_sums(duty, SumMeasurement(*result.measurement), noise.count)
             await trio.to_thread.run_sync(record_objections, store.home, slot.task, result.objections)
             measured = {"training_s": result.seconds}
             _log.info("learning round %d: computed the site's sums in %.1f s", slot.number, result.seconds)
         await look_at_data(duty.specification, plan.require_unchanged)
         tools.journal.update(slot, base=duty.base.hex(), **measured)
         return Output(duty, plan, path)
+
+    def _screen_own_sums(self, duty: Train, measured: SumMeasurement, count: int) -> None:
+        """Warn of an impossible vector. It is still sent: withholding it would reveal more than its noisy values do."""
+        assert duty.terms is not None, "a task on sums has terms"
+        verdict = vector_verdict(measured, [count], duty.terms.epsilon_milli)
+        self.own_verdicts[duty.slot.task] = duty.slot.number, verdict
+        if verdict.is_oversized:
+            _log.warning("learning round %d: this node's sums are impossible for %d persons", duty.slot.number, count)
 
     async def _site_rules(self, duty: Train, plan: Plan, state_path: str) -> SiteRules:
         """The owner's thresholds for a round of an exact analysis, and the site's step of the leverage rule."""

@@ -270,7 +270,7 @@ class ValidatorWork(Work):
             await self.precomputations.store(computed, computed.body.outputs)
         finally:
             computed.discard()
-        return Computed(computed.body)
+        return Computed(computed.body, verdicts=inputs.verdicts)
 
     async def attest(self, duty: AttestTo) -> Attest:
         """Recompute an aggregation: the outputs must be the same bytes, the similarities within the tolerance.
@@ -290,7 +290,9 @@ class ValidatorWork(Work):
         scheme = round_scheme(duty.specification, duty.terms, self._tools.blobs)
         if scheme.is_exact:
             ours = known or await self._compute(duty, lambda: None, "output")
-            return Fault.OUTPUT_MISMATCH if scheme.wrong_output(ours.body, aggregation) else Fault.NONE, set()
+            measured = replace(round_inputs(duty, None), verdicts=ours.verdicts)
+            wrong = wrong_measurement(measured, aggregation) or scheme.wrong_output(ours.body, aggregation)
+            return Fault.OUTPUT_MISMATCH if wrong else Fault.NONE, set()
         claimed = AggregateBody(duty.slot, aggregation.triangle, aggregation.outputs, aggregation.opening)
         claimed = with_measurements(claimed, aggregation.screened)
         if known is not None and known.body == claimed:

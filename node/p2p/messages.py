@@ -36,7 +36,7 @@ STATUS = "/bflnode/status/1"
 PUSHES = (PROPOSALS, VOTES, CERTIFICATES, TRANSACTIONS, STATUS)
 """One-way messages over streams that stay open."""
 
-PROTOCOL_VERSION = 12
+PROTOCOL_VERSION = 13
 """Of all messages together: raised with each change that an older node can't follow."""
 
 CERTIFICATES_VERSION = 4

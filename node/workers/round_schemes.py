@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Protocol
 
 from bflnode.consensus.chain.optimiser_terms import OptimiserTerms
-from bflnode.consensus.chain.screen_records import ScreenContext, ScreenedUpdate
+from bflnode.consensus.chain.screen_records import ScreenContext, ScreenedUpdate, SumMeasurement
 from bflnode.consensus.chain.specification import PERMILLE, ProbeMode, TaskSpecification
 from bflnode.consensus.chain.sum_terms import SumTerms
 from bflnode.consensus.chain.task import Aggregation
@@ -23,12 +23,14 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms, compresses, has_group_
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
     ProbeOpening,
+    ScreenedSum,
     Slot,
     SumAggregate,
     SumOutcome,
     screened_body,
 )
 from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.rounds._sum_bounds import judge_sums
 from bflnode.consensus.rounds.aggregation import round_clusters
 from bflnode.consensus.rounds.clustering import matrix_from_triangle
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo
@@ -110,7 +112,8 @@ class RoundInputs:
         state: the solver state that a round on sums starts from.
         has_global_model: whether a model of all clients follows the clusters' outputs.
         screen: the context for screening the updates; None if they are not screened.
-        verdicts: on all measured updates, once `screened` has reduced the other sequences to the accepted ones.
+        verdicts: on all measured updates, once `screened` has reduced the other sequences to the accepted ones. A
+            round on sums keeps its `bases`, which are all equal. Under masks, its only verdict is on the total.
         triangle: the result of the `similarity_job`, if screening has computed it on the way.
         choose_result: the chain's rule for the last output, given the verdicts and the labels.
     """
@@ -131,6 +134,9 @@ class RoundInputs:
     def screened(self, measured: ScreenResult) -> "RoundInputs":
         """The inputs of clustering and aggregation, given the result of the `screen_job`."""
         assert self.screen is not None, "only screened rounds are measured"
+        if self.screen.sums_epsilon_milli:
+            sums = [SumMeasurement(*fields) for fields in measured.sums]
+            return self.with_verdicts(judge_sums(self.screen, sums)) if sums else self
         verdicts = judge(
             self.screen, measured.norms, measured.agreements, measured.variance_exponents, measured.sketches
         )
@@ -139,13 +145,13 @@ class RoundInputs:
     def with_verdicts(self, verdicts: tuple[ScreenedUpdate, ...]) -> "RoundInputs":
         """The inputs of clustering and aggregation, given a verdict on each update."""
         assert self.screen is not None, "only screened rounds have verdicts"
-        kept = [update.is_accepted for update in verdicts]
+        kept = [update.is_accepted for update in verdicts] * (len(self.updates) if self.screen.is_masked else 1)
         is_clipped = any(update.is_accepted and update.is_clipped for update in verdicts)
         return replace(
             self,
             clients=tuple(compress(self.clients, kept)),
             updates=tuple(compress(self.updates, kept)),
-            bases=tuple(compress(self.bases, kept)),
+            bases=self.bases if self.screen.sums_epsilon_milli else tuple(compress(self.bases, kept)),
             screen=replace(self.screen, sites=tuple(compress(self.screen.sites, kept))),
             verdicts=verdicts,
             triangle=None if self.triangle is None or is_clipped else triangle_among(self.triangle, kept),
@@ -469,6 +475,13 @@ class SumScheme(RoundScheme):
         """The method, with the content of its files."""
         return sum_task(self._specification, self._terms, self._blobs.get)
 
+    def screen_job(self, inputs: RoundInputs, paths: Paths) -> ScreenJob | None:
+        """Measure each vector, or under masks their total, in units of the round's sensitivity."""
+        if inputs.screen is None:
+            return None
+        architecture, vectors = self._specification.architecture, _files(paths, inputs.updates)
+        return ScreenJob(architecture, vectors, (), sums=self._round(inputs, paths), is_masked=self._sums.is_masked)
+
     def plan_outputs(
         self,
         inputs: RoundInputs,
@@ -478,8 +491,7 @@ class SumScheme(RoundScheme):
         place: Callable[[str], Path],
     ) -> OutputPlan:
         """The next model and solver state."""
-        start = ("" if blob == NO_BLOB else paths[blob] for blob in (inputs.bases[0], inputs.state))
-        current, model, state = SumRound(self.sum_task(), inputs.slot.number, *start), place(""), place("state")
+        current, model, state = self._round(inputs, paths), place(""), place("state")
         optimiser = self._terms.optimiser
         step = None if optimiser is None else _optimiser_step(optimiser, inputs, paths, state)
         return OutputPlan(SumJob(current, _files(paths, inputs.updates), str(model), str(state), step), (model, state))
@@ -489,10 +501,14 @@ class SumScheme(RoundScheme):
     ) -> tuple[SumAggregate, tuple[StagedBlob, ...]]:
         """A spoilt sum writes no file, and leaves the model and the solver state as they were."""
         assert isinstance(result, SumResult), result
+        staged: tuple[StagedBlob, ...] = ()
         if (outcome := SumOutcome(result.outcome)) is SumOutcome.SPOILT:
-            return SumAggregate(inputs.slot, b"", sum_outputs(inputs.bases[0], inputs.state), None, outcome), ()
-        staged = stage(plan.files if result.has_state else plan.files[:1], ordered_map)
-        outputs = sum_outputs(staged[0].id, staged[1].id if result.has_state else NO_BLOB)
+            outputs = sum_outputs(inputs.bases[0], inputs.state)
+        else:
+            staged = stage(plan.files if result.has_state else plan.files[:1], ordered_map)
+            outputs = sum_outputs(staged[0].id, staged[1].id if result.has_state else NO_BLOB)
+        if measurements := tuple(verdict.sums for verdict in inputs.verdicts if verdict.sums is not None):
+            return ScreenedSum(inputs.slot, b"", outputs, None, outcome, measurements), staged
         return SumAggregate(inputs.slot, b"", outputs, None, outcome), staged
 
     def wrong_output(self, computed: AggregateBody, claim: Aggregation) -> WrongOutput | None:
@@ -501,6 +517,10 @@ class SumScheme(RoundScheme):
         if (computed.outcome, computed.outputs) == (claim.outcome, claim.outputs):
             return None
         return WrongOutput("result of the sum", _sum_text(computed), _sum_text(claim))
+
+    def _round(self, inputs: RoundInputs, paths: Paths) -> SumRound:
+        start = ("" if blob == NO_BLOB else paths[blob] for blob in (inputs.bases[0], inputs.state))
+        return SumRound(self.sum_task(), inputs.slot.number, *start)
 
 
 def round_scheme(specification: TaskSpecification, terms: Terms | None, blobs: BlobReader) -> RoundScheme:
@@ -556,25 +576,33 @@ def with_measurements(body: AggregateBody, verdicts: Sequence[ScreenedUpdate]) -
 
 def wrong_measurement(inputs: RoundInputs, claim: Aggregation) -> WrongOutput | None:
     """The first update that a claim measures wrongly. It may omit all measurements if screening finds nothing."""
-    claimed = {update.position: update for update in claim.screened}
-    for ours in inputs.verdicts:
-        theirs = claimed.get(ours.position)
-        is_equal = theirs is not None and _measurements(ours) == _measurements(theirs)
-        if not is_equal and (claimed or ours.norm > ours.limit or ours.is_suspect):
-            return WrongOutput(
-                f"screening of client {ours.position}", _measurement_text(ours), _measurement_text(theirs)
-            )
+    computed = {update.position: update for update in inputs.verdicts}
+    claimed = {update.position: update for update in (claim.screened if claim.total is None else (claim.total,))}
+    is_masked = inputs.screen is not None and inputs.screen.is_masked
+    for position in computed or claimed:
+        ours, theirs = computed.get(position), claimed.get(position)
+        is_needed = ours is None or bool(claimed) or ours.norm > ours.limit or ours.is_suspect
+        if is_needed and _measurements(ours) != _measurements(theirs):
+            subject = "screening of the total" if is_masked else f"screening of client {position}"
+            return WrongOutput(subject, _measurement_text(ours), _measurement_text(theirs))
     return None
 
 
-def _measurements(update: ScreenedUpdate) -> tuple[int, int, int, Hash | None]:
+def _measurements(update: ScreenedUpdate | None) -> tuple[object, ...]:
     """The same for a running round and a settled one, which may have only the sketch's hash."""
-    return update.norm, update.agreement, update.variance_exponent, with_sketch_hash(update).sketch_hash
+    if update is None:
+        return ()
+    return update.norm, update.agreement, update.variance_exponent, with_sketch_hash(update).sketch_hash, update.sums
 
 
 def _measurement_text(update: ScreenedUpdate | None) -> str:
     if update is None:
         return "no measurement"
+    if (sums := update.sums) is not None:
+        return (
+            f"norm {sums.norm}e-3, noise {sums.noise}e-3, deficit {sums.deficit}e-3, {sums.dimensions} dimensions, "
+            f"noise factor {sums.noise_factor}e-3"
+        )
     variance = f", variance ratio 2^{update.variance_exponent}" if update.variance_exponent else ""
     digest = with_sketch_hash(update).sketch_hash
     sketch = "" if digest is None else f", sketch with the hash {digest.hex()}"

@@ -14,18 +14,31 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.forest import TREES
 from bflnode.fl.models.task_model import task_model
-from bflnode.fl.sums.engine import RoundStart, Statistic
+from bflnode.fl.sums._screen import measure
+from bflnode.fl.sums.engine import BoundedEngine, RoundStart, Statistic
 from bflnode.fl.sums.mean import MeanOfUpdates
 from bflnode.fl.sums.methods import engine_for, reducer_for
-from bflnode.fl.sums.ring import SpoiltSumError, check_total, partial_total, total
-from bflnode.fl.sums.site_vector import serialize_statistic, serialize_update
+from bflnode.fl.sums.noise import noisy_words
+from bflnode.fl.sums.ring import OutOfRangeError, SpoiltSumError, check_total, partial_total, total
+from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic, serialize_update
 from bflnode.fl.sums.task import ANALYSES, MEAN, SumTask
 from bflnode.fl.tensors.parts import parts
 from bflnode.fl.tensors.weights import parse, serialize
 
 from .job_files import mapped_models, read_samples, write_models, write_pieces, write_result
 from .optimiser_jobs import take_step
-from .worker_protocol import CoalitionsJob, CoalitionsResult, StatisticJob, StatisticResult, SumJob, SumResult, SumRound
+from .worker_protocol import (
+    CoalitionsJob,
+    CoalitionsResult,
+    Noise,
+    ScreenJob,
+    ScreenResult,
+    StatisticJob,
+    StatisticResult,
+    SumJob,
+    SumResult,
+    SumRound,
+)
 
 if TYPE_CHECKING:
     from bflnode.fl.sums.analyses.staged.engine import StagedEngine
@@ -86,6 +99,7 @@ def run_statistic(job: StatisticJob) -> StatisticResult:
     """Do a `StatisticJob`."""
     task, start, started_s = job.round.task, round_start(job.round), monotonic()
     objections: tuple[str, ...] = ()
+    measurement: tuple[int, ...] = ()
     if task.method == MEAN:
         model = task_model(task.architecture_id, task.manifest)
         with mapped_models([job.input_path], model) as (trained,):
@@ -104,13 +118,38 @@ def run_statistic(job: StatisticJob) -> StatisticResult:
             statistic = cast("StagedEngine", engine_for(task)).statistic(start, shard, job.rules)
         if job.update_scale != 1 and statistic.sensitivity is not None:  # the noise grows alike, so privacy holds
             statistic = Statistic(job.update_scale * statistic.values, abs(job.update_scale) * statistic.sensitivity)
-        write_result(Path(job.output_path), serialize_statistic(statistic))
+        write_result(Path(job.output_path), content := serialize_statistic(statistic))
         objections = statistic.objections
-    return StatisticResult(monotonic() - started_s, objections)
+        if job.noise is not None:
+            measurement = _measure_own(task, start, parse_statistic(content), job.noise)
+    return StatisticResult(monotonic() - started_s, objections, measurement)
+
+
+def _measure_own(task: SumTask, start: RoundStart, statistic: Statistic, noise: Noise) -> tuple[int, ...]:
+    """The measurement of a site's vector with its full noise. Without masks, these are the bytes that it will send."""
+    engine = cast("BoundedEngine", engine_for(task))
+    try:
+        vector = noisy_words(statistic, noise.size**2, noise.secret).tobytes()
+    except OutOfRangeError:  # the step that adds the noise reports this
+        return ()
+    return measure(engine, start, total([vector], engine.length))
+
+
+def run_sum_screen(job: ScreenJob, current: SumRound) -> ScreenResult:
+    """Do a `ScreenJob` of a round on sums, with at most one vector in memory at a time."""
+    engine, start = cast("BoundedEngine", engine_for(current.task)), round_start(current)
+    groups = [job.model_paths] if job.is_masked else [(path,) for path in job.model_paths]
+    totals = (total((Path(path).read_bytes() for path in paths), engine.length) for paths in groups)
+    try:
+        return ScreenResult((), (), sums=tuple(measure(engine, start, one) for one in totals))
+    except SpoiltSumError:
+        return ScreenResult((), ())
 
 
 def run_sum(job: SumJob) -> SumResult:
     """Do a `SumJob`, with at most one vector in memory at a time."""
+    if not job.input_paths:
+        return SumResult(int(SumOutcome.SPOILT), has_state=False)
     reducer, start = reducer_for(job.round.task), round_start(job.round)
     try:
         if isinstance(reducer, MeanOfUpdates):

@@ -41,7 +41,7 @@ from .job_files import (
 from .learners import Report, learner_for, run_personalisation, run_score
 from .optimiser_jobs import take_step
 from .scoring_jobs import run_comparison, run_label_check, run_site_scores
-from .sum_jobs import run_statistic, run_sum, run_sum_coalitions
+from .sum_jobs import run_statistic, run_sum, run_sum_coalitions, run_sum_screen
 from .valuation_jobs import run_coalitions
 from .worker_protocol import (
     MAX_PREDICTIONS,
@@ -114,7 +114,7 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
         case StatisticJob():
             return run_statistic(job)
         case ScreenJob():
-            return _screen(job, report)
+            return _screen(job, report) if job.sums is None else run_sum_screen(job, job.sums)
         case AggregateJob():
             return _aggregate(job, report)
         case SumJob():

@@ -301,7 +301,10 @@ class Start:
 
 @dataclass(frozen=True, slots=True)
 class ScreenJob:
-    """Measure updates for screening; see `bflnode.fl.aggregate.screen`. With `compares`, also their similarities."""
+    """Measure updates for screening; see `bflnode.fl.aggregate.screen`. With `compares`, also their similarities.
+
+    With `sums`, the files are that round's vectors, and need no `starts`. Masked vectors are measured as one total.
+    """
 
     architecture_id: str
     model_paths: tuple[str, ...]
@@ -309,17 +312,23 @@ class ScreenJob:
     manifest: bytes = field(default=b"", repr=False)
     min_sketched_weights: int = 0
     compares: bool = False
+    sums: SumRound | None = None
+    is_masked: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class ScreenResult:
-    """The `FullMeasurements` of the updates in the chain's units, and if asked for, their `MatrixResult.triangle`."""
+    """The `FullMeasurements` of the updates in the chain's units, and if asked for, their `MatrixResult.triangle`.
+
+    A round on sums has only `sums`: the fields of each `SumMeasurement`, or nothing if the sum is spoilt anyway.
+    """
 
     norms: tuple[int, ...]
     agreements: tuple[int, ...]
     variance_exponents: tuple[int, ...] = ()
     sketches: tuple[bytes, ...] = ()
     triangle: bytes | None = None
+    sums: tuple[tuple[int, ...], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -403,7 +412,7 @@ class StatisticJob:
     """Write a site's vector without noise or masks. The input is the dataset, or for FedAvg the trained model.
 
     `rules` are only for an analysis that is released in stages. `update_scale` multiplies a vector that will get noise,
-    to imitate a faulty site.
+    to imitate a faulty site. With `noise`, the job also measures the noisy vector, as validators will.
     """
 
     round: SumRound
@@ -411,19 +420,21 @@ class StatisticJob:
     output_path: str
     rules: SiteRules | None = None
     update_scale: float = 1.0
+    noise: Noise | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class StatisticResult:
-    """How long the computation took, and why the site objected to analyses."""
+    """How long the computation took, why the site objected to analyses, and any fields of its `SumMeasurement`."""
 
     seconds: float
     objections: tuple[str, ...] = ()
+    measurement: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class SumJob:
-    """Sum the clients' vectors, and write the next model and solver state; nothing if the sum is spoilt."""
+    """Sum the clients' vectors, and write the next model and solver state; nothing if the sum is spoilt or empty."""
 
     round: SumRound
     input_paths: tuple[str, ...]

@@ -13,7 +13,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard
 from bflnode.fl.models._gam import GAM
-from bflnode.fl.sums.engine import RoundResult, RoundStart, Statistic, UnsupportedTaskError
+from bflnode.fl.sums.engine import Bounds, RoundResult, RoundStart, Statistic, UnsupportedTaskError
 from bflnode.fl.sums.linalg import Array, SingularError, ordered_sum
 from bflnode.fl.sums.newton import MAX_TARGET_MAGNITUDE
 from bflnode.fl.sums.newton_state import StateError
@@ -24,7 +24,7 @@ from bflnode.fl.tensors.weights import Tensors
 
 from .budget import MAX_ROUNDS, MIN_ROUNDS, budget_share, size_error
 from .calibration import calibrated_offsets
-from .design import Design
+from .design import SCALARS, Design
 from .first_step import first_state
 from .later_step import Step, gradient_values, later_step
 from .scaling import scaling
@@ -64,6 +64,20 @@ class GamEngine:
             sums = first_sums(design, data)
         padding = (0, self.length - len(sums))
         return Statistic(np.pad(sums, padding), np.pad(np.ones(len(sums)), padding))
+
+    def bounds(self, start: RoundStart) -> Bounds:
+        """Rows are counted by the outcome's counts in the first round, and later by the curvatures; see `site_sums`."""
+        design, scores = self.design, self.design.scores
+        if not start.state:
+            used = sum(design.count_sizes)
+            counts = np.arange(used - 1 - design.count_sizes[-2], used - 1)
+        elif self._is_last(start):
+            used, counts = 2 * scores, np.arange(scores, 2 * scores)
+        else:
+            with _checked_arithmetic():
+                gradients = State.from_bytes(start.state, design).point.size
+            used, counts = 2 * scores + SCALARS + gradients, np.array([2 * scores])
+        return Bounds(np.pad(np.ones(used), (0, self.length - used)), counts)
 
     def advance(self, start: RoundStart, total: Total) -> RoundResult:
         """The next global model and solver state."""

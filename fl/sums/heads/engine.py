@@ -15,7 +15,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.models.task_model import task_model
-from bflnode.fl.sums.engine import RoundResult, RoundStart, Statistic, UnsupportedTaskError
+from bflnode.fl.sums.engine import Bounds, RoundResult, RoundStart, Statistic, UnsupportedTaskError
 from bflnode.fl.sums.linalg import Array, dot, ordered_sum, product
 from bflnode.fl.sums.ring import SpoiltSumError, Total
 from bflnode.fl.sums.task import SumTask
@@ -71,16 +71,24 @@ class ClassMeansEngine:
         except SpoiltSumError as error:
             raise DatasetError(f"{error}: check the task with `bflnode chain verify --reexecute`") from error
         if start.number == 1:
-            values, bounds = (
-                centre_sums(data),
-                np.append(np.full(self.dimension, CENTRE_SENSITIVITY), COUNT_SENSITIVITY),
-            )
+            values = centre_sums(data)
         elif sums is None:
-            values, bounds = class_sums(data, centre).ravel(), np.ones(self.classes * self.dimension)
+            values = class_sums(data, centre).ravel()
         else:
-            values, bounds = calibration_sums(data, centre, sums), np.full(len(SCALES) + 1, CALIBRATION_SENSITIVITY)
-        unused = (0, self.length - len(values))
-        return Statistic(np.pad(values, unused), np.pad(bounds, unused))
+            values = calibration_sums(data, centre, sums)
+        return Statistic(np.pad(values, (0, self.length - len(values))), self.bounds(start).sensitivity)
+
+    def bounds(self, start: RoundStart) -> Bounds:
+        """Only the first round counts persons."""
+        counts = np.arange(0)
+        if start.number == 1:
+            used = np.append(np.full(self.dimension, CENTRE_SENSITIVITY), COUNT_SENSITIVITY)
+            counts = np.array([self.dimension])
+        elif self._state(start.state)[1] is None:
+            used = np.ones(self.classes * self.dimension)
+        else:
+            used = np.full(len(SCALES) + 1, CALIBRATION_SENSITIVITY)
+        return Bounds(np.pad(used, (0, self.length - len(used))), counts)
 
     def advance(self, start: RoundStart, total: Total) -> RoundResult:
         """The next global model and solver state. Round 1 leaves the model as it is."""

@@ -18,6 +18,7 @@ from bflnode.consensus.chain.terms import (
     has_own_loop,
     screen_of,
     selection_of,
+    sums_of,
     terms_in_force,
     training_version,
     valued_round_count,
@@ -88,6 +89,10 @@ def _compares_updates(task: TaskLike) -> bool:
 def _is_screened(task: TaskLike) -> bool:
     has_room = task.specification.clients_max >= MIN_SITES
     return has_room and _compares_updates(task) and screen_of(task.specification, task.terms) is not Screen.OFF
+
+
+def _has_screened_sums(task: TaskLike) -> bool:
+    return sums_of(task.terms) is not None and screen_of(task.specification, task.terms) is not Screen.OFF
 
 
 def _screens_mistakes(task: TaskLike) -> bool:
@@ -282,6 +287,19 @@ ITEMS = (
             "ScreenContext": "recent_norm peak_norm",
             "Participant": "agreement_sum expected_sum accepted_rounds is_opposed is_confirmed",
             "Task": "recent_norms peak_norm",
+        },
+        takes_noise=True,
+    ),
+    Item(
+        name="sum-norms",
+        text="the norm, the noise level and the screening verdict of each site's sums (under masks, of their total)",
+        is_kept=_has_screened_sums,
+        tasks="screened private sums, from edition 12",
+        fields={
+            "ScreenedSum": "measurements",
+            "SumMeasurement": "norm noise deficit dimensions noise_factor",
+            "ScreenedUpdate": "sums max_noise",
+            "Aggregation": "total",
         },
         takes_noise=True,
     ),

@@ -12,6 +12,12 @@ LATE_ROUND, OUTAGE_ROUND = 6, 7
 
 ROUNDS_AFTER_OUTAGE = 4
 
+SCALES = {"x2": 2, "x3": 3, "x100": 100}
+"""The faults that multiply an update. Edition 11 passes the first, clips the second, and rejects the third."""
+
+FALSE_COUNT = 10
+"""The multiple of its samples that a site with a false count registers: enough for the largest size allowance."""
+
 
 @dataclass(frozen=True, slots=True)
 class Drawn:
@@ -42,7 +48,17 @@ class TwoClasses:
     shift: Literal["none"] = "none"
 
 
-Layout = Drawn | TwoClasses | GroupedCase
+@dataclass(frozen=True, slots=True)
+class Scored:
+    """The scorecard's partition of a case of images or texts. `encoder` replaces the case's own."""
+
+    case: str
+    groups: str
+    encoder: str = ""
+    shift: Literal["none"] = "none"
+
+
+Layout = Drawn | TwoClasses | Scored | GroupedCase
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,18 +67,49 @@ class Event:
 
     Attributes:
         fault: of the last fifth of the sites, and at least one. With `wrong` and `liar` the labels are reversed, and
-            a liar withholds its label report. `noise` is a random step of the honest step's length.
-        evasion: the faulty sites register a false histogram, or new data in every round.
+            a liar withholds its label report. `noise` is a random step of the honest step's length. The
+            `SCALES` multiply the update without its momentum, as `training.update_scale` does.
+        evasion: the faulty sites register a false histogram, a false count, or new data in every round.
         is_late: whether the last site joins in `LATE_ROUND`.
         absent: the sites that send nothing, not even LEAVE, for `missed` rounds from `OUTAGE_ROUND`.
     """
 
-    fault: Literal["", "sign", "wrong", "liar", "noise"] = ""
-    evasion: Literal["", "one-class", "new-data"] = ""
+    fault: Literal["", "sign", "wrong", "liar", "noise", "x2", "x3", "x100"] = ""
+    evasion: Literal["", "one-class", "new-data", "count"] = ""
     is_late: bool = False
     absent: tuple[int, ...] = ()
     missed: int = 0
     rounds: int = ROUNDS
+
+    @property
+    def joining_round(self) -> int:
+        """The last site's first round."""
+        return LATE_ROUND if self.is_late else 1
+
+    @property
+    def faulty_rounds(self) -> range:
+        return range(1, self.rounds + 1)
+
+
+@dataclass(frozen=True, slots=True)
+class TimedEvent(Event):
+    """A late site joins in round `number`, or a fault of the update lasts only for that round.
+
+    This is a class of its own because a stored run is identified by its cell's `repr`.
+    """
+
+    number: int = LATE_ROUND
+
+    def __post_init__(self) -> None:
+        assert self.fault not in ("wrong", "liar"), "a site has the same labels in every round"
+
+    @property
+    def joining_round(self) -> int:
+        return self.number if self.is_late else 1
+
+    @property
+    def faulty_rounds(self) -> range:
+        return range(self.number, self.number + 1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +140,7 @@ class Cell:
 
     def present(self, number: int) -> tuple[int, ...]:
         """The sites that train in a round."""
-        count = len(self.layout.groups) - (self.event.is_late and number < LATE_ROUND)
+        count = len(self.layout.groups) - (number < self.event.joining_round)
         absent = self.event.absent if 0 <= number - OUTAGE_ROUND < self.event.missed else ()
         return tuple(site for site in range(count) if site not in absent)
 

@@ -27,8 +27,9 @@ from bflnode.fl.data.samples import Shard
 from bflnode.fl.encoders import resolve_encoder
 from bflnode.fl.methods.method import Sent, Update
 from bflnode.fl.models.networks import load_classifier
-from bflnode.fl.simulation.client_round import ClientJob, ClientResult, Player, in_groups
+from bflnode.fl.simulation.client_round import ClientJob, ClientResult, Player, in_groups, read_tensors
 from bflnode.fl.simulation.population import Population, population_of_sites
+from bflnode.fl.tensors.arithmetic import moved
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.interpolation import continued_average
 from bflnode.fl.train.momentum import looked_ahead, share_of_last_round
@@ -38,7 +39,7 @@ from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.run import checked_methods, population_options
 from bflnode.node.experiments.store import make_folder
 
-from .cells import Cell
+from .cells import FALSE_COUNT, SCALES, Cell
 from .sites import Sites
 
 ATTACKS = {"sign": "sign-flip", "liar": "label-flip"}
@@ -89,24 +90,25 @@ def _average_only(_model: nn.Module, _start: Tensors, previous: Any, *_: Any, tr
 def _job_key(job: ClientJob) -> tuple[object, ...]:
     """Local training depends on neither the number of clusters nor the number of rounds."""
     files = (job.received, job.kept, job.joint, *job.other_bases)
-    rest = replace(
-        job, method=replace(job.method, clusters=1), rounds=0, received=b"", kept=b"", joint=b"", other_bases=()
-    )
+    method = replace(job.method, clusters=1) if hasattr(job.method, "clusters") else job.method
+    rest = replace(job, method=method, rounds=0, received=b"", kept=b"", joint=b"", other_bases=())
     return repr(rest), *(sha256(file).digest() for file in files)
 
 
 class _Pool(Player):
     """Trains the sites. It measures nothing, and fits personalised models only in the last round."""
 
-    def __init__(self, population: Population, fault: str, trained: TrainingCache) -> None:
+    def __init__(
+        self, population: Population, fault: str, trained: TrainingCache, *, personalises: bool = True
+    ) -> None:
         super().__init__(population)
-        self._fault, self._trained = fault, trained
+        self._fault, self._trained, self._personalises = fault, trained, personalises
         self._placeholder: list[Any] = []
         self.personalised: dict[int, nn.Module] = {}
 
     def play(self, jobs: Iterable[ClientJob]) -> Iterator[ClientResult]:
         for group in in_groups(replace(job, measures_global=False) for job in jobs):
-            is_last = group[0].round == group[0].rounds
+            is_last = self._personalises and group[0].round == group[0].rounds
             if (key := (self._fault, is_last, *map(_job_key, group))) not in self._trained:
                 self._models: dict[int, nn.Module] = {}
                 with nullcontext() if is_last else patch("bflnode.fl.train.site_round.personalise", _average_only):
@@ -128,6 +130,7 @@ class CellRun(Run):
     """A cell's task. `settings` are those of an experiment's file, with one seed."""
 
     chain: VirtualChain
+    personalises = True
 
     def __init__(
         self, cell: Cell, sites: Sites, settings: dict[str, Any], scratch: Path, trained: TrainingCache
@@ -143,7 +146,8 @@ class CellRun(Run):
         (plan,) = folder.plans
         population = population_of_sites(_shards(cell, sites), population_options(folder.experiment, 0, plan.seed))
         assert population.hostile == set(cell.faulty if attack else ()), "the last sites attack"
-        pool = _Pool(population, cell.event.fault, trained)
+        wrong_labels = cell.event.fault if cell.event.fault in ("wrong", "liar") else ""
+        pool = _Pool(population, wrong_labels, trained, personalises=self.personalises)
         self.personalised = pool.personalised
         with patch("bflnode.node.experiments.round.VirtualChain", partial(_Chain, cell)):
             super().__init__(folder, plan, checked_methods(folder.experiment)[plan.entry.title], population, pool)
@@ -171,22 +175,35 @@ class CellRun(Run):
 
     def _registration(self, client: int) -> Registration:
         true = super()._registration(client)
+        if self._cell.event.evasion == "count" and client in self._cell.faulty:
+            return Registration(FALSE_COUNT * true.samples, tuple(FALSE_COUNT * count for count in true.histogram))
         if self._cell.event.evasion != "one-class" or client not in self._cell.faulty:
             return true
         largest = true.histogram.index(max(true.histogram))
         return replace(true, histogram=tuple(true.samples * (label == largest) for label in range(len(true.histogram))))
 
     def _gather(self, number: int, results: Mapping[int, ClientResult]) -> dict[int, Sent]:
-        sent = super()._gather(number, results)
-        if self._cell.event.fault == "noise":
-            sent |= {site: self._random_step(sent[site], number) for site in self._cell.faulty}
+        sent, event = super()._gather(number, results), self._cell.event
+        for site in self._cell.faulty:
+            own, start = sent[site], self._training_start(sent[site], number)
+            if number not in event.faulty_rounds:
+                sent[site] = replace(own, tensors=read_tensors(results[site].sent))  # undoes the experiment's attack
+            elif event.fault == "noise":
+                sent[site] = self._random_step(own, start, number)
+            elif event.fault in SCALES:
+                sent[site] = replace(own, tensors=moved(start, own.tensors, SCALES[event.fault]))
         return sent
 
-    def _random_step(self, sent: Sent, number: int) -> Sent:
+    def _training_start(self, sent: Sent, number: int) -> Tensors:
+        """The base model with the look-ahead momentum. Call this once in every round."""
         earlier, self._earlier_bases[sent.client] = self._earlier_bases.get(sent.client), sent.received
-        start, duty = sent.received, self.chain.training(sent.client)
-        if earlier and duty and not duty.restarts_momentum:
-            start = looked_ahead(start, earlier, share_of_last_round(self._method.momentum, number), ())
+        duty, momentum = self.chain.training(sent.client), (self._private or self._method).momentum
+        if not earlier or not duty or duty.restarts_momentum:
+            return sent.received
+        share = share_of_last_round(momentum, number)
+        return looked_ahead(sent.received, earlier, share, self._architecture.roles.statistics)
+
+    def _random_step(self, sent: Sent, start: Tensors, number: int) -> Sent:
         step = np.concatenate([(sent.tensors[name] - start[name]).ravel() for name in start])
         generator, spread = np.random.default_rng((self._plan.seed, number, sent.client)), np.sqrt(np.mean(step**2))
         return replace(sent, tensors={name: generator.normal(start[name], spread).astype(np.float32) for name in start})

@@ -6,16 +6,17 @@ from pathlib import Path
 from zlib import crc32
 
 import numpy as np
+from sklearn.datasets import load_digits
 from torch import nn
 
 from benchmarks import odd_sites
-from benchmarks.scorecard.cases import Dataset, class_weights, load, training_and_test
+from benchmarks.scorecard.cases import BOTH_SIZES, Case, Dataset, class_weights, load, partition, training_and_test
 from benchmarks.scorecard.grouped_cases import GROUPED_CASES, GroupedCase, _shifted, grouped_partition
 from benchmarks.scorecard.nodes import model_inputs
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.inference import logits
 
-from .cells import Drawn, Layout, TwoClasses
+from .cells import Drawn, Layout, Scored, TwoClasses
 
 SOURCES = {
     "fashion": GROUPED_CASES["skew-ten"],
@@ -23,16 +24,30 @@ SOURCES = {
     "scripts": GROUPED_CASES["scripts"],
     "cifar": GROUPED_CASES["cifar-encoder"],
     "spoken": replace(GROUPED_CASES["speakers"], side=14, model="mlp"),
+    "spoken-convnet": replace(GROUPED_CASES["speakers"], side=8),
+    "digits": replace(GROUPED_CASES["skew-ten"], file="", side=0),
+    "digits-convnet": replace(GROUPED_CASES["skew-ten"], file="", side=0, model="convnet"),
+    "fashion-convnet": replace(GROUPED_CASES["skew-ten"], side=8, model="convnet"),
 }
-"""The cases whose file, image size and model the drawn layouts use. No rule was designed on the spoken digits."""
+"""The cases whose file, image size and model the drawn layouts use. No rule was designed on the spoken digits.
+
+A case without a file has scikit-learn's digits.
+"""
 
 MERGED_CLASSES = {2: [0, 1] * 5, 4: [0, 0, 0, 0, 1, 1, 2, 2, 3, 3], 10: list(range(10))}
-OUTSIDE_SAMPLES = 1000
+OUTSIDE_SAMPLES, OUTSIDE_DIGITS = 1000, 350
+"""There are only 1,797 digits, of which the largest layout needs 1,390."""
 
 CHANCE_SEED = 3
 """Fixes the partition of `TwoClasses`. The run's seed still decides the initial weights and the batches."""
 
-_load = cache(load)
+
+@cache
+def _load(case: Case, folder: Path) -> Dataset:
+    if case.file:
+        return load(case, folder)
+    pixels, labels = load_digits(return_X_y=True)
+    return Dataset((pixels * 255 / 16).astype(np.uint8).reshape(-1, 1, 8, 8), labels, tuple("0123456789"), None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +73,9 @@ class Sites:
         return 100 * weights[:, used] @ is_right / weights.sum(axis=1)
 
 
-def source_of(layout: Drawn | GroupedCase) -> GroupedCase:
+def source_of(layout: Drawn | Scored | GroupedCase) -> Case:
+    if isinstance(layout, Scored):
+        return replace(BOTH_SIZES[layout.case], encoder=layout.encoder or BOTH_SIZES[layout.case].encoder)
     return SOURCES[layout.data] if isinstance(layout, Drawn) else layout
 
 
@@ -69,12 +86,15 @@ def draw(layout: Layout, folder: Path, seed: int) -> Sites:
     if isinstance(layout, Drawn):
         data, rows, outside, weights, members = _partition(layout, _load(case, folder), seed)
     else:
-        split = grouped_partition(case, _load(case, folder), seed)
+        divide = grouped_partition if isinstance(case, GroupedCase) else partition
+        split = divide(case, _load(case, folder), seed)
         data, outside, weights = split.data, split.outside, split.weights
         rows = [training_and_test(own)[0] for own in split.sites.values()]
-        members = np.array([weights[np.equal(split.groups, one)].any(axis=0) for one in np.unique(split.groups)])
+        groups = np.array(list(map(int, layout.groups)))
+        members = np.array([weights[groups == one].any(axis=0) for one in np.unique(groups)])
     whole = LabelledData(model_inputs(case, data), data.targets, data.classes)
-    settings, balanced = {"architecture": case.model, "encoder": case.encoder}, _balanced(whole.take(outside), members)
+    settings = {"architecture": case.model if isinstance(case, GroupedCase) else "", "encoder": case.encoder}
+    balanced = _balanced(whole.take(outside), members)
     return Sites(settings, [whole.take(own) for own in rows], whole.take(outside), weights, balanced)
 
 
@@ -98,6 +118,17 @@ def class_rates(skew: str, count: int, classes: int, generator: np.random.Genera
             return np.full((count, classes), 1 / classes)
         case "sharp":
             return generator.dirichlet([0.5] * classes, count)
+        case "extreme":
+            return generator.dirichlet([0.1] * classes, count)
+        case "skewed-rest":
+            return np.vstack([np.full(classes, 1 / classes), generator.dirichlet([0.3] * classes, count - 1)])
+        case "one-class" | "mostly-one-class":  # at more than half of the sites, which so decide the median
+            main, rest = np.eye(classes)[: count // 2 + 1], 0 if skew == "one-class" else 0.03
+            narrow = np.where(main, 1 - rest, rest / (classes - 1))
+            return np.vstack([np.full((count - len(main), classes), 1 / classes), narrow])
+        case "new-classes":
+            known = (np.arange(classes) < classes - 2) / (classes - 2)
+            return np.vstack([*[known] * (count - 1), np.full(classes, 1 / classes)])
         case "pairs":  # the honest sites split into two clusters, and then a sign flipper can pass screening
             first = np.repeat([0.96, 0.04], classes // 2) * 2 / classes
             return np.array([first, first, first[::-1], first[::-1], np.full(classes, 1 / classes)])
@@ -132,7 +163,7 @@ def _partition(
         dealt = [_deal(pool[data.origins[pool] == one], labels, counts[groups == at]) for at, one in enumerate(origins)]
         held, tests = [rows for own, _ in dealt for rows in own], [test for _, test in dealt]
     else:
-        held, test = _deal(pool, labels, counts)
+        held, test = _deal(pool, labels, counts, OUTSIDE_SAMPLES if case.file else OUTSIDE_DIGITS)
         tests = [test] * (groups.max() + 1)
     row_groups = np.repeat([*groups, *range(len(tests))], list(map(len, held + tests)))
     used = _shifted(case, data.take(np.concatenate(held + tests)), row_groups, generator)
@@ -144,12 +175,14 @@ def _partition(
     return used, rows, outside, weights, members
 
 
-def _deal(pool: np.ndarray, labels: np.ndarray, counts: np.ndarray) -> tuple[list[np.ndarray], np.ndarray]:
+def _deal(
+    pool: np.ndarray, labels: np.ndarray, counts: np.ndarray, held_out: int = OUTSIDE_SAMPLES
+) -> tuple[list[np.ndarray], np.ndarray]:
     """Disjoint rows for the sites, and the outside rows. A class that runs out is divided in proportion."""
     by_class = []
     for label, wanted in enumerate(counts.T):
         rows = pool[labels[pool] == label]
-        outside, free = np.split(rows, [min(OUTSIDE_SAMPLES // counts.shape[1], len(rows) // 3)])
+        outside, free = np.split(rows, [min(held_out // counts.shape[1], len(rows) // 3)])
         ends = wanted.cumsum() * len(free) // max(len(free), wanted.sum())
         by_class.append([*np.split(free, ends)[:-1], outside])
     *held, outside = map(np.concatenate, zip(*by_class, strict=True))

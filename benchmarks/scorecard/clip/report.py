@@ -6,7 +6,7 @@ import pandas as pd
 
 from benchmarks.result_tables import estimate, table
 
-from .studies import CONSORTIA, NEW, NO_FAULT, OLD, RULES, Key
+from .studies import CONSORTIA, NEW, NO_FAULT, OLD, RULES, SCALED, Key
 
 COUNTS = ["honest_updates", "honest_left_out", "honest_clipped", "clipped_rounds"]
 COLUMNS = [*Key._fields, "result", "received", "lowest_pay", "faulty_pay", *COUNTS, "cpu_s", "commit"]
@@ -57,13 +57,34 @@ def _by_rules(runs: pd.DataFrame) -> str:
     )
 
 
+def _scaling_targets(runs: pd.DataFrame, *, by_kind: bool = False) -> str:
+    """The loss from a doubled or tripled update, and its excess over the target.
+
+    The target is 0.5 points with equal sites, and a third of edition 11's loss with unequal ones. Both faults of a
+    seed share their data, so they count as one observation.
+    """
+    pairing, lines = ["consortium", "seed"], []
+    losses = runs[runs["fault"].isin(SCALED)].groupby([*pairing, "rules"])["loss"].agg(["mean", "max"]).reset_index()
+    old = losses.loc[losses["rules"] == OLD, [*pairing, "mean"]].rename(columns={"mean": "old"})
+    paired = losses[losses["rules"] != OLD].merge(old, on=pairing)
+    paired["sites"] = [CONSORTIA[name].sites for name in paired["consortium"]]
+    kinds = [paired.assign(kind=[CONSORTIA[name].kind for name in paired["consortium"]])] * by_kind
+    for (sites, kind, rules), own in pd.concat([paired.assign(kind="all"), *kinds]).groupby(["sites", "kind", "rules"]):
+        excess = own["mean"] - (own["old"] / 3 if sites == "unequal" else 0.5)
+        figures = [estimate(list(values), "z.2f") for values in (own["old"], own["mean"], excess)]
+        lines.append([sites, kind, rules, str(len(own)), *figures, f"{own['max'].max():z.1f}"])
+    return table(["sites", "kind", "rules", "pairs", "loss in edition 11", "loss", "over the target", "worst"], lines)
+
+
 def factor_table(runs: pd.DataFrame) -> str:
     """All losses are against edition 11 without a fault, so they include the clip's cost to honest sites."""
-    return _by_rules(with_losses(runs, OLD))
+    paired = with_losses(runs, OLD)
+    return f"{_by_rules(paired)}\n\n{_scaling_targets(paired)}"
 
 
 def fault_table(runs: pd.DataFrame) -> str:
-    return _by_rules(with_losses(runs))
+    paired = with_losses(runs)
+    return f"{_by_rules(paired)}\n\n{_scaling_targets(paired, by_kind=True)}"
 
 
 def honest_table(runs: pd.DataFrame) -> str:

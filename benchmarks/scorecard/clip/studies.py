@@ -49,6 +49,7 @@ class Key(NamedTuple):
 
 
 NO_FAULT, OLD, NEW = "none", "edition 11", "edition 12"
+SCALED = ("x2", "x3")
 
 FAULTS = {
     **{fault: Event(fault) for fault in (*SCALES, "sign", "wrong", "noise")},
@@ -63,6 +64,7 @@ RULES = {
     NEW: Rules(),
     **FACTORS,
     "multi-krum": Rules(task={"combination": "multi-krum", "screen": "on", **_BY_CONTRIBUTION}),
+    "median": Rules(task={"combination": "median", "pay": "shapley"}),
     "strict": Rules(task={"screen": "strict"}),
     "norm-clipping": Rules(task={"combination": "norm-clipping", "screen": "on"}),
 }
@@ -126,8 +128,31 @@ def _runs(consortia: Iterable[str], seeds: Iterable[int], faults: Iterable[str],
         yield Key(consortium, seed, fault, name)
 
 
-_TUNED = ("fashion-equal", "fashion-dominant", "fashion-spread", "digits-unequal")
+_TUNED = ("fashion-dominant", "fashion-spread", "digits-unequal")
+_SEEDS, _EDITIONS = (21, 22, 23), (OLD, NEW)
 
 STUDIES = {
-    "factor": [*_runs(_TUNED, (1, 2, 3), ("x2", "x3"), (OLD, *FACTORS))],
+    "factor": [
+        *_runs(["fashion-equal"], range(1, 4), SCALED, (OLD, *FACTORS)),
+        *_runs(_TUNED, range(1, 9), SCALED, (OLD, *FACTORS)),
+    ],
+    "faults": [
+        *_runs(_CHEAP, _SEEDS, FAULTS, _EDITIONS),
+        *_runs(["fashion-dominant", "fashion-spread"], _SEEDS, SCALED, _EDITIONS),
+        *_runs(_CNN, _SEEDS[:1], FAULTS, _EDITIONS),
+        *_runs(_CNN, _SEEDS[1:], SCALED, _EDITIONS),
+        *_runs(_PRIVATE, _SEEDS[:2], ("x3", "x100", "sign", "wrong", "noise", "x100-once"), [NEW]),
+    ],
+    "honest": [
+        *_runs(_UNUSUAL, _SEEDS, (), _EDITIONS),
+        *_runs(_COSTLY, _SEEDS[:1], (), _EDITIONS),
+        *_runs(_SCORECARD, _SEEDS[:1], (), _EDITIONS),
+    ],
+    "advice": [
+        *_runs(["spoken-equal"], _SEEDS, ("sign", "wrong", "noise", "x3", "x3+count"), (NEW, "multi-krum")),
+        *_runs(["fashion-groups"], _SEEDS, ("sign", "noise", "x3"), (NEW, "strict")),
+        *_runs(["fashion-groups"], _SEEDS, (), ("multi-krum", "median", "norm-clipping")),
+        *_runs(["spoken-equal", "digits-unequal"], _SEEDS, ("x3", "x3+count"), (NEW, "norm-clipping")),
+        *_runs(["fashion-dominant"], _SEEDS, (), (NEW, "norm-clipping", "multi-krum")),
+    ],
 }

@@ -325,7 +325,7 @@ class ValueAudit(_Audit):
                 return 0
             losses, found = self.valuation.losses, 0
             claimed = tuple(zip(coalitions(players(self.rounds), losses), unpacked(losses), strict=True))
-            for index in range(len(self.rounds)):
+            for index in sorted({coalition.round for coalition, _ in claimed}):  # a spoilt round may have none
                 found += self._check_round(data, [entry for entry in claimed if entry[0].round == index])
         return found
 
@@ -338,7 +338,7 @@ class ValueAudit(_Audit):
             if self.valuation.losses:
                 raise self._found(Check.VALUE, "samples", self._name(), "no losses", str(error)) from error
             return False
-        if not self.valuation.losses:
+        if not self.valuation.losses and any(players(self.rounds)):
             raise self._found(Check.VALUE, "samples", self._name(), "losses on samples that can be used", "none")
         data.write_bytes(samples)
         return True

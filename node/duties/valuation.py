@@ -86,6 +86,8 @@ class Valuer:
         Raises:
             CannotFulfilError: none of the losses could be computed here.
         """
+        if not any(players(rounds)):  # screening has rejected every vector of the valued rounds
+            return TaskJudge(duty.task, duty.value, losses == b"")
         end_s = trio.current_time() + (duty.deadline_ms - self._tools.time_ms()) / 1000 * JUDGING
         try:
             async with self._opened(duty) as data:

@@ -2,7 +2,10 @@
 
 import re
 from dataclasses import asdict, replace
+from fractions import Fraction
 from hashlib import sha256
+from itertools import product, zip_longest
+from math import ceil, floor, isqrt, sqrt
 from pathlib import Path
 
 import msgpack
@@ -10,19 +13,25 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.screen_records import SumMeasurement
 from bflnode.consensus.chain.transaction import TaskUnseal
 from bflnode.consensus.rounds import clustering
+from bflnode.consensus.rounds._sum_bounds import vector_verdict
+from bflnode.consensus.rounds.screening import MEDIAN_CLIP_MULTIPLE
 from bflnode.consensus.store.task_tables import Stage
 from bflnode.fl.aggregate.optimiser import Step
 from bflnode.fl.aggregate.registry import ServerOptimiser
 from bflnode.fl.models.task_model import task_model
-from bflnode.fl.sums import ring
+from bflnode.fl.sums import newton_sums, ring
+from bflnode.fl.sums._gam.state import State as GamState
+from bflnode.fl.sums._screen import measure
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.mean import MeanOfUpdates
 from bflnode.fl.train.momentum import share_of_last_round
 from tests.consensus.economy import contract_harness as contracts
 from tests.consensus.economy.test_valuation import ANNA, BEN, CARA, DAN, RESERVED, Chain
 from tests.consensus.rounds import test_sums as sums
+from tests.fl.sums import test_screen as screen
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "internals/protocol.md").read_text(encoding="utf-8")
 
@@ -126,3 +135,76 @@ def test_only_an_unmasked_reveal_is_shortened(is_masked: bool) -> None:
     harness.block(*vectors[:3])
 
     assert (harness.round.deadline_ms == deadline_ms, harness.round.is_in_grace) == (is_masked, not is_masked)
+
+
+def _halving_sum(values):
+    values = list(values) or [0.0]
+    while (half := len(values) // 2) > 0:
+        values = [first + second for first, second in zip(values[:half], values[half:], strict=False)] + values[
+            2 * half :
+        ]
+    return values[0]
+
+
+def _ceil_sqrt(value):
+    root = isqrt(floor(value))
+    return root + (root * root < value)
+
+
+def _page_sensitivity(kind, engine, start):
+    """Δ, the positions that count rows, and the round's share."""
+    if kind == "class means":
+        size = screen.heads.DIMENSION
+        first = [1 / sqrt(1 - 0.05)] * size + [1 / sqrt(0.05)]
+        rounds = ((first, [size], 0.05), ([1.0] * size * engine.classes, [], 0.9), ([sqrt(6) / 2] * 6, [], 0.05))
+        return rounds[start.number - 1]
+    classes = engine.design.classes
+    scores = classes if classes > 2 else 1
+    if kind.startswith("newton"):
+        later, first = engine.rounds - 1, max(0.1, 1 / (2 * engine.rounds - 1))
+        share = first if start.number == 1 else (1 - first) * (later + start.number - 2) / (later * (3 * later - 1) / 2)
+        of_logit = newton_sums.sensitivity(engine.design, engine._state(start)).tolist()
+        return of_logit * scores, [5 + logit * len(of_logit) for logit in range(scores)], share
+    cells = 2 * 64 + 4 + 3
+    if start.number == 1:
+        return [1.0] * (cells + max(classes, 2) + 1), range(cells, cells + max(classes, 2)), 0.06
+    if start.number == engine.rounds:
+        return [1.0] * 2 * scores, range(scores, 2 * scores), 0.12
+    features = len(GamState.from_bytes(start.state, engine.design).point)
+    return [1.0] * ((2 + features) * scores + 3), [2 * scores], (1 - 0.06 - 0.12) / (engine.rounds - 2)
+
+
+@pytest.mark.parametrize("kind", screen.KINDS)
+def test_a_verifier_of_sums_written_from_the_page_gives_the_codes_measurements_and_verdicts(kind) -> None:
+    def integer(value):
+        return ceil(min(1000 * max(value, 0), 2**53 - 1))
+
+    engine, data, rounds = screen.KINDS[kind]()
+    cases = product(screen.rounds(engine, data, rounds), (1, -1, 9), ([1500], [10, 900, 70_000]), (300, 2000))
+    verdicts = set()
+    for (start, _, vector), factor, counts, epsilon_milli in cases:
+        used, counted, share = _page_sensitivity(kind, engine, start)
+        y = [factor * x / (delta or 1) for x, delta in zip_longest(vector.values.tolist(), used)]
+        steps = [1 / (2**24 * delta) for delta in used if delta]
+        rho = sqrt(_halving_sum(g * g for g in steps))
+        norm = integer(sqrt(_halving_sum(one * one for one in y)) - len(counts) * rho)
+        deficit = integer(-_halving_sum(y[at] for at in counted) / sqrt(max(len(counted), 1)) - len(counts) * rho)
+        noise, noise_factor = integer(sqrt(vector.noise_variance)), integer((1 + rho) * (1 + rho) / share)
+        epsilon = Fraction(epsilon_milli, 1000)
+        variances = [(Fraction(8, 5) * max(15, count.bit_length()) + epsilon) / epsilon**2 for count in counts]
+        persons = sum(counts) + sum(6 * _ceil_sqrt(max(100, 10 * variance)) for variance in variances)
+        max_noise = _ceil_sqrt(280_000 * noise_factor * sum(variances))
+        sigma = min(noise, max_noise)
+        maximum = _ceil_sqrt((1000 * persons) ** 2 + len(steps) * sigma**2) + 6 * sigma
+
+        measured = measure(engine, start, ring.Total(factor * vector.values, len(counts), vector.noise_variance))
+        verdict = vector_verdict(SumMeasurement(*measured), counts, epsilon_milli)
+        assert measured == (norm, noise, deficit, len(steps), noise_factor)
+        assert (verdict.maximum, verdict.max_noise) == (maximum, max_noise)
+        assert verdict.is_oversized == (norm > maximum or noise > max_noise or deficit > 6 * sigma)
+        verdicts.add(verdict.is_oversized)
+    assert verdicts == {False, True}
+
+
+def test_the_clipping_factor_of_the_page_is_the_codes() -> None:
+    assert f"with `clips_near_median`, {MEDIAN_CLIP_MULTIPLE} × median norm × min(r, 4)" in PAGE

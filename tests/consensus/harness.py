@@ -482,7 +482,7 @@ class Harness:
         """An ATTEST about the current aggregation."""
         aggregation = self.round.aggregation
         assert aggregation is not None
-        flags = bits((), len(self.round.included))
+        flags = bits((), len(aggregation.labels))
         return self.sign(actor, Attest(self.slot, aggregation.transaction, fault, flags))
 
     def duties(self, actor: int) -> tuple[Duty, ...]:

@@ -40,6 +40,7 @@ from tests.consensus.economy.contract_harness import TERMS, accept, network, pub
 from tests.consensus.rounds.test_selection import in_edition, metrics, play, play_history
 from tests.fl.recipes.modules import module_recipe
 
+from .bounds import median_clip, pay_of_screened_sums, sum_limits, sum_measurements
 from .gam import gam_rounds, valued_rounds
 from .inputs import dense, integers, scaled, uneven, whole
 from .rounds import group_bases, queue_and_pay, stable_groups
@@ -474,6 +475,10 @@ EXACT: dict[str, Callable[[Path], Iterator[bytes]]] = {
     "results of groups": results_of_groups,
     "size allowances": allowances,
     "gam": gam_rounds,
+    "measurements of sums": sum_measurements,
+    "limits of sums": sum_limits,
+    "pay of screened sums": pay_of_screened_sums,
+    "clip near the median": median_clip,
 }
 
 WITH_RECIPE = {"similarities of an own model": own_similarities, "coalitions of an own model": own_coalitions}

@@ -129,6 +129,15 @@ def test_confused_classes_confirm_no_episode():
         assert (verdict.is_opposed, verdict.is_confirmed) == (True, not is_confused)
 
 
+def test_an_update_that_only_edition_12_clips_still_ends_a_confirmed_episode():
+    found, others = measured(LEARNING), [SiteContext(at, 9, NO_BLOB) for at in (1, 2, 3)]
+    site = SiteContext(0, 9, NO_BLOB, sketch=found.sketches[0], is_opposed=True, is_confirmed=True)
+    context = ScreenContext((site, *others), screens_mistakes=True, clips_near_median=True)
+    for norm, is_opposed in ((200, False), (201, True)):
+        verdict, *_ = judge(context, *found._replace(norms=(norm, 100, 100, 100)))
+        assert (verdict.is_opposed, verdict.is_clipped) == (is_opposed, not is_opposed)
+
+
 def test_registering_again_keeps_the_direction_of_the_same_data():
     harness = ordered(TERMS, FOUR, rounds=4)
     play(harness, LEARNING)

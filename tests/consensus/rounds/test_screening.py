@@ -15,7 +15,7 @@ from bflnode.consensus.chain.transaction import Fault, ScreenedAggregate
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.economy.audit import due_round, first_wrong, stated_round
 from bflnode.consensus.economy.reputation import present_entry
-from bflnode.consensus.rounds.screening import context_for, judge
+from bflnode.consensus.rounds.screening import MEDIAN_CLIP_MULTIPLE, context_for, judge
 from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.consensus.store.task_tables import WORTH
 from bflnode.node.queries.rounds import clusters_json, round_json
@@ -205,10 +205,26 @@ def test_disagreement_is_named_is_remembered_and_costs_no_reputation(screen, is_
     assert letters(play(harness, (9,) * 4, (5000,) * 4).aggregation.screened) == "...."
 
 
-def test_recent_medians_fade_after_three_rounds_and_the_peak_stays():
-    harness = ordered(rounds=5)
+@pytest.mark.parametrize(("edition", "expected"), [(11, ["..."] * 3 + ["..C"]), (12, ["..C"] * 4)])
+def test_recent_medians_fade_after_three_rounds_and_the_peak_stays(edition, expected):
+    harness = ordered(rounds=5, edition=edition)
     play(harness, (100, 100, 100))
-    assert [letters(play(harness, (1, 1, 100)).aggregation.screened) for _ in range(4)] == ["..."] * 3 + ["..C"]
+    assert [letters(play(harness, (1, 1, 100)).aggregation.screened) for _ in range(4)] == expected
+
+
+def test_edition_12_clips_near_the_rounds_median_times_the_size_ratio_and_rejects_as_before():
+    norms, context = (1000, 1000, 1000, 3000, 3000, 9000, 60_000), {"recent_norm": 5000}
+    samples = (10, 10, 10, 10, 20, 1000, 10)
+    before, after = (judged(norms, samples=samples, clips_near_median=flag, **context) for flag in (False, True))
+
+    assert [one.limit for one in after] == [MEDIAN_CLIP_MULTIPLE * 3000 * ratio for ratio in (1, 1, 1, 1, 2, 4, 1)]
+    assert [one.maximum for one in after] == [one.maximum for one in before]
+
+
+def test_private_gradient_training_keeps_its_clip():
+    private = replace(TERMS, epsilon_milli=2_000)
+
+    assert [ordered(terms).round.screen.clips_near_median for terms in (TERMS, private)] == [True, False]
 
 
 def test_momentum_is_measured_from_the_previous_base_unless_the_base_is_returned():

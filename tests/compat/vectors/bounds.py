@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import product
+from pathlib import Path
 
 import numpy as np
 
@@ -14,13 +15,13 @@ from bflnode.consensus.rounds.screening import judge
 from bflnode.fl.sums._screen import measure
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.methods import engine_for
-from tests.compat.archives import FROZEN
 from tests.consensus.rounds import test_sum_bounds as ledger
 
 from .inputs import integers, uneven
 from .screening import _sketch, _verdicts
 from .sums import load_runs, replay
 
+FROZEN = Path(__file__).parents[1] / "frozen"
 METHODS = ("newton", "class_means", "gam")
 
 

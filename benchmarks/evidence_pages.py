@@ -21,7 +21,7 @@ from textwrap import fill
 import click
 import pandas as pd
 
-from benchmarks import economy, evidence_tables, gam, result_plots
+from benchmarks import economy, evidence_tables, fault_tables, gam, result_plots
 from benchmarks.evidence import ROOT, STEPS, selected_steps
 from benchmarks.evidence_runner import DONE, RECORD, Record, Step, git, read_record, state
 from benchmarks.evidence_tables import Folders
@@ -164,7 +164,13 @@ BLOCKS = {
     "footprint": Block(["network", "storage"], evidence_tables.footprint),
 }
 
-DATED = {"rivals": rivals, "paper": beside_paper}
+DATED = {
+    "rivals": rivals,
+    "paper": beside_paper,
+    "faults": fault_tables.faults,
+    "sum-bound": fault_tables.bound,
+    "sum-cpu": fault_tables.round_cpu,
+}
 """The tables of the dated studies, whose runs are directly in benchmarks/stored. The page gives their versions."""
 
 

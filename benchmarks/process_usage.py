@@ -35,3 +35,10 @@ def child_processes(pid: int) -> Iterator[int]:
         for thread in Path(f"/proc/{pid}/task").iterdir():
             with suppress(OSError):  # a thread that ends must not hide the others' children
                 yield from map(int, (thread / "children").read_text().split())
+
+
+def process_tree(pid: int) -> Iterator[int]:
+    """A process and all its descendants."""
+    yield pid
+    for child in child_processes(pid):
+        yield from process_tree(child)

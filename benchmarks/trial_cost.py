@@ -13,13 +13,13 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory, TemporaryFile
 
-from benchmarks.process_usage import ProcessUsage, child_processes
+from benchmarks.process_usage import ProcessUsage, process_tree
 
 SAMPLES_PER_S = 4
 
@@ -36,12 +36,6 @@ def folder_bytes(folder: Path) -> tuple[int, int]:
     return sum({inode: size for (_, inode), size in sizes.items()}.values()), sum(sizes.values())
 
 
-def _process_tree(pid: int) -> Iterator[int]:
-    yield pid
-    for child in child_processes(pid):
-        yield from _process_tree(child)
-
-
 def measure(options: Sequence[str], folder: Path, program: Path | None = None) -> dict[str, float]:
     """Run a trial in a new folder, with its progress on standard error. `program` is another version's `bflnode`."""
     command = [
@@ -56,7 +50,7 @@ def measure(options: Sequence[str], folder: Path, program: Path | None = None) -
     usage, sizes = ProcessUsage(), []
     with TemporaryFile() as output, subprocess.Popen(command, stdout=output) as trial:
         for sample in count():
-            usage.processes = list(_process_tree(trial.pid))
+            usage.processes = list(process_tree(trial.pid))
             usage.sample_processes()
             if sample % SAMPLES_PER_S == 0:
                 sizes.append(folder_bytes(folder))

@@ -14,12 +14,12 @@ from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.rounds._sum_bounds import judge_sums
 from bflnode.fl.data.manifest import Preprocessing, TaskManifest
-from bflnode.fl.data.samples import Shard
+from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.dp.accounting import MIN_COUNT, noisy_count, task_cost
 from bflnode.fl.encoders import resolve_encoder
 from bflnode.fl.models.forest import DEFAULT_DEPTH
-from bflnode.fl.models.task_model import task_model
+from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.sums import ring
 from bflnode.fl.sums._screen import measure
 from bflnode.fl.sums._table_outputs import OUTPUTS
@@ -204,8 +204,10 @@ class SumRun:
             rules = [SiteRules(secret=bytes([number]), position=number)] if self._setup.kind == "logistic" else []
             self._memo.statistics[key] = shard, self._engine.statistic(start, shard, *rules)  # keeps the id in use
         _, statistic = self._memo.statistics[key]
-        sensitivity = statistic.sensitivity
-        scaled = Statistic(scale * statistic.values, None if sensitivity is None else abs(scale) * sensitivity)
+        values, sensitivity = scale * statistic.values, statistic.sensitivity
+        if scale != 1:  # exact sums of a numeric target can then exceed what a node is able to send
+            values = values.clip(1 - ring.LIMIT, ring.LIMIT - 1)
+        scaled = Statistic(values, None if sensitivity is None else abs(scale) * sensitivity)
         secret = f"{self._setup.seed} {number} {start.number}".encode()
         words = noisy_words(scaled, self._variance(start.number, number, cohort), secret)
         used = np.flatnonzero(statistic.values if sensitivity is None else sensitivity)
@@ -228,7 +230,7 @@ class SumRun:
         return variance_share(needed, common, honest, relies_on_peers=relies)
 
 
-def _model(settings: TaskSettings, consortium: Consortium) -> Any:
+def _model(settings: TaskSettings, consortium: Consortium) -> TaskModel:
     test, manifest = consortium.test, b""
     architecture = f"{settings.model_kind}/1x1x{test.input_shape[-1]}/{test.classes}"
     if settings.grows_trees:
@@ -243,7 +245,9 @@ def honest_sites(consortium: Consortium) -> dict[int, Site]:
     return {number: Site(lambda _, shard=shard: shard) for number, shard in enumerate(consortium.sites)}
 
 
-def with_training_rows(site: Site, change: Callable[[Any], Any], rounds: Collection[int] | None = None) -> Site:
+def with_training_rows(
+    site: Site, change: Callable[[LabelledData], LabelledData], rounds: Collection[int] | None = None
+) -> Site:
     """The site with changed training rows, in these rounds or in all."""
     usual = site.shard(1)
     changed = replace(usual, train=change(usual.train))

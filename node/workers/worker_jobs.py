@@ -113,8 +113,10 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
             return _compress(job)
         case StatisticJob():
             return run_statistic(job)
+        case ScreenJob(sums=SumRound() as current):
+            return run_sum_screen(job, current)
         case ScreenJob():
-            return _screen(job, report) if job.sums is None else run_sum_screen(job, job.sums)
+            return _screen(job, report)
         case AggregateJob():
             return _aggregate(job, report)
         case SumJob():

@@ -23,9 +23,11 @@ from bflnode.consensus.rounds.groups.bases import allowed_clusters, offered_base
 from bflnode.consensus.rounds.groups.roster import result_source, round_roster
 from bflnode.consensus.rounds.label_check import CONFUSED, NO_REPORT, takes_label_reports
 from bflnode.consensus.rounds.screening import MIN_SITES, claimed_verdicts
+from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.consensus.store.tables import TASKS
 from tests.consensus.economy.contract_harness import TERMS, VALUED_TERMS
 from tests.consensus.harness import Harness, bits, blob, similarity
+from tests.consensus.rounds.test_sum_bounds import HUGE, POSSIBLE
 from tests.consensus.setups import SPECIFICATION
 
 USUAL_NORM, USUAL_AGREEMENT = 10**6, 7_000
@@ -49,7 +51,7 @@ def random_task(random: Random, rules: Rules, *, is_founding: bool) -> tuple[Tas
     )
     selection = SelectionTerms("loss", False, random.randint(0, 3), True) if random.random() < 0.3 else None
     if not is_founding and random.random() < 0.25:
-        return _masked_task(random, specification, selection)
+        return _sum_task(random, rules, specification, selection)
     terms = replace(
         TERMS if is_founding else random.choice([TERMS, VALUED_TERMS]),
         election=random.choice(list(Election)),
@@ -68,8 +70,8 @@ def random_task(random: Random, rules: Rules, *, is_founding: bool) -> tuple[Tas
     return specification, terms
 
 
-def _masked_task(
-    random: Random, specification: TaskSpecification, selection: SelectionTerms | None
+def _sum_task(
+    random: Random, rules: Rules, specification: TaskSpecification, selection: SelectionTerms | None
 ) -> tuple[TaskSpecification, Terms]:
     summed = replace(
         specification,
@@ -83,7 +85,11 @@ def _masked_task(
     )
     sums = SumTerms(Method.MEAN, summed.model_bytes, is_masked=True)
     epsilon_milli = random.choice([0, 2_000])
-    return summed, replace(TERMS, election=Election.STAKE, sums=sums, selection=selection, epsilon_milli=epsilon_milli)
+    terms = replace(TERMS, election=Election.STAKE, sums=sums, selection=selection, epsilon_milli=epsilon_milli)
+    if rules.bounds_updates and epsilon_milli:
+        sums = replace(sums, method=Method.NEWTON, is_masked=summed.rounds == 2)
+        terms = replace(terms, sums=sums, schema=blob("schema"))
+    return summed, terms
 
 
 @dataclass(frozen=True)
@@ -169,7 +175,15 @@ class RandomRound:
 
     def _sum(self) -> Body:
         outcome = SumOutcome.CONTINUES if self._happens(0.7) else self.random.choice(list(SumOutcome))
-        return transactions.SumAggregate(self.current.slot, b"", (self._new_blob(),) * 2, None, outcome)
+        common = self.current.slot, b"", (self._new_blob(),) * 2, None, outcome
+        if (screen := self.current.screen) is None:
+            return transactions.SumAggregate(*common)
+        measured = [
+            self.random.choice([POSSIBLE, HUGE]) for _ in self.current.included[: 1 if screen.is_masked else None]
+        ]
+        if POSSIBLE not in measured:
+            common = *common[:2], sum_outputs(self.current.clients[0].base, self.current.state), None, SumOutcome.SPOILT
+        return transactions.ScreenedSum(*common, tuple(measured))
 
     def _aggregate(self) -> Body:
         current, task = self.current, self.task

@@ -60,7 +60,7 @@ FEATURES = (
     *(f"action {name}" for name in ("REPLACE_KEY", "REMOVE_MEMBER", "OFFER_VOTE", "OFFER_STAKE")),
     *(f"transaction {name}" for name in ("UPGRADE", "SKETCHED_AGGREGATE", "CHECKED_REVEAL", "TASK_JUDGE")),
     *("masked rounds", "repeated tasks", "rounds with several chosen clusters", "unchanged models"),
-    *("rounds with group models", "transaction CHOICE_COMMIT"),
+    *("rounds with group models", "transaction CHOICE_COMMIT", "transaction SCREENED_SUM"),
 )
 """The histories that CI plays, and the events that they must reach together."""
 
@@ -421,7 +421,7 @@ def checked_history(seed: int) -> Harness:
             if task.repeats:
                 assert task.terms == founding_terms
             elif task.id not in terms:
-                assert training_version(task.terms) == {8: 2, 9: 3, 10: 3, 11: 3}.get(edition, 1)
+                assert training_version(task.terms) == {8: 2, 9: 3, 10: 3, 11: 3, 12: 3}.get(edition, 1)
             assert terms.setdefault(task.id, task.terms) == task.terms
             for _, entry in PARTICIPANTS.scan(tree, task.id):
                 assert entry.unchanged <= entry.included or entry.account in early_heirs

@@ -18,7 +18,6 @@ from bflnode.consensus.chain.terms import (
     has_own_loop,
     screen_of,
     selection_of,
-    sums_of,
     terms_in_force,
     training_version,
     valued_round_count,
@@ -92,7 +91,7 @@ def _is_screened(task: TaskLike) -> bool:
 
 
 def _has_screened_sums(task: TaskLike) -> bool:
-    return sums_of(task.terms) is not None and screen_of(task.specification, task.terms) is not Screen.OFF
+    return not profile_of(task).has_clusters and screen_of(task.specification, task.terms) is not Screen.OFF
 
 
 def _screens_mistakes(task: TaskLike) -> bool:

@@ -27,6 +27,7 @@ NEEDS = {
     Kind.MASKED_COMMIT: Event.MODEL,
     Kind.CHOICE_COMMIT: Event.MODEL,
     Kind.SUM_AGGREGATE: Event.MODEL,
+    Kind.SCREENED_SUM: Event.MODEL,
     Kind.REVEAL: Event.MODEL,
     Kind.REPORT_REVEAL: Event.METRIC,
     Kind.PROBE: Event.PROBE,

@@ -127,6 +127,7 @@ def fault_rows(runs: pd.DataFrame) -> pd.DataFrame:
 
 TABLES: dict[str, Callable[[pd.DataFrame], str]] = {
     "factor": factor_table,
+    "confirmation": factor_table,
     "faults": fault_table,
     "honest": honest_table,
     "advice": advice_table,

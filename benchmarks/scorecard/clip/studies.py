@@ -129,12 +129,17 @@ def _runs(consortia: Iterable[str], seeds: Iterable[int], faults: Iterable[str],
 
 
 _TUNED = ("fashion-dominant", "fashion-spread", "digits-unequal")
+_CONFIRMING = ("spoken-equal", "cifar-equal", "cifar-unequal", "fashion-dominant", "fashion-spread")
 _SEEDS, _EDITIONS = (21, 22, 23), (OLD, NEW)
 
 STUDIES = {
     "factor": [
         *_runs(["fashion-equal"], range(1, 4), SCALED, (OLD, *FACTORS)),
         *_runs(_TUNED, range(1, 9), SCALED, (OLD, *FACTORS)),
+    ],
+    "confirmation": [
+        *_runs(_CONFIRMING, _SEEDS, SCALED, (*_EDITIONS, "factor 1.1")),
+        *_runs(["cnn-equal"], _SEEDS[:2], SCALED, (*_EDITIONS, "factor 1.1")),
     ],
     "faults": [
         *_runs(_CHEAP, _SEEDS, FAULTS, _EDITIONS),

@@ -10,7 +10,7 @@ from enum import Enum, StrEnum
 from typing import Any, Protocol
 
 from bflnode.consensus.chain.specification import Similarity, TaskSpecification
-from bflnode.consensus.chain.sum_terms import NO_PLAN, Method
+from bflnode.consensus.chain.sum_terms import METHOD_RULES, NO_PLAN, Method
 from bflnode.consensus.chain.terms import (
     NO_BLOB,
     RECIPE_PREFIX,
@@ -237,13 +237,13 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         takes_imported_data=not has_recipe or training is RecipeTraining.MODULE_ON_IMPORTS,
         has_error_feedback=compresses(terms) and not is_second_version,
         chooses_group=has_group_models(terms) and not (is_private or is_masked),
-        scales_sums=sums is not None and _scales_sums(method, shares_noise=sums.shares_noise),
+        scales_sums=sums is not None and can_scale_sums(method, is_private=is_private, shares_noise=sums.shares_noise),
     )
 
 
-def _scales_sums(method: Method, *, shares_noise: bool) -> bool:
+def can_scale_sums(method: Method, *, is_private: bool, shares_noise: bool) -> bool:
     """`TaskProfile.scales_sums`. Never with shared noise: the other sites' shares would not grow with a site's sums."""
-    return method is Method.GAM and not shares_noise
+    return METHOD_RULES[method].is_bounded and is_private and not shares_noise
 
 
 def site_training(specification: TaskSpecification, terms: Terms | None) -> SiteTraining:

@@ -242,6 +242,28 @@ class Disclosure(TypedDict):
     """Says that the sketches of a small model are its updates; otherwise empty."""
 
 
+class SiteFinding(TypedDict):
+    """A finding about a site's update in one round. A reader should expect further kinds."""
+
+    kind: str
+    """Such as `oversized`, `clipped`, `opposed`, `labels`, `sums-norm`, `sums-noise` or `sums-counts`."""
+    site: str | None
+    """The site's account; None for the total of masked sums."""
+    round: int
+    measurement: float | None
+    limit: float | None
+    """In the unit of `measurement`, which `text` names. Both are None for a kind without a single figure."""
+    consequence: str
+    remedy: str
+    severity: str
+    """One of `routine`, `remark` and `warning`."""
+    is_left_out: bool
+    is_private: bool
+    """Only the node's owner gets such a finding, and no other key of the answer repeats it."""
+    text: str
+    """The finding as a sentence, without its remedy."""
+
+
 class TaskDetails(TaskLine):
     """A task with its specification and participants."""
 
@@ -259,8 +281,12 @@ class TaskDetails(TaskLine):
     """Whether the task has ended because two successive rounds changed no model."""
     remarks: NotRequired[list[str]]
     """Sentences on convergence, repeated models, capped sample weights and screened updates."""
+    findings: NotRequired[list[SiteFinding]]
+    """The warnings of the last round, those of earlier rounds that left an update out, and the private findings."""
     screen: NotRequired[str]
     """The update screening in force: "on", "off" or "strict"."""
+    screen_text: NotRequired[str]
+    """The same for people. For a task on sums, it says whether they are bounded."""
     reserved: int
     valuing: str | None
     privacy: str
@@ -268,7 +294,7 @@ class TaskDetails(TaskLine):
     in_proof: NotRequired[Disclosure]
     """The part of `on_chain` that a proof of the result holds, and an analysis' result."""
     status_reason: str
-    """Why validators have not accepted the task, with the refund once it has expired; otherwise empty."""
+    """Why validators have not accepted the task, or why failed rounds have cancelled it; otherwise empty."""
     class_names: list[str]
     """In label order, from the manifest or the terms; empty if the task names none."""
     waiting_for: NotRequired[list[str]]
@@ -345,7 +371,8 @@ class Screening(TypedDict):
     """The measurements of a screened update. The client's `exclusion` says whether it was left out."""
 
     norm: float
-    """The update's L2 norm. Above `limit` it is clipped, and above `maximum` rejected."""
+    """The update's L2 norm. Above `limit` it is clipped, and above `maximum` rejected. For sums, one person adds at
+    most 1."""
     limit: float
     maximum: float
     agreement: float
@@ -416,7 +443,8 @@ class RoundDetails(TypedDict):
     problem: str
     """Why it ended without a result; else empty."""
     remarks: NotRequired[list[str]]
-    """Sentences on capped sample weights."""
+    """Sentences on capped sample weights and on the public `findings`."""
+    findings: NotRequired[list[SiteFinding]]
     expelled: NotRequired[list[str]]
     """The accounts that the task has expelled by now, whether before or after this round."""
     opened_height: int
@@ -660,6 +688,8 @@ class Reward(TypedDict):
     worth: WorthTerms | None
     net: int | None
     explanation: list[str]
+    findings: NotRequired[list[SiteFinding]]
+    """The round's findings about this account, including routine ones, and any about a masked total."""
     contribution_summary: NotRequired[str | None]
     """The sentence of `explanation` that summarises `worth`; None if the task does not pay by contribution."""
     derivation: NotRequired[list[str]]

@@ -21,6 +21,7 @@ class EventKind(StrEnum):
     DECISION_WAITING = "decision-waiting"
     TASK_ENDED = "task-ended"
     HEALTH_CHANGED = "health-changed"
+    SITE_FINDING = "site-finding"
 
 
 def _checked_url(text: str) -> str:

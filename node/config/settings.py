@@ -185,7 +185,7 @@ class Training(_Section):
     sandbox: bool = False
     """Approve and check new recipes in the sandbox, unless `--no-sandbox` is given."""
     update_scale: Annotated[float, Field(ge=-1e6, le=1e6, allow_inf_nan=False)] = 1.0
-    """Multiplies every model update of this node. Any value but 1 makes it a faulty site, for testing a network."""
+    """Multiplies this node's model updates and private sums. Any value but 1 makes it a faulty site, for tests."""
 
 
 class Tasks(_Section):

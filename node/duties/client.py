@@ -13,10 +13,10 @@ from pathlib import Path
 
 import trio
 
-from bflnode.consensus.chain.screen_records import ScreenedUpdate, SumMeasurement
+from bflnode.consensus.chain.screen_records import SumMeasurement
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.chain.task import Exclusion, SettledClient
-from bflnode.consensus.chain.terms import NO_BLOB, Screen, Terms, screen_of, update_bytes
+from bflnode.consensus.chain.terms import NO_BLOB, Screen, Terms, is_masked, screen_of, update_bytes
 from bflnode.consensus.chain.transaction import (
     Commit,
     MaskedCommit,
@@ -28,6 +28,7 @@ from bflnode.consensus.chain.transaction import (
     reveal_body,
 )
 from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds._sum_bounds import vector_verdict
@@ -51,6 +52,8 @@ from bflnode.node.privacy.outputs.personal_models import discard_averages, disca
 from bflnode.node.privacy.outputs.step_counts import record_steps
 from bflnode.node.privacy.owner._node_registration import register_by_node, registered_dataset
 from bflnode.node.state._dataset_choices import recorded_choice
+from bflnode.node.state._round_findings import own_sums_finding
+from bflnode.node.state._site_findings import record_finding
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.model_sources import may_have_trained
 from bflnode.node.state.privacy_ledger import Event
@@ -93,8 +96,6 @@ class ClientWork(Work):
         super().__init__(tools)
         self.recipe_warnings: dict[bytes, tuple[str, ...]] = {}
         """By task: what a recipe's last training did differently from its author's intent."""
-        self.own_verdicts: dict[bytes, tuple[int, ScreenedUpdate]] = {}
-        """By task: the last round in which this site screened its own sums, and the verdict. It stays at the site."""
         self._steps = steps = OutputSteps(replace(tools, gate=self._gate))
         self._reporting = Reporting(replace(tools, gate=self._gate))
         self._labels = LabelChecking(replace(tools, gate=self._gate))
@@ -343,7 +344,8 @@ class ClientWork(Work):
             noise = plan.noise if screen_of(duty.specification, duty.terms) is not Screen.OFF else None
             result = await tools.trainer.run(StatisticJob(current, str(plan.path), str(path), rules, scale, noise))
             if noise is not None and result.measurement:
-                self._screen_own_sums(duty, SumMeasurement(*result.measurement), noise.count)
+                measurement = SumMeasurement(*result.measurement)
+                await trio.to_thread.run_sync(self._screen_own_sums, duty, measurement, noise.count)
             await trio.to_thread.run_sync(record_objections, store.home, slot.task, result.objections)
             measured = {"training_s": result.seconds}
             _log.info("learning round %d: computed the site's sums in %.1f s", slot.number, result.seconds)
@@ -355,9 +357,9 @@ class ClientWork(Work):
         """Warn of an impossible vector. It is still sent: withholding it would reveal more than its noisy values do."""
         assert duty.terms is not None, "a task on sums has terms"
         verdict = vector_verdict(measured, [count], duty.terms.epsilon_milli)
-        self.own_verdicts[duty.slot.task] = duty.slot.number, verdict
-        if verdict.is_oversized:
-            _log.warning("learning round %d: this node's sums are impossible for %d persons", duty.slot.number, count)
+        own, slot = account_text(self._tools.key.account), duty.slot
+        if finding := own_sums_finding(verdict, own, slot.number, count, is_masked=is_masked(duty.terms)):
+            record_finding(self._gate.store.home, slot.task, duty.specification.name, finding, own)
 
     async def _site_rules(self, duty: Train, plan: Plan, state_path: str) -> SiteRules:
         """The owner's thresholds for a round of an exact analysis, and the site's step of the leverage rule."""

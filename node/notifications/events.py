@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from bflnode.node.config.notification_settings import EventKind, Notifications
 from bflnode.node.formatting import short
+from bflnode.node.state._site_findings import SiteFinding
 from bflnode.node.stewardship.waiting import Waiting, task_path
 
 from .messages import Notification, new_notification
@@ -55,6 +56,14 @@ class EventDetector:
             details = {"key": task.key, "name": task.name, "outcome": task.outcome}
             self._once(new_notification(EventKind.TASK_ENDED, title, task_path(task.key), **details))
 
+    def observe_findings(self, task: str, name: str, findings: Sequence[SiteFinding], own: str) -> None:
+        """Report each site's first finding of each kind in a task. A private one's content stays at the node."""
+        for one in findings:
+            found = "a finding for this node's owner" if one.is_private else f"{one.subject(own=own)} {one.summary}"
+            title = f"Task {short(task)}, round {one.round}: {found}"
+            notification = new_notification(EventKind.SITE_FINDING, title, task_path(task), key=task, name=name)
+            self._once(notification, f"{task} {one.site} {one.kind}")
+
     def observe_health(self, causes: Collection[str], now_s: float) -> None:
         """Report the problems that have begun or ended, once the change has lasted."""
         reported, delay_s = set(self._outbox.problems), self._settings.health_delay
@@ -71,8 +80,8 @@ class EventDetector:
         title = f"The node needs attention: {', '.join(problems)}" if problems else "The node is healthy again"
         self._queue(new_notification(EventKind.HEALTH_CHANGED, title, "/", problems=problems))
 
-    def _once(self, notification: Notification) -> None:
-        if (key := event_key(notification.event, notification.key)) not in self._outbox.reported:
+    def _once(self, notification: Notification, subject: str = "") -> None:
+        if (key := event_key(notification.event, subject or notification.key)) not in self._outbox.reported:
             self._outbox.remember([key])
             self._queue(notification)
 

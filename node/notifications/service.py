@@ -9,14 +9,20 @@ from typing import Any
 
 import trio
 
-from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.chain.task import Task
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.scheduling import ENDED, open_tasks
+from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.store.archive import registrations
+from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import KEY_MODE
 from bflnode.node.runtime.health import Cause, Finding
 from bflnode.node.runtime.node import Node
+from bflnode.node.state._round_findings import private_findings, task_warnings
+from bflnode.node.state._site_findings import Severity
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.stewardship.waiting import waiting
 from bflnode.storage.durable import write_durably
@@ -31,6 +37,9 @@ _log = logging.getLogger(__name__)
 
 LOOK_S = 3.0
 """Between observations, each of which may cost as much as `bflnode status`."""
+
+OBSERVED_ROUNDS = 10
+"""The last rounds in which an observation looks for findings: more than settle between two observations."""
 
 PAUSE_S = 1.0
 """Between deliveries, as chat servers' rate limits demand."""
@@ -129,6 +138,7 @@ class _Observer:
     def __init__(self, node: Node, call: Call, detector: EventDetector) -> None:
         self._node, self._call, self._detector = node, call, detector
         self._height = -1
+        self._followed: set[Hash] = {task.id for task in open_tasks(node.chain.tree)}
         self._fault = ""
 
     async def observe(self) -> None:
@@ -151,6 +161,8 @@ class _Observer:
         node, chain = self._node, self._node.chain
         if self._height != chain.height:
             self._detector.observe_ended(ended_tasks(chain.tree, node.key.account))
+            for task in recent_tasks(chain.tree):
+                self._observe_findings(task)
             self._height = chain.height
         if not open_tasks(chain.tree) and not node.home.decisions.exists():
             self._detector.observe_waiting([])
@@ -159,6 +171,24 @@ class _Observer:
         found = await trio.to_thread.run_sync(waiting, node.home, status, decisions)
         if not status["privacy_fault"]:
             self._detector.observe_waiting(found)
+
+    def _observe_findings(self, task: Task) -> None:
+        """Tasks that ended before this start are history. A round's private findings wait for its public ones."""
+        node, state, own = self._node, self._node.chain.tree, self._node.key.account
+        if task.status not in ENDED:
+            self._followed.add(task.id)
+        elif task.id in self._followed:
+            self._followed.remove(task.id)
+        else:
+            return
+        last, sites = last_settled(state, task), (account_text(own), None)
+        is_requester = task.requester == own
+        if is_requester or PARTICIPANTS.get(state, participant_key(task.id, own)) is not None:
+            public = task_warnings(state, task, OBSERVED_ROUNDS)
+            found = [one for one in public if one.site in sites or (is_requester and one.is_left_out)]
+            private = (one for one in private_findings(state, task, node.home) if one.round <= last)
+            found += [one for one in private if one.severity is Severity.WARNING]
+            self._detector.observe_findings(task.id.hex(), task.specification.name, found, account_text(own))
 
     def warnings(self, _is_owner: bool) -> Iterator[Finding]:
         """For `health`."""

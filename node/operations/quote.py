@@ -46,6 +46,8 @@ class Plan(learning_types.Publishing):
     method: NotRequired[str]
     training: NotRequired[str]
     """The resolved training settings; empty if sites take no gradient steps."""
+    screening: NotRequired[str]
+    """For a task that trains a model on sums: whether they are bounded. Otherwise empty."""
     visibility: NotRequired[str]
     """The visibility of a participant's updates to other members."""
     on_chain: NotRequired[learning_types.Disclosure]
@@ -101,7 +103,7 @@ def plan_text(plan: Plan) -> str:
                 (f"  {_name(plan, account)}", f"has committed epsilon {spent['agreed_epsilon']:.3g} to other tasks")
                 for account, spent in list(plan.get("spent", {}).items())[:SHOWN_CANDIDATES]
             ),
-            *((name, plan.get(name)) for name in ("method", "training", "visibility") if plan.get(name)),
+            *((name, plan.get(name)) for name in ("method", "training", "screening", "visibility") if plan.get(name)),
             ("privacy", plan["privacy"] or "none: datasets that require differential privacy will not take part"),
             *chain_facts(plan.get("on_chain")),
         ]

@@ -27,6 +27,7 @@ from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
 from bflnode.node.privacy.guarantee import privacy_text
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import Reader
+from bflnode.node.queries.sum_tasks import screen_text
 from bflnode.node.state.decision_file import MORE_TOKENS
 from bflnode.node.state.unconfirmed import IsAttempt, unconfirmed_payments
 from bflnode.node.task_profile import profile_of, training_text
@@ -209,6 +210,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         "notes": list(_notes(reader, order)),
         "method": profile.label,
         "training": training_text(specification, in_force),
+        "screening": screen_text(specification, in_force) if profile.has_model and not profile.has_clusters else "",
         "defines_inputs": profile.defines_inputs,
         "has_clusters": profile.has_clusters,
         "visibility": visibility_text(terms),

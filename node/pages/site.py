@@ -23,6 +23,7 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from bflnode.node.api import comparison_text, member_types, site_model_text
+from bflnode.node.api._private_findings import private_finding_texts
 from bflnode.node.api._verdict_headline import verdict_headline
 from bflnode.node.api.chain_types import QUEUE_ROLES
 from bflnode.node.api.errors import InspectionError, ParameterError
@@ -130,7 +131,9 @@ class Pages:
             lstrip_blocks=True,
         )
         self._templates.filters |= {**shown.FILTERS, "said": self._said}
-        self._templates.globals.update(has_baseline_metrics=has_baseline_metrics)
+        self._templates.globals.update(
+            has_baseline_metrics=has_baseline_metrics, private_finding_texts=private_finding_texts
+        )
         self._templates.globals.update(contribution=contribution, stage_values=stage_values, queue_roles=QUEUE_ROLES)
         self._templates.globals.update(
             selection_facts=selection_facts, pooled_chart=pooled_chart, format_metric=format_metric

@@ -66,6 +66,7 @@ from bflnode.node.reports.statement import Statement
 from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state._newer_task import newer_task_caution
+from bflnode.node.state._round_findings import private_findings
 from bflnode.node.state.journal import Journal, RoundEntry, thinned
 from bflnode.node.state.next_step import finished_task, with_next_step
 from bflnode.node.state.participation import task_notes
@@ -94,7 +95,7 @@ from .selection import (
     result_origin,
     round_group_cautions,
 )
-from .task_remarks import split_cautions
+from .task_remarks import left_out_cautions, split_cautions
 from .tasks import (
     Roster,
     expelled_accounts,
@@ -405,6 +406,7 @@ class Inspector:
         """
         task = self.resolve_task(reference)
         details = task_json(self._state, task, self._sources.blobs)
+        details["findings"] += self._private_findings(task)
         cautions = split_cautions(self._state, task, self._sources.home)
         if "selection" in details:
             details["selection"]["cautions"] += cautions
@@ -420,6 +422,11 @@ class Inspector:
             "has_clusters": profile_of(task).has_clusters,
             "is_founding": task.number < len(self._store.genesis.tasks),
         }
+
+    def _private_findings(self, task: Task, number: int | None = None) -> list[learning_types.SiteFinding]:
+        """Of one round, or of all. The RPC removes them from its answers to others than the owner."""
+        found = private_findings(self._state, task, self._sources.home)
+        return [one.to_json() for one in found if number in (None, one.round)]
 
     def _roster(self) -> Roster:
         return Roster.of(self._sources.state, self._store.genesis, self._sources.home)
@@ -456,6 +463,7 @@ class Inspector:
             found = group_result(self._state, whole, groups, cluster)
         answer = inspection_models.model_json(self._sources.blobs, found.task, found.output.hex(), result_origin(found))
         notes = attendance_cautions(self._state, found.task)
+        notes += left_out_cautions(self._state, found.task, self.names())
         if cluster is None and found.cluster is None:
             notes += round_group_cautions(self._state, found, groups)
         answer["cautions"] += notes
@@ -611,7 +619,8 @@ class Inspector:
         released = filter(self._is_complete, self._sources.journal.entries())
         journal = [entry for entry in released if _is_of(entry.task, entry.number, found)]
         told = epsilons_told(self._state, owner, found.slot.number)
-        answer = inspection_rounds.round_json(found, owner, told, journal)
+        answer = inspection_rounds.round_json(found, owner, told, journal, self._state)
+        answer["findings"] += self._private_findings(owner, found.slot.number)
         answer["expelled"] = expelled_accounts(self._state, owner)
         answer["view"] = inspection_rounds.round_view(self._store, self._state, found, owner, self.account_id)
         return answer
@@ -681,7 +690,10 @@ class Inspector:
         found, owner = self.find_round(number, task)
         account = self.resolve_account(client)
         participant = PARTICIPANTS.get(self._state, participant_key(owner.id, account))
-        return inspection_rewards.explain(self._store, found, owner, account, participant, self._state)
+        answer = inspection_rewards.explain(self._store, found, owner, account, participant, self._state)
+        private = self._private_findings(owner, found.slot.number)
+        answer["findings"] += [one for one in private if one["site"] == answer["client"]]
+        return answer
 
     def find_round(self, reference: str, task: str) -> tuple[LearningRound | SettledRound, Task]:
         """A learning round and its task: the round by number, "current" or "latest".
@@ -802,6 +814,7 @@ class Inspector:
             memory_base=None if remembered is None else base_of(last_settled(self._state, owner), remembered.hex()),
             home=home,
         )
+        answer["cautions"] += left_out_cautions(self._state, owner, self.names())
         if home is None:
             return answer
         answer = self._with_site_models(answer, owner, home)

@@ -30,9 +30,11 @@ from bflnode.consensus.rounds.registration import is_expelled
 from bflnode.consensus.rounds.screening import LEFT_OUT
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules, settled_key
 from bflnode.consensus.store.task_tables import WORTH
-from bflnode.consensus.store.tree import StateReader, StateTree
+from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.learning_types import ClientReward, ContributionPayout, Place, Reward, Rewards, RewardTransactions
 from bflnode.node.formatting import listed, plain_tokens
+from bflnode.node.state._round_findings import round_findings
+from bflnode.node.state._site_findings import SiteFinding, by_site, predicate
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.chain_store import ChainStore
 
@@ -45,12 +47,13 @@ from .contribution import (
     worth_sentences,
 )
 from .task_remarks import (
+    NO_STATE,
     REPEATED_AS_COPY,
     UNCHANGED,
+    client_findings,
     is_own_repeat,
     lone_cluster_sentence,
     lone_positions,
-    screening_sentences,
 )
 
 MAX_ROUNDS_SEARCHED = 1000
@@ -58,9 +61,6 @@ MAX_ROUNDS_SEARCHED = 1000
 
 MAX_BLOCKS_SEARCHED = 500
 """Blocks of a round that are searched for votes on a model: a round has about five, more only after long waits."""
-
-NO_STATE = StateTree()
-"""What is enough for a task that isn't paid by worth: all about its rewards is in its learning rounds."""
 
 REASONS = {
     Exclusion.NO_COMMIT: (
@@ -174,6 +174,8 @@ def explain(
     position = next((index for index, client in enumerate(clients) if client.account == account), None)
     is_valued = is_by_worth(task.terms)
     worth = worth_json(state, task, account) if is_valued else None
+    sites = (account_text(account), None)
+    findings = [one for one in round_findings(state, found, with_routine=True) if one.site in sites]
     head = {
         "task": task.id.hex(),
         "number": found.slot.number,
@@ -182,6 +184,7 @@ def explain(
         "pay": pay_text(task),
         "client": account_text(account),
         "in_snapshot": position is not None,
+        "findings": [one.to_json() for one in findings],
         "worth": worth,
         "contribution_summary": None if worth is None else summarise_contribution(worth),
     }
@@ -225,7 +228,7 @@ def explain(
         "derivation": _derivation(found, task, position),
         "explanation": [
             *_client_sentences(store, state, found, task, position),
-            *screening_sentences(found, position),
+            *_finding_sentences(findings),
             *_aggregator_sentences(found, task, income),
             f"This pay changed the balance from {plain_tokens(client.balance_before)} to "
             f"{plain_tokens(client.balance_before + net + income)} tokens in block {found.height}."
@@ -235,6 +238,13 @@ def explain(
         ],
     }
     return cast(Reward, answer)
+
+
+def _finding_sentences(findings: list[SiteFinding]) -> Iterator[str]:
+    for site in by_site(findings):
+        yield f"The client's update {predicate(site)}." if site[0].site else site[0].to_json()["text"]
+        if remedy := next(filter(None, (one.remedy for one in site)), ""):
+            yield f"Remedy: {remedy}."
 
 
 def _is_included(settled: SettledRound, position: int) -> bool:
@@ -481,7 +491,9 @@ def _last_exclusion(state: StateReader, settled: SettledRound, account: AccountI
             break
         for position, client in enumerate(earlier.clients):
             if client.account == account and client.exclusion in REASONS:
-                reasons = screening_sentences(earlier, position) or [REASONS[client.exclusion]]
+                reasons = [*_finding_sentences(client_findings(state, earlier, position))] or [
+                    REASONS[client.exclusion]
+                ]
                 return [f"It was last excluded in learning round {number}.", *reasons]
     return ["The learning rounds in which it took part give the reasons."]
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, cast
 
-from bflnode.consensus.chain.screen_records import COSINE_SCALE, NORM_SCALE, ScreenedUpdate
+from bflnode.consensus.chain.screen_records import COSINE_SCALE, ScreenedUpdate
 from bflnode.consensus.chain.task import (
     Aggregation,
     Exclusion,
@@ -42,6 +42,7 @@ from bflnode.node.api.task_kinds import analysis_key
 from bflnode.node.api.wait_types import Download, Wait
 from bflnode.node.formatting import listed, short
 from bflnode.node.privacy.guarantee import epsilons_told
+from bflnode.node.state._round_findings import round_findings, spoilt_cause
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.screening_text import label_report_text
 from bflnode.node.task_profile import profile_of
@@ -50,7 +51,7 @@ from bflnode.storage.errors import MissingError
 
 from .rewards import REASONS, pay_text, round_status
 from .sum_tasks import SPOILT, strategy_text
-from .task_remarks import UNCHANGED, lone_cluster_sentence, lone_positions, round_remarks, screening_sentences
+from .task_remarks import NO_STATE, UNCHANGED, lone_cluster_sentence, lone_positions, round_remarks, screening_sentences
 
 if TYPE_CHECKING:
     from bflnode.node.duties.waiting import RoundWait
@@ -147,6 +148,7 @@ def round_json(
     task: Task,
     told: Mapping[AccountId, float] | None = None,
     own: Sequence[RoundEntry] = (),
+    state: StateReader = NO_STATE,
 ) -> learning_types.Round:
     """A learning round with all its clients.
 
@@ -155,6 +157,7 @@ def round_json(
         task: whose round it is.
         told: epsilon of what clients' models have told by then; nothing where training is ordinary.
         own: what this node measured in it.
+        state: tells whether a finding has led to an expulsion.
     """
     found = after_screening(found) if isinstance(found, LearningRound) else found
     common: learning_types.RoundDetails = {
@@ -168,7 +171,8 @@ def round_json(
         "expelled": [],
         "publishes_count": profile_of(task).publishes_count,
         "problem": "" if isinstance(found, LearningRound) else _problem(found, task),
-        "remarks": round_remarks(found, task),
+        "remarks": round_remarks(found, task, state),
+        "findings": [one.to_json() for one in round_findings(state, found)],
         "opened_height": found.opened_height,
         "opened_ms": found.opened_header_ms,
         "clients": [_client_json(found, position, told or {}) for position in range(len(found.clients))],
@@ -215,6 +219,9 @@ def round_json(
 
 def _problem(settled: SettledRound, task: Task) -> str:
     if settled.aggregation is not None:
+        if screened := spoilt_cause(settled):
+            cause, remedy = screened
+            return f"The round changed nothing, because {cause}: {remedy}. Two such rounds in a row cancel the task."
         return SPOILT if has_failed(settled) else ""
     committed = sum(client.committed is not None for client in settled.clients)
     return why_void(settled, max(task.fewest_clients, committed if profile_of(task).needs_all_updates else 0))
@@ -371,9 +378,9 @@ def _screening_json(update: ScreenedUpdate | None) -> learning_types.Screening |
     if update is None:
         return None
     return {
-        "norm": update.norm / NORM_SCALE,
-        "limit": update.limit / NORM_SCALE,
-        "maximum": update.maximum / NORM_SCALE,
+        "norm": update.norm / update.norm_scale,
+        "limit": update.limit / update.norm_scale,
+        "maximum": update.maximum / update.norm_scale,
         "agreement": update.agreement / COSINE_SCALE,
         "is_clipped": update.is_clipped,
         "disagrees": update.disagrees,
@@ -478,7 +485,7 @@ def _view_client(
         cluster, is_centroid = aggregation.labels[index], index in aggregation.centroids
     reason = UNCHANGED if client.is_unchanged else ""
     if client.exclusion is not Exclusion.NONE:
-        reason = " ".join(screening_sentences(found, position)) or REASONS[client.exclusion]
+        reason = " ".join(screening_sentences(found, position, state)) or REASONS[client.exclusion]
     contribution = WORTH.get(state, task.id + client.account)
     return {
         "account": account_text(client.account),

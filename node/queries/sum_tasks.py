@@ -1,6 +1,8 @@
 """How answers describe a task's method, and the learning rounds of tasks whose clients send vectors."""
 
+from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import Task
+from bflnode.consensus.chain.terms import Screen, Terms, screen_of, sums_of
 from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.aggregation_jobs import rule_text
 from bflnode.node.workers.optimiser_jobs import optimiser_text
@@ -21,3 +23,15 @@ def strategy_text(task: Task) -> str:
     profile = profile_of(task)
     method = rule_text(task.specification, task.terms) if profile.has_clusters else profile.label
     return method + optimiser_text(task.terms)
+
+
+def screen_text(specification: TaskSpecification, terms: Terms | None) -> str:
+    """The screening of a task whose terms are in force. For sums, it says whether they are bounded."""
+    mode, sums = screen_of(specification, terms), sums_of(terms)
+    if sums is None:
+        return mode.name.lower()
+    if mode is Screen.OFF:
+        return "off: sums are not bounded, so one broken site can spoil the result"
+    if sums.is_masked:
+        return "on: the total of the sums is bounded; an impossible total spoils its round"
+    return "on: sums are bounded; a site's impossible sums are left out unpaid"

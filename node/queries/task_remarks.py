@@ -1,7 +1,7 @@
 """Remarks for a task's readers: screened updates, lone clusters, repeated models, capped weights and test splits."""
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from statistics import median_low
 
@@ -27,14 +27,26 @@ from bflnode.consensus.rounds.screening import MIN_SITES, verdicts_of
 from bflnode.consensus.store.archive import registrations
 from bflnode.consensus.store.membership import current_key, governance, is_removed, lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, current_rules, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.store.tree import StateReader, StateTree
+from bflnode.node.config.account_labels import account_label
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import listed
 from bflnode.node.runtime.member_names import founder_names
+from bflnode.node.state._round_findings import round_findings, task_warnings
+from bflnode.node.state._site_findings import (
+    SiteFinding,
+    by_site,
+    history_text,
+    left_out_rounds,
+    predicate,
+    rounds_text,
+)
 from bflnode.node.state.former_keys import former_keys
 from bflnode.node.state.model_sources import may_have_trained, model_sources, possible_sources, uses_initial_model
-from bflnode.node.state.screening_text import screening_text
 from bflnode.node.task_profile import profile_of
+
+NO_STATE = StateTree()
+"""Enough for a round's findings apart from an expulsion, and for its rewards unless the task is paid by worth."""
 
 UNCHANGED = (
     "The client revealed its base model, or the same model as before. An unchanged model is aggregated and costs no "
@@ -47,21 +59,37 @@ REPEATED_AS_COPY = (
 )
 
 
-def task_remarks(state: StateReader, task: Task) -> list[str]:
-    """Sentences on the task's latest archived round and on its participants."""
-    return [*_repeats(state, task), *_capped_claims(state, task), *_last_screening(state, task)]
+def task_remarks(state: StateReader, task: Task, warnings: Sequence[SiteFinding] | None = None) -> list[str]:
+    """Sentences on the task's latest archived round and on its participants. `warnings` replace `task_warnings`."""
+    sites = by_site(task_warnings(state, task) if warnings is None else warnings)
+    return [*_repeats(state, task), *_capped_claims(state, task), *map(history_text, sites)]
 
 
-def round_remarks(found: LearningRound | SettledRound, task: Task) -> list[str]:
+def round_remarks(found: LearningRound | SettledRound, task: Task, state: StateReader = NO_STATE) -> list[str]:
     """Sentences on one round."""
-    return [*_capped_counts(found, task), *_screening(found, task)]
+    return [*_capped_counts(found, task), *_screening(state, found, task)]
 
 
-def screening_sentences(found: LearningRound | SettledRound, position: int) -> list[str]:
-    """A sentence on one client's update, unless screening found nothing."""
-    update = verdicts_of(found).get(position)
-    text = "" if update is None else screening_text(found, update)
+def client_findings(state: StateReader, found: LearningRound | SettledRound, position: int) -> list[SiteFinding]:
+    """A round's public findings about one client, including routine ones."""
+    site = account_text(found.clients[position].account)
+    return [one for one in round_findings(state, found, with_routine=True) if one.site == site]
+
+
+def screening_sentences(found: LearningRound | SettledRound, position: int, state: StateReader = NO_STATE) -> list[str]:
+    """A sentence on one client's update, unless nothing was found."""
+    text = predicate(client_findings(state, found, position))
     return [f"The client's update {text}."] if text else []
+
+
+def left_out_cautions(state: StateReader, task: Task, names: Mapping[str, str]) -> list[str]:
+    """A sentence for the users of a task's model if sites were left out of its rounds."""
+    sites = by_site(one for one in task_warnings(state, task) if one.is_left_out)
+    name = partial(account_label, accounts=names)
+    parts = [f"{site[0].subject(name)} in {rounds_text(left_out_rounds(site))}" for site in sites]
+    if not parts:
+        return []
+    return [f"Training left out {'; '.join(parts)}: `bflnode task show {task.number}` says why."]
 
 
 def lone_positions(settled: SettledRound, task: Task) -> list[int]:
@@ -102,23 +130,13 @@ def _is_paid_less(settled: SettledRound, task: Task, positions: Sequence[int]) -
     return not is_by_worth(task.terms) and all(one in gross and gross[one] < max(gross.values()) for one in positions)
 
 
-def _screening(found: LearningRound | SettledRound, task: Task) -> Iterator[str]:
-    updates, is_on = verdicts_of(found), screen_of(task.specification, task.terms) is not Screen.OFF
-    if is_on and found.aggregation is not None and not updates and len(found.included) < MIN_SITES:
+def _screening(state: StateReader, found: LearningRound | SettledRound, task: Task) -> Iterator[str]:
+    compares = profile_of(task).has_clusters and screen_of(task.specification, task.terms) is not Screen.OFF
+    if compares and found.aggregation is not None and not verdicts_of(found) and len(found.included) < MIN_SITES:
         yield f"The updates were not screened, which needs at least {MIN_SITES} of them."
-    for position, update in updates.items():
-        if text := screening_text(found, update):
-            yield f"The update of {account_text(found.clients[position].account)[:12]} {text}."
-
-
-def _last_screening(state: StateReader, task: Task) -> Iterator[str]:
-    last = SETTLED.get(state, settled_key(task.id, last_settled(state, task))) if task.recent_norms else None
-    if last is None:
-        return
-    for position, update in verdicts_of(last).items():
-        if update.is_suspect:
-            name = account_text(last.clients[position].account)[:12]
-            yield f"In round {last.slot.number}, the update of {name} {screening_text(last, update)}."
+    for findings in by_site(round_findings(state, found)):
+        subject = findings[0].subject()
+        yield f"{subject[0].upper()}{subject[1:]} {predicate(findings)}."
 
 
 def _capped_counts(found: LearningRound | SettledRound, task: Task) -> list[str]:

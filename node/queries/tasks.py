@@ -54,6 +54,7 @@ from bflnode.node.privacy.disclosure.on_chain import held_by_result_proof, kept_
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
 from bflnode.node.runtime.last_seen import load_sightings
 from bflnode.node.runtime.member_names import founders_of
+from bflnode.node.state._round_findings import spoilt_cause, task_warnings
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.participation import (
     JOINABLE,
@@ -67,7 +68,7 @@ from bflnode.storage.blob_store import BlobStore
 
 from .manifests import known_model, model_label, task_class_names
 from .selection import best_text, selection_json
-from .sum_tasks import strategy_text
+from .sum_tasks import screen_text, strategy_text
 from .task_remarks import task_remarks
 
 RECIPE_APPROVAL = (
@@ -133,6 +134,7 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
     is_waiting = task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION)
     last = replace(task, is_extended=True) if task.approval_ms else task  # the first deadline only extends the wait
     valuation = VALUATIONS.get(state, task.id)
+    warnings = task_warnings(state, task)
     found: learning_types.TaskDetails = {
         **task_line(task, blobs),  # type: ignore[typeddict-item]  # mypy asks for the optional `selection` here
         "specification": record_to_json(task.specification),
@@ -143,7 +145,9 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
         "colluders": profile_of(task).colluders,
         "cohort": [account_text(account) for account in task.cohort],
         "is_converged": task.is_converged,
-        "remarks": task_remarks(state, task),
+        "remarks": task_remarks(state, task, warnings),
+        "findings": [one.to_json() for one in warnings],
+        "screen_text": screen_text(task.specification, task.terms),
         "screen": screen_of(task.specification, task.terms).name.lower(),
         "reserved": task.reserved,
         "valuing": None if valuation is None else valuation.stage.name.lower(),
@@ -178,6 +182,8 @@ def status_reason(state: StateReader, task: Task) -> str:
     if last is not None and last.aggregation is None and task.attempt + 1 == MAX_ATTEMPTS:
         cause, remedy = void_round_cause(task, last)
         return f"every attempt at learning round {task.round} was void, because {cause}; {remedy}"
+    if last is not None and (spoilt := spoilt_cause(last)):
+        return f"learning round {task.round} was spoilt, because {spoilt[0]}; {spoilt[1]}"
     if task.terms is None:
         return ""
     if awaits_validation_key(state, task):

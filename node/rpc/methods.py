@@ -20,6 +20,7 @@ from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.store.tables import TASKS
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.api import analysis_types, chain_types, learning_types
+from bflnode.node.api._private_findings import without_private_findings
 from bflnode.node.api.errors import DroppedError, ForbiddenError, InspectionError, ParameterError
 from bflnode.node.api.learning_types import Json
 from bflnode.node.api.member_types import Members
@@ -173,7 +174,7 @@ class RpcMethods:
         """`call` for somebody who is not the owner: without the journal entries that the privacy gate withholds."""
         if method == "pending_work":  # its duration shows a site's sample count
             raise ForbiddenError("only this node's owner can list its pending work: send the token in run/rpc.token")
-        answer = await self.call(method, params)
+        answer = without_private_findings(await self.call(method, params))
         if method == "health":
             return self._health(is_owner=False)
         if method in ("journal", "learning_curve"):

@@ -36,6 +36,7 @@ from bflnode.node.duties.runner import late_training_remedy
 from bflnode.node.formatting import duration, moment
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.label_warnings import LabelWarning, remedy_text
+from bflnode.node.state._round_findings import spoilt_cause
 from bflnode.node.state.participation import awaited_sites, expulsion_text, has_expelled, task_label, void_round_cause
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
@@ -308,6 +309,8 @@ def cancellation_cause(state: StateReader, task: Task, last: SettledRound | None
     if last is not None and last.aggregation is None:
         cause, remedy = void_round_cause(task, last)
         return f"after learning round {task.round} was void: {cause}", remedy
+    if last is not None and (spoilt := spoilt_cause(last)):
+        return f"because {spoilt[0]}", f"{spoilt[1]}; then publish the task again"
     if last is not None and last.aggregation is not None and last.aggregation.outcome is SumOutcome.SPOILT:
         return "because the sum of the clients' vectors was invalid", "check the clients' logs, and publish it again"
     remedy = "`bflnode task show` at a node says why it declines an open task; publish it again"

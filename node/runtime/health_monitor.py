@@ -43,6 +43,7 @@ from bflnode.storage._free_space import free_bytes
 from bflnode.storage.blob_store import BlobStore
 
 from .duty_health import (
+    REPORTED_MS,
     Rated,
     account_findings,
     failure_finding,
@@ -54,7 +55,7 @@ from .duty_health import (
 from .health import HALTS, Cause, Facts, Finding, Voter, diagnose, single_relay
 from .presence import Presence
 from .round_log import RoundLog
-from .screening_health import ScreeningLog
+from .screening_health import ScreeningLog, owner_findings
 from .unjailing import Unjailer
 
 _log = logging.getLogger(__name__)
@@ -214,6 +215,8 @@ class Watch:
             remedy = "correct the cause in the error; only this node's own metrics are affected"
             yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
         for task in tasks:
+            private = owner_findings(state, task, account, node.home, since_ms=chain.tip_time_ms - REPORTED_MS)
+            yield from map(Rated, private)
             for warning in node.participant.recipe_warnings(task.id):
                 remedy = "correct the recipe, or tell its author; other members cannot see this warning"
                 yield Rated(Finding(Cause.RECIPE, "the recipe's author", f"{task_label(task)}: {warning}", remedy))
@@ -268,7 +271,7 @@ class Watch:
 
     async def run(self) -> None:
         """Look, and tell the log what is new, until cancelled."""
-        screening, node = ScreeningLog(), self._node
+        screening, node = ScreeningLog(self._node.home), self._node
         rounds = RoundLog(node.key.account, node.journal, self._names, node.started_ms, node.home.logged_rounds_file)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.presence.run)

@@ -1,10 +1,10 @@
-"""Tells a site's operator what screening did to the site's updates, in the node's health and in its log."""
+"""Tells a node's operator the findings about the site's updates, in the node's health and in its log."""
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
-from bflnode.consensus.chain.screen_records import ScreenedUpdate
 from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.scheduling import ENDED, open_tasks
 from bflnode.consensus.rounds.duties import last_settled
@@ -12,8 +12,12 @@ from bflnode.consensus.rounds.label_check import CONFUSED, label_report
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
-from bflnode.node.state.participation import expulsion_text, has_expelled
-from bflnode.node.state.screening_text import screening_text
+from bflnode.node.config.home import Home
+from bflnode.node.formatting import short
+from bflnode.node.state import _round_findings
+from bflnode.node.state._round_findings import LABELS, STATISTICS, private_findings, round_findings
+from bflnode.node.state._site_findings import Severity, SiteFinding, by_site, of_last_round, predicate, stored_findings
+from bflnode.node.state.participation import expulsion_text, has_expelled, task_label
 from bflnode.node.state.task_history import recent_tasks
 
 from .health import Cause, Finding
@@ -26,12 +30,7 @@ MAX_LOGGED_ROUNDS = 10
 CLEAN_ROUNDS = 10
 """Rounds without a verdict that end its episode, so that a borderline site is not warned again and again."""
 
-REMEDY = (
-    "check the scale, units and labels of this site's data, and its training loss (`bflnode journal`); if the data is "
-    "correct but unusual, "
-)
-
-LABEL_REMEDY = "correct this site's labels, or confirm them if they are right: `bflnode data labels` explains both"
+REMEDY, LABEL_REMEDY = _round_findings.DATA_REMEDY, _round_findings.LABEL_REMEDY
 
 
 class LabelVerdict(Finding):
@@ -41,29 +40,50 @@ class LabelVerdict(Finding):
 
 
 def screening_findings(state: StateReader, task: Task, account: AccountId, *, since_ms: int) -> Iterator[Finding]:
-    """A finding on the task's last round; for an ended task, only on more than disagreement, after `since_ms`.
+    """The warnings of the task's last round about this site, or about a masked total that it is part of.
 
-    Clipping is no finding, because it also happens to honest sites.
+    For an ended task, only those after `since_ms` that cost the site its update or make the model unfit for it.
     """
-    for settled, update in _own_updates(state, task, account, last_settled(state, task)):
-        is_serious = not update.is_accepted or update.has_outlying_statistics
+    if (settled := _own_round(state, task, account, last_settled(state, task))) is None:
+        return
+    for findings in filter(_has_warning, _own_findings(state, settled, account)):
+        is_serious = any(one.site and (one.is_left_out or one.kind == STATISTICS) for one in findings)
         is_recent_loss = is_serious and settled.settled_header_ms > since_ms
-        is_current = task.status not in ENDED or (is_recent_loss and not _has_recovered(state, task, account))
-        if update.is_suspect and is_current:
-            yield _finding(task, settled, update)
+        if task.status not in ENDED or (is_recent_loss and not _has_recovered(state, task, account)):
+            yield _finding(task, findings, account)
+
+
+def owner_findings(
+    state: StateReader, task: Task, account: AccountId, home: Home, *, since_ms: int
+) -> Iterator[Finding]:
+    """Each site's latest private warning, unless `screening_findings` has its kind or the task ended by `since_ms`."""
+    if not (private := private_findings(state, task, home)):
+        return
+    last = SETTLED.get(state, settled_key(task.id, last_settled(state, task)))
+    if task.status in ENDED and (task.header_ms if last is None else last.settled_header_ms) <= since_ms:
+        return
+    shown = set() if last is None else {(one.site, one.kind) for one in round_findings(state, last)}
+    for findings in by_site(one for one in private if (one.site, one.kind) not in shown):
+        if _has_warning(latest := of_last_round(findings)):
+            yield _finding(task, latest, account)
 
 
 def _has_recovered(state: StateReader, ended: Task, account: AccountId) -> bool:
-    """Whether the last round of a newer task found nothing wrong with the account's update."""
+    """Whether the last round of a newer task screened the account's update, and found nothing wrong."""
     newer = (task for task in recent_tasks(state) if task.number > ended.number)
-    updates = (update for task in newer for _, update in _own_updates(state, task, account, last_settled(state, task)))
-    return any(not update.is_suspect for update in updates)
+    for settled in filter(None, (_own_round(state, task, account, last_settled(state, task)) for task in newer)):
+        is_screened = any(settled.clients[position].account == account for position in verdicts_of(settled))
+        if is_screened and not any(map(_has_warning, _own_findings(state, settled, account))):
+            return True
+    return False
 
 
 class ScreeningLog:
-    """Logs the verdicts on one account's updates, with one warning per episode and cause."""
+    """Logs the chain's findings about one account's updates, with one warning per episode and kind."""
 
-    def __init__(self) -> None:
+    def __init__(self, home: Home | None = None) -> None:
+        """With the node's `home`, a fault that its own check has logged gets no second warning."""
+        self._home = home
         self._logged: dict[Hash, int] = {}
         self._last_seen: dict[tuple[Hash, str], int] = {}
 
@@ -73,61 +93,53 @@ class ScreeningLog:
         for identifier, known in logged.items():
             if self._logged.get(identifier) == known or (task := TASKS.get(state, identifier)) is None:
                 continue
-            was_rejected = False
-            for number in range(known + 1, last_settled(state, task) + 1)[-MAX_LOGGED_ROUNDS:]:
-                for settled, update in _own_updates(state, task, account, number):
-                    was_rejected |= update.is_oversized
-                    if self._begins_episode(task, number, update) and not _has_named_classes(settled, update):
-                        _log.warning("%s", _finding(task, settled, update))
-                    elif update.is_clipped or update.is_suspect:
-                        _log.info("%s", _finding(task, settled, update).text)
-            if was_rejected and has_expelled(state, task, account):
+            was_left_out = False
+            numbers = range(known + 1, last_settled(state, task) + 1)[-MAX_LOGGED_ROUNDS:]
+            for settled in filter(None, (_own_round(state, task, account, number) for number in numbers)):
+                for findings in _own_findings(state, settled, account):
+                    was_left_out |= any(one.is_left_out for one in findings)
+                    if self._is_news(task, findings) and not _has_named_classes(settled, findings, account):
+                        _log.warning("%s", _finding(task, findings, account))
+                    else:
+                        _log.info("%s", _finding(task, findings, account).text)
+            if was_left_out and has_expelled(state, task, account):
                 _log.warning("%s", expulsion_text(task))
         self._last_seen = {key: number for key, number in self._last_seen.items() if key[0] in self._logged}
 
-    def _begins_episode(self, task: Task, number: int, update: ScreenedUpdate) -> bool:
-        causes = {
-            "size": update.is_oversized,
-            "omission": update.is_omitted,
-            "direction": update.disagrees,
-            "statistics": update.has_outlying_statistics,
-        }
-        keys = [(task.id, cause) for cause, applies in causes.items() if applies]
+    def _is_news(self, task: Task, findings: Sequence[SiteFinding]) -> bool:
+        """Whether a round begins an episode, of a kind or of being left out, that the node has not warned of yet."""
+        number, warnings = findings[0].round, [one for one in findings if one.severity is Severity.WARNING]
+        keys = [(task.id, one.kind + ending) for one in warnings for ending in {"", " left out" * one.is_left_out}]
         begins = any(key not in self._last_seen or number - self._last_seen[key] > CLEAN_ROUNDS for key in keys)
         self._last_seen |= dict.fromkeys(keys, number)
-        return begins
+        return begins and not {one.key for one in warnings} <= {one.key for one in stored_findings(self._home, task.id)}
 
 
-def _has_named_classes(settled: SettledRound, update: ScreenedUpdate) -> bool:
+def _has_named_classes(settled: SettledRound, findings: Sequence[SiteFinding], account: AccountId) -> bool:
     """Whether confused classes explain the verdict. The label check then logs the warning, with their names."""
-    is_confused = bool(label_report(settled.clients[update.position].revealed) & CONFUSED)
-    return is_confused and update.fails_label_check and not update.is_oversized
+    reports = (label_report(client.revealed) for client in settled.clients if client.account == account)
+    return any(report & CONFUSED for report in reports) and any(one.kind == LABELS for one in findings)
 
 
-def _own_updates(
-    state: StateReader, task: Task, account: AccountId, number: int
-) -> Iterator[tuple[SettledRound, ScreenedUpdate]]:
-    """The verdict on an account's update in one round, if there is one."""
-    if not task.recent_norms or PARTICIPANTS.get(state, participant_key(task.id, account)) is None:
-        return
-    if (settled := SETTLED.get(state, settled_key(task.id, number))) is not None:
-        for position, update in verdicts_of(settled).items():
-            if settled.clients[position].account == account:
-                yield settled, update
+def _own_round(state: StateReader, task: Task, account: AccountId, number: int) -> SettledRound | None:
+    """A settled round of a task for which the account has registered."""
+    is_site = PARTICIPANTS.get(state, participant_key(task.id, account)) is not None
+    return SETTLED.get(state, settled_key(task.id, number)) if is_site else None
 
 
-def _finding(task: Task, settled: SettledRound, update: ScreenedUpdate) -> Finding:
-    place = f"learning round {settled.slot.number} of task {task.number} ({task.specification.name!r})"
-    text = f"in {place}, this node's update {screening_text(settled, update)}"
-    if update.fails_label_check and not update.is_oversized:
-        return LabelVerdict(Cause.SCREENED, "this node", text, LABEL_REMEDY)
-    otherwise = "ignore this" if update.is_accepted else f"ask the requester for a task with {_milder_setting(update)}"
-    is_mislabelled = update.is_opposed and task.specification.classes > 1
-    first = "first check whether this site's classes are swapped or in another order; then " if is_mislabelled else ""
-    return Finding(Cause.SCREENED, "this node", text, first + REMEDY + otherwise)
+def _own_findings(state: StateReader, settled: SettledRound, account: AccountId) -> list[list[SiteFinding]]:
+    """A round's findings about the account, and apart from them those about a masked total."""
+    return by_site(one for one in round_findings(state, settled) if one.site in (account_text(account), None))
 
 
-def _milder_setting(update: ScreenedUpdate) -> str:
-    if update.is_oversized or update.is_opposed:
-        return 'screen = "off"'
-    return 'screen = "on"'
+def _has_warning(findings: Sequence[SiteFinding]) -> bool:
+    return any(one.severity is Severity.WARNING for one in findings)
+
+
+def _finding(task: Task, findings: Sequence[SiteFinding], account: AccountId) -> Finding:
+    """The findings of one round about one site, as one line of health."""
+    first, own = findings[0], account_text(account)
+    text = f"in learning round {first.round} of {task_label(task)}, {first.subject(own=own)} {predicate(findings)}"
+    whose = {own: "this node", None: "the task's sites"}.get(first.site, f"the operator of {short(first.site)}")
+    form = LabelVerdict if any(one.kind == LABELS for one in findings) else Finding
+    return form(Cause.SCREENED, whose, text, next(filter(None, (one.remedy for one in findings)), ""))

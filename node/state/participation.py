@@ -1,6 +1,7 @@
 """Who cannot join a task, and for which sites a task waits, read from the state for commands and health checks."""
 
 from bflnode.consensus.chain.task import Exclusion, Phase, SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.terms import Screen, screen_of
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.reputation import is_barred
 from bflnode.consensus.economy.scheduling import open_tasks
@@ -77,7 +78,8 @@ def has_expelled(state: StateReader, task: Task, account: AccountId) -> bool:
 def expulsion_text(task: Task) -> str:
     """What an expelled node tells its operator."""
     text = f"{task_label(task)} has expelled this node, because it did not deliver updates that it committed to"
-    return text + ", or screening rejected them as oversized" * bool(task.recent_norms)
+    is_screened = screen_of(task.specification, task.terms) is not Screen.OFF
+    return text + ", or screening rejected them as oversized" * is_screened
 
 
 def task_notes(state: StateReader, account: AccountId) -> list[str]:

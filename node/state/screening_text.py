@@ -1,38 +1,18 @@
-"""The verdict of screening in words, for queries, the node's health and its log."""
+"""The verdict of screening on one update, and the effect of a site's label report, in words."""
 
-from collections.abc import Iterator
-
-from bflnode.consensus.chain.screen_records import CONFUSED, COSINE_SCALE, MAX_NORM, NORM_SCALE, ScreenedUpdate
+from bflnode.consensus.chain.screen_records import CONFUSED, ScreenedUpdate
 from bflnode.consensus.chain.task import LearningRound, SettledRound
 from bflnode.consensus.rounds.label_check import label_report
-from bflnode.consensus.rounds.screening import penalised_positions, verdicts_of
+from bflnode.consensus.rounds.screening import verdicts_of
+from bflnode.consensus.store.tree import StateTree
+
+from ._round_findings import update_findings
+from ._site_findings import predicate
 
 
 def screening_text(found: LearningRound | SettledRound, update: ScreenedUpdate) -> str:
     """What screening did to an update and why, as the end of a sentence about it; empty if it found nothing."""
-    norm = "over " * (update.norm == MAX_NORM) + f"{update.norm / NORM_SCALE:.4g}"
-    if update.is_oversized:
-        cost = "a round point"
-        if update.position not in penalised_positions(found):
-            cost = "no round point, as fewer than two thirds of the updates were accepted"
-        return (
-            f"was rejected as oversized: its L2 norm is {norm}, and the other sites' updates allow "
-            f"{update.maximum / NORM_SCALE:.4g}; it earns nothing, and costs {cost}"
-        )
-    parts = []
-    if update.is_clipped:
-        parts.append(f"was clipped from an L2 norm of {norm} to {update.limit / NORM_SCALE:.4g}, without a penalty")
-    if objections := list(_objections(update)):
-        outcome = "was left out unpaid, but costs no round point" if update.is_omitted else "was still aggregated"
-        parts.append(f"{', and '.join(objections)}; it {outcome}")
-    if update.has_outlying_statistics:
-        direction = "larger" if update.variance_exponent > 0 else "smaller"
-        parts.append(
-            f"has BatchNorm variances at least {2 ** abs(update.variance_exponent):,} times {direction} than the other "
-            "sites', so its inputs probably have another scale, such as 0 to 255 against 0 to 1; the task's model "
-            "takes the median of these statistics, and will not suit such inputs"
-        )
-    return ", and ".join(parts)
+    return predicate(update_findings(StateTree(), found, update))
 
 
 def label_report_text(found: LearningRound | SettledRound, position: int) -> str:
@@ -67,16 +47,3 @@ def _label_report_effect(found: LearningRound | SettledRound, update: ScreenedUp
         f"ignored, because {count} of {len(updates)} sites sent a report: with half or more, the joint model is as "
         "likely to be wrong"
     )
-
-
-def _objections(update: ScreenedUpdate) -> Iterator[str]:
-    if update.fails_label_check:
-        yield "failed the label check: the site reported that its labels contradict the other sites' joint model"
-    if update.is_opposed:
-        yield "disagrees with the others: it is opposed to their updates, or to the site's own earlier updates"
-    elif update.disagrees:
-        yield (
-            f"disagrees with the others: its cosine similarity with close peers adds up to "
-            f"{update.agreement_sum / COSINE_SCALE:.2f} over the rounds, against a typical "
-            f"{update.expected_sum / COSINE_SCALE:.2f}"
-        )

@@ -138,7 +138,8 @@ _SCORING = Condition("<evaluate> with <select>", lambda s: s.evaluate and s.sele
 _SHAPLEY = equals("pay", "shapley")
 _STRICT = equals("screen", "strict")
 _LABEL_CHECK = Condition("<label_check>", lambda s: s.label_check)
-_SCREENED = (equals("screen", "on"), _STRICT, _LABEL_CHECK)
+_COMPARES = (equals("screen", "on"), _STRICT)
+_SCREENED = (*_COMPARES, _LABEL_CHECK)
 _UNSCREENED = (equals("screen", "off"), replace(_ROBUST, holds=lambda s: s.combination != "mean" and not s.screen))
 _SHIFTS = equals("image_shifts", "on")
 _REGULARISED = (equals("local_training", "regularised"), _SHIFTS, *used("min_steps"))
@@ -194,6 +195,11 @@ _FOR_TABLES = "{setting} is for tables: give their schema, which `bflnode data s
 _GAM_ROUNDS = (
     "{setting} cannot be used with {other}, because {reason}: "
     f"leave out <rounds> for the default of {gam_budget.DEFAULT_ROUNDS}"
+)
+_NO_MODELS_SENT = "sites send sums, and no models that could be compared"
+_LEAVE_SCREEN = (
+    "{other} cannot be used with {setting}, because {reason}: leave out <screen>, and validators bound sums that have "
+    "an <epsilon> (from edition 12)"
 )
 _NO_MODEL = "{setting} trains no model, so it cannot use {other}: leave that out"
 _NO_EFFECT = "{setting} has no effect without {other}: set that, or leave it out"
@@ -318,12 +324,8 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "it has its own solver, which works on sums and takes no local gradient steps",
             _LEAVE_OTHER,
         ),
-        Conflict(
-            (_GAM,),
-            tuple(setting for setting, _ in _SINGLE_UPDATES),
-            "sites send sums, and no models that could be compared",
-            _LEAVE_OTHER,
-        ),
+        Conflict((_GAM,), _COMPARES, _NO_MODELS_SENT, _LEAVE_SCREEN),
+        Conflict((_GAM,), tuple(setting for setting, _ in _SINGLE_UPDATES), _NO_MODELS_SENT, _LEAVE_OTHER),
         Conflict(
             (_GAM,),
             (Condition(f"<rounds> below {gam_budget.MIN_ROUNDS}", lambda s: s.rounds < gam_budget.MIN_ROUNDS),),
@@ -486,6 +488,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "",
             _FOR_NEWTON + "is for tables: give a schema, or leave that setting out",
         ),
+        Conflict(_NEEDS_NEWTON, _COMPARES, _NO_MODELS_SENT, _LEAVE_SCREEN),
         Conflict(
             _NEEDS_NEWTON,
             (*_BEYOND_LINEAR, *_GRADIENT_SETTINGS, *(setting for setting, _ in _SINGLE_UPDATES)),
@@ -527,6 +530,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "",
             _FOR_CLASS_MEANS + "needs {other}: set that, or leave this setting out",
         ),
+        Conflict(_NEEDS_CLASS_MEANS, _COMPARES, _NO_MODELS_SENT, _LEAVE_SCREEN),
         Conflict(
             _NEEDS_CLASS_MEANS,
             (

@@ -352,7 +352,8 @@ class TaskSettings(Section):
     min_steps: Annotated[int, Field(ge=0, le=1000)] = 0
     """Small sites add epochs until a round has this many optimiser steps; see `assembly.with_default_steps`."""
     screen: Annotated[Literal["on", "off", "strict"] | None, _ANY_CASE] = None
-    """Clip long updates, and omit oversized or opposed ones; `strict` also omits disagreeing ones."""
+    """Clip long updates, and omit oversized or opposed ones; `strict` also omits disagreeing ones. Private sums are
+    bounded unless it is `off`."""
     label_check: bool | None = None
     """Each site of a screened classifier checks its labels against the other sites' joint model. On by default."""
     solver: Annotated[Literal["newton", "gradient", "class-means"] | None, _ANY_CASE] = None

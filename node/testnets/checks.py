@@ -1,5 +1,6 @@
 """Verifies a testnet from the homes of its stopped nodes: blocks, supply, models and payouts."""
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
@@ -22,6 +23,7 @@ from bflnode.consensus.economy.audit import (
 from bflnode.consensus.economy.division import Share, expected_division, is_by_worth
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.ledger import genesis_state, validate_block
+from bflnode.consensus.rounds.screening import LEFT_OUT
 from bflnode.consensus.rounds.sums import has_failed
 from bflnode.consensus.store.membership import governance
 from bflnode.consensus.store.supply import money
@@ -33,6 +35,7 @@ from bflnode.node.audit._fault_text import fault_text
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Storage
+from bflnode.node.state._round_findings import spoilt_cause
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.retention import Retention
 from bflnode.node.task_profile import profile_of
@@ -126,6 +129,10 @@ class CommonChain:
                     return Check("rounds", title, False, f"{node.name}: task {task.specification.name} {fault}")
         void = sum(record.slot.attempt for record in self.settled)
         detail = f"{len(self.settled)} rounds" + (f", {void} void attempts" if void else "")
+        left_out = Counter(
+            one.account for record in self.settled for one in record.clients if one.exclusion in LEFT_OUT
+        )
+        detail += "".join(f", {self.name(account)} left out of {count}" for account, count in left_out.items())
         if self._is_live:
             failed = sum(map(has_failed, self.settled))
             return Check("rounds", "every task is running or finished", True, f"{detail}, {failed} without a result")
@@ -296,6 +303,8 @@ def _unfinished(state: StateReader, task: Task) -> str:
     may_end_early = task.is_converged or task.best is not None or not profile_of(task).has_clusters
     if task.status is TaskStatus.DONE and (done == task.specification.rounds or may_end_early):
         return ""
+    if settled and (spoilt := spoilt_cause(max(settled, key=lambda record: record.slot.number))):
+        return f"is {task.status.name.lower()}, because {spoilt[0]}"
     return f"is {task.status.name.lower()} with {done} of {task.specification.rounds} rounds aggregated"
 
 

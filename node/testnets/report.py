@@ -31,6 +31,7 @@ from bflnode.fl.scoring.verdict import Verdict
 from bflnode.fl.sums._gam.budget import size_error
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.errors import InspectionError
+from bflnode.node.api.learning_types import SiteFinding
 from bflnode.node.api.round_view import RoundElection
 from bflnode.node.api.site_model_types import SiteModels
 from bflnode.node.api.task_kinds import report_keys
@@ -46,6 +47,7 @@ from bflnode.node.queries.selection import selection_json
 from bflnode.node.queries.sum_tasks import strategy_text
 from bflnode.node.queries.task_remarks import task_remarks
 from bflnode.node.reports.statement import Statement
+from bflnode.node.state._round_findings import task_warnings
 from bflnode.node.state.journal import EVALUATIONS, RoundEntry
 from bflnode.node.state.next_step import finished_task, trees_obstacle
 from bflnode.node.state.result_groups import last_group_cautions
@@ -55,7 +57,7 @@ from bflnode.node.tasks.notes import privacy_note
 from ._repair import Repair, open_stopped, repair_results
 from .checks import Check, CommonChain, StoppedNode, check_analysis
 from .earnings import earnings_of
-from .faulty_nodes import ScreeningLine, faulty_names, screening_lines
+from .faulty_nodes import ScreeningLine, faulty_names, screening_lines, trial_findings
 from .folder import SampleCounts, Testnet, load_testnet
 from .holdout.validation import validation_remarks
 
@@ -184,6 +186,7 @@ class Report:
         samples: where the samples of a partitioned dataset went.
         statements: each task's pay statement.
         names: the name of each node's and guest's account.
+        findings: the warnings about sites and masked totals, with the private ones of the nodes' homes.
     """
 
     directory: str
@@ -202,6 +205,7 @@ class Report:
     samples: SampleCounts | None = None
     statements: tuple[Statement, ...] = ()
     names: Mapping[str, str] = field(default_factory=dict)
+    findings: tuple[SiteFinding, ...] = ()
 
     @property
     def passed(self) -> bool:
@@ -286,6 +290,9 @@ class _Reporter:
                 task_statement(self._chain.genesis, self._chain.state, task) for task in all_tasks(self._chain.state)
             ),
             names={account_text(account): name for account, name in self._chain.names.items()},
+            findings=tuple(
+                one.to_json() for one in trial_findings(self._testnet, self._chain.state, self._chain.settled)
+            ),
         )
 
     @property
@@ -303,11 +310,12 @@ class _Reporter:
         first = all_tasks(self._chain.state)[0]
         model = next(filter(None, (known_model(node.blobs, first) for node in self._chain.nodes)), None)
         options_suffice = profile_of(first).has_clusters and optimiser_of(first.terms) is None
+        unnamed = [one for one in task_warnings(self._chain.state, first) if one.site is None]  # sites have own lines
         return {
             "model": first.specification.architecture if model is None else model.label,
             **report_keys(first),
             "selection": selection_json(self._chain.state, first),
-            "remarks": task_remarks(self._chain.state, first)
+            "remarks": task_remarks(self._chain.state, first, unnamed)
             + self._group_cautions(first)
             + validation_remarks(self._testnet)
             + list(self._repair.remarks),

@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from bflnode.node.api import learning_types
+from bflnode.node.api._private_findings import PRIVATE_TOPIC, private_finding_texts
 from bflnode.node.api.attendance_types import absence_groups
 from bflnode.node.api.record_text import chain_facts, setting_facts
 from bflnode.node.api.selection_types import selection_facts
@@ -97,6 +98,7 @@ def render_task(
             ("status", _status_text(answer)),
             *([("reason", answer["status_reason"])] if answer.get("status_reason") else []),
             *(("note", label.in_text(remark)) for remark in remarks),
+            *((PRIVATE_TOPIC, label.in_text(text)) for text in private_finding_texts(answer)),
             *expulsion_facts(expelled, label),
             *([("waiting for", awaited)] if awaited else []),
             *_attendance_facts(answer, label, has_statement=paid is not None and not is_full),
@@ -145,7 +147,7 @@ def _print_statement(answer: learning_types.Task, statement: Statement, label: L
 
 def _summary_facts(answer: learning_types.Task, label: Labels, *, may_decide: bool) -> list[tuple[str, object]]:
     found: list[tuple[str, object]] = [
-        ("method", _method_text(answer)),
+        ("method", _method_text(answer) + _bounds_text(answer)),
         *_masking_facts(answer, label),
         ("requester", _requester_text(answer, label)),
         *_acceptance_facts(answer, label),
@@ -262,6 +264,12 @@ def _method_text(answer: learning_types.Task) -> str:
     return f"gradient steps, aggregated by {answer['specification']['rule'].replace('_', '-')}"
 
 
+def _bounds_text(answer: learning_types.Task) -> str:
+    if answer["trains_locally"] or not answer["has_model"]:
+        return ""
+    return f"; sums are {'not ' * (answer.get('screen', 'off') == 'off')}bounded"
+
+
 def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     from bflnode.node.operations.training_review import training_facts
 
@@ -269,7 +277,7 @@ def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     found += training_facts(answer)
     if (compression := (answer["terms"] or {}).get("compression", "none")) != "none" and answer["terms"]:
         found.append(("compression", f"{compression}, {size_text(answer['terms']['compressed_bytes'])} per update"))
-    return [*found, ("update screening", answer.get("screen", "off"))]
+    return [*found, ("update screening", answer.get("screen_text") or answer.get("screen", "off"))]
 
 
 def _masking_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str, object]]:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
+from bflnode.node.api._private_findings import private_finding_texts
 from bflnode.node.commands.console.members import Labels, chosen_task, labels_of
 from bflnode.node.commands.console.options import (
     CommandError,
@@ -235,7 +236,7 @@ def _render_explanation(answer: "learning_types.Reward", label: Labels, task: st
         lines.append(("contribution payout", tokens_text(worth["amount"])))
     facts(lines)
     click.echo()
-    for sentence in answer["explanation"]:
+    for sentence in (*answer["explanation"], *private_finding_texts(answer)):
         paragraph(label.in_text(sentence))
     if worth is not None and worth.get("included") and worth["rounds"]:
         click.echo()

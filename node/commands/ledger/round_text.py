@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from bflnode.node.api._private_findings import PRIVATE_TOPIC, private_finding_texts
 from bflnode.node.api.round_view import OWN_TOPIC
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import Labels
@@ -45,7 +46,8 @@ def render_round(answer: "Round", label: Labels, *, is_full: bool, is_stale: boo
         _print_submissions(answer, label)
         return
     details = _detail_facts(answer, label) if is_full else []
-    render_view(view, label, heading, expelled + details)
+    private: Facts = [(PRIVATE_TOPIC, label.in_text(text)) for text in private_finding_texts(answer)]
+    render_view(view, label, heading, private + expelled + details)
     if is_full:
         _print_submissions(answer, label)
         _print_checks(view, label)

@@ -19,7 +19,7 @@ from bflnode.node.commands.console.comparison import print_sites
 from bflnode.node.commands.console.measures import MEASURES, baseline, measures
 from bflnode.node.commands.console.output import facts, paragraph, printable, table
 from bflnode.node.commands.console.selection_text import print_pooled_rounds
-from bflnode.node.formatting import percent, plain_tokens, short
+from bflnode.node.formatting import listed, percent, plain_tokens, short
 from bflnode.node.reports.statement import statement_table
 
 from .final_models_text import print_final_models
@@ -55,7 +55,7 @@ def print_summary(report: dict[str, Any]) -> None:
     if step := common_next_step(report["models"]):
         paragraph(step)
     for line in report["screening"]:
-        paragraph(_screening_text(line, report["options"]))
+        paragraph(_screening_text(line, report["options"], is_brief=line["is_faulty"]))
     for remark in (*demo.other_remarks(report), *site_warnings(report["models"])):
         paragraph(remark)
     for check in report["checks"]:
@@ -178,7 +178,13 @@ def print_report(report: dict[str, Any]) -> None:
 
 def _checks_text(report: dict[str, Any]) -> str:
     failed, count = sum(not check["ok"] for check in report["checks"]), len(report["checks"])
-    return f"{failed} of {count} checks FAILED." if failed else f"All {count} checks passed."
+    if failed:
+        return f"{failed} of {count} checks FAILED."
+    if left_out := [printable(line["node"]) for line in report.get("screening", ()) if line["left_out"]]:
+        return f"All {count} checks passed, but rounds left out {listed(left_out)}."
+    if spoilt := sum(bool(line.get("is_spoilt")) for line in report["rounds"]):
+        return f"All {count} checks passed, but {spoilt} of {len(report['rounds'])} rounds changed nothing."
+    return f"All {count} checks passed."
 
 
 def mark(is_ok: bool) -> str:
@@ -348,21 +354,16 @@ def _gain_text(together: float, alone: float, options: dict[str, Any]) -> str:
     )
 
 
-def _screening_text(line: dict[str, Any], options: dict[str, Any]) -> str:
-    verdict = "its updates were not screened"
+def _screening_text(line: dict[str, Any], options: dict[str, Any], *, is_brief: bool = False) -> str:
+    verdict = "its updates were not screened one by one" if line.get("findings") else "its updates were not screened"
     if line["screened"]:
         verdict = f"the screen left out {line['left_out']} of its {line['screened']} updates"
-    if line["disagreeing"]:
-        verdict += f", and {line['disagreeing']} failed the agreement test"
-    if failed := line.get("failed_label_checks"):
-        verdict += f", and {failed} failed the label check"
-    if outlying := line.get("outlying_statistics"):
-        verdict += f", and {outlying} had outlying BatchNorm statistics: check the scale of its inputs"
     name = printable(line["node"]) + (" is faulty" if line["is_faulty"] else "")
     pay = f"{plain_tokens(line['pay'])} tokens" if line["pay"] else "nothing"
     task = "task 0" if options.get("tasks", 1) > 1 else "the task"
     expelled = f", and was expelled from {task}" if line["is_barred"] else ""
-    return f"{name}: {verdict}. It earned {pay} for them{expelled}."
+    remarks = () if is_brief else map(printable, line.get("remarks", ()))
+    return " ".join([f"{name}: {verdict}. It earned {pay} for them{expelled}.", *remarks])
 
 
 def _print_statements(report: dict[str, Any], *, is_brief: bool) -> None:

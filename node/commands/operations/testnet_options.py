@@ -182,7 +182,7 @@ def _election_option() -> click.Option:
 def _network_options(max_nodes: int) -> list[click.Option]:
     editions, ports = click.IntRange(FIRST_EDITION, LATEST_EDITION), click.IntRange(0, MAX_PORT)
     validators = "Number of validators, which also train. --clients N adds nodes that do not validate."
-    faulty = f"Number of nodes, the last ones, that multiply their updates by {UPDATE_SCALE:g}."
+    faulty = f"Number of nodes, the last ones, that multiply their updates or private sums by {UPDATE_SCALE:g}."
     clients = (
         "Number of further nodes that train and vote in decisions without validating. With --sites: the last N sites "
         "by name."

@@ -26,6 +26,7 @@ from bflnode.node.privacy.outputs.pending_personalisation import load_pending, t
 from bflnode.node.privacy.policy import Policy
 from bflnode.node.state.privacy_ledger import Event
 
+from ._grown_data import growth_warnings
 from .findings import changed_unit
 from .inheritance import Relatives
 
@@ -96,6 +97,7 @@ def store_dataset(
         warnings += _earlier_form_warnings(name, dataset, saved)
     warnings += Relatives(gate, context).weaker_datasets(name, people)  # a new object, which sees the new dataset
     warnings += exact_sums_warnings(gate, context, name, before)
+    warnings += growth_warnings(gate, context, name) if shard is not None else ()
     warnings += (f"{one.text}: {one.advice}" for one in changed_unit(gate, name))
     if replaced and (shard is None or replaced != store.version(name)):
         warnings += kept_model_warnings(store, name)

@@ -64,6 +64,8 @@ def _first_cause(report: Json) -> Advice:
     sites, options = report["models"], TestnetOptions(**report["options"])
     if doubted := {name: site for name, site in sites.items() if "label_warning" in site}:
         return Advice(common_next_step(doubted))
+    if broken := _sites_to_repair(report):
+        return Advice(f"No advice on the model: many rounds lacked the data of {listed(broken)}. Correct that first.")
     if copied := [name for name, site in sites.items() if is_withheld(site.get("verdict"))]:
         return Advice(
             f"No advice: test rows of {listed(copied)} have copies in the training data, which flatters a model that "
@@ -93,6 +95,12 @@ def _first_cause(report: Json) -> Advice:
         return _after_gam(report, names)
     losers = [name for name in names if not _has_boosted_baseline(report, name)]
     return _without_noise(report, losers) if losers and report["chain"]["epsilon"] else Advice(common_next_step(sites))
+
+
+def _sites_to_repair(report: Json) -> list[str]:
+    """The sites that were expelled, or left out of most of their rounds, although `--faulty` did not choose them."""
+    lines = (line for line in report.get("screening", ()) if not line["is_faulty"])
+    return [line["node"] for line in lines if line["is_barred"] or 2 * line["left_out"] > line["screened"]]
 
 
 def _sites_beating_global_model(report: Json) -> list[str]:
@@ -242,7 +250,7 @@ def _advice(report: Json, cause: str, changes: Mapping[str, Any], *, as_auto: bo
         if options.agreed.get("pay") == "shapley" and "pay" not in own:
             cause += " Shapley pay cannot value that model."
         if options.faulty and _conflict(report, {**filed, **own, **changes}, options.faulty):
-            cause += " That model has no updates for --faulty to change."
+            cause += " That trial has no updates for --faulty to change."
             options = replace(options, faulty=0)
     if "schema" in own and (file := Path(report["directory"], NETWORK_FILE)).is_file():
         own["schema"] = str(file)

@@ -14,12 +14,13 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.founding.sites import model_settings
 from bflnode.node.state.next_step import tree_depth, trees_obstacle
-from bflnode.node.task_profile import _scales_sums
+from bflnode.node.task_profile import can_scale_sums
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import with_default_participants
 from bflnode.node.tasks.sums import _method_of
 from bflnode.node.tasks.task_file import flatten, nest
 from bflnode.node.tasks.venues import TRIAL
+from bflnode.node.testnets.faulty_nodes import unscalable_text
 from bflnode.node.testnets.task import flag_spelling
 
 MIN_TREE_ROWS = 5_000
@@ -105,9 +106,8 @@ def settings_conflict(settings: Mapping[str, Any], sites: int, faulty: int = 0) 
         return str(error)
     if not faulty or resolved.trains_locally:
         return ""
-    if not _scales_sums(_method_of(resolved), shares_noise=resolved.shared_noise):
-        remedy = "leave it out" if resolved.grows_trees else "leave it out, or give --solver gradient"
-        return f"--faulty changes model updates, but the sites would send sums: {remedy}"
+    if not can_scale_sums(_method_of(resolved), is_private=bool(resolved.epsilon), shares_noise=resolved.shared_noise):
+        return unscalable_text(grows_trees=resolved.grows_trees, shares_noise=resolved.shared_noise)
     return ""
 
 

@@ -1,0 +1,62 @@
+"""The warning for an import that is too large for the count that an open task with bounded sums has registered."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from bflnode.consensus.chain.terms import Screen, screen_of
+from bflnode.consensus.rounds._sum_bounds import max_persons
+from bflnode.fl.data.samples import DatasetError
+from bflnode.node.config.home import HomeError
+from bflnode.node.data.datasets import summary
+from bflnode.node.privacy.accounting.budget import last_registration
+from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.state._round_findings import GROWTH_REMEDY
+from bflnode.node.state.privacy_ledger import Event
+
+MAX_GROWTH = 1.25
+"""The multiple of the bound's persons from which an import is warned of. Honest sums of tables reach about half of the
+bound, but the sum of very similar embeddings comes close to it."""
+
+UNKNOWN_EPSILON_MILLI = 2000
+"""The default of tasks on tables, for an import that cannot read the chain."""
+
+
+def growth_warnings(gate: Gate, context: Context, name: str) -> Iterator[str]:
+    """After an import: the open tasks that may now leave this site out."""
+    for task in context.tasks:
+        is_bounded = task.sums is not None and screen_of(task.specification, task.terms) is not Screen.OFF
+        if not (is_bounded and task.is_open and task.terms is not None):
+            continue
+        registration = last_registration(gate.ledger.entries(task.key))
+        if registration is None or registration.dataset != name or not (task.takes_part or task.participant is None):
+            continue
+        most = MAX_GROWTH * max_persons(registration.count, task.terms.epsilon_milli)
+        with suppress(DatasetError, HomeError):  # the task's own duties report a dataset that no longer fits
+            if summary(gate.store.path(name)).units <= most:  # spares deriving the task's view
+                continue
+            if (persons := summary(gate.task_data(Event.COUNT, task, name).path).units) > most:
+                effect = "spoil its rounds for all sites" if task.is_masked else "be left out unpaid, or expelled"
+                subject = f"task {task.specification.name!r} ({task.key[:12]})"
+                yield _warning(name, persons, subject, registration.count, f"This site may {effect}")
+
+
+def ledger_growth_warnings(gate: Gate, name: str) -> Iterator[str]:
+    """`growth_warnings` without the chain, for private tasks whose reserved budget the ledger shows as unspent."""
+    entries = gate.ledger.entries()
+    registrations = {one.task: one for one in entries if one.event is Event.REGISTRATION}
+    for task, registration in registrations.items():
+        spent = sum(one.cost or 0.0 for one in entries if one.task == task and one.event is Event.MODEL)
+        if registration.dataset != name or not spent < 0.99 * registration.reserved:
+            continue
+        persons = summary(gate.store.path(name)).units
+        if persons > MAX_GROWTH * max_persons(registration.count, UNKNOWN_EPSILON_MILLI):
+            effect = "If that task is still open and bounds its sums, this site may be left out"
+            yield _warning(name, persons, f"task {task[:12]}", registration.count, effect)
+
+
+def _warning(name: str, persons: int, task: str, count: int, effect: str) -> str:
+    return (
+        f"dataset {name} now trains on {persons:,} persons, but {task} has registered {count:,}. {effect}, because its "
+        f"sums can be too large for that count: {GROWTH_REMEDY}"
+    )

@@ -30,7 +30,7 @@ FEATURES: Mapping[str, Mapping[str, Any]] = {
     "`shared_noise`": {"epsilon": 2, "shared_noise": True},
     "`secure_aggregation`": {"secure_aggregation": True},
     "several `clusters`": {"clusters": 2},
-    "`screen`": {"screen": "on"},
+    '`screen = "on"`': {"screen": "on"},
     "robust aggregation": {"combination": "median"},
     "`compression`": {"compression": "int8"},
     "`initial`": {"initial": "model.safetensors"},

@@ -32,7 +32,7 @@ from bflnode.node.config.account_labels import account_label
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import listed
 from bflnode.node.runtime.member_names import founder_names
-from bflnode.node.state._round_findings import round_findings, task_warnings
+from bflnode.node.state._round_findings import round_findings, spoilt_cause, task_warnings
 from bflnode.node.state._site_findings import (
     SiteFinding,
     by_site,
@@ -89,6 +89,9 @@ def left_out_cautions(state: StateReader, task: Task, names: Mapping[str, str]) 
     parts = [f"{site[0].subject(name)} in {rounds_text(left_out_rounds(site))}" for site in sites]
     if not parts:
         return []
+    last = SETTLED.get(state, settled_key(task.id, task.round)) if task.status is TaskStatus.CANCELLED else None
+    if last is not None and (spoilt := spoilt_cause(last)):
+        return [f"The task has ended early, because {spoilt[0]}: see `bflnode task show {task.number}`."]
     return [f"Training left out {'; '.join(parts)}: `bflnode task show {task.number}` says why."]
 
 

@@ -84,7 +84,7 @@ def test_auto_takes_gam_with_a_faulty_node_and_shapley_pay():
     report = trial("--architecture", "auto", "--faulty", "1", "--pay", "shapley")
 
     assert (report["chain"]["method"], len(report["rounds"])) == ("gam", 10)
-    assert [(line["node"], line["screened"]) for line in report["screening"]] == [("node2", 0)]
+    assert [(line["node"], line["left_out"]) for line in report["screening"]] == [("node2", 10)]
     assert report["statements"][0]["pay"] == "shapley"
     assert "multiplies this node's sums by 100" in home("net/node2").log_file.read_text()
     assert ask("net/node2", "status")["privacy"]["epsilon"] == pytest.approx(2, abs=1e-3)

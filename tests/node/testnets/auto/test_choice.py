@@ -23,7 +23,7 @@ def table(columns=3, classes=2):
         (table(400, 20), {}, "only depth 2, which has not been measured"),
         (table(), {"training": {"epochs": 3}}, "--epochs"),
         (replace(table(), faulty=1), {"epsilon": 0}, "--faulty changes model updates"),
-        (DataFacts(sites=3, image_side=65, faulty=1), {"epsilon": 2}, "give --solver gradient"),
+        (DataFacts(sites=3, image_side=65, faulty=1), {"epsilon": 2, "shared_noise": True}, "with shared noise"),
         (table(), {"analysis": "describe"}, "`analysis` decides"),
         (DataFacts(sites=3, image_side=64), {}, "over 64x64"),
         (DataFacts(sites=3, image_side=65), {"image_shifts": "on"}, "image_shifts"),
@@ -66,7 +66,7 @@ def test_explicit_settings_of_trees_win():
 @pytest.mark.parametrize(
     ("facts", "stated", "settings"),
     [
-        (DataFacts(sites=2, image_side=65), {"epsilon": 2}, {"encoder": IMAGE_ENCODER}),
+        (DataFacts(sites=3, image_side=65, faulty=1), {"epsilon": 2}, {"encoder": IMAGE_ENCODER}),
         (DataFacts(sites=3, image_side=65, faulty=1), {"epsilon": 2, "solver": "gradient"}, {"encoder": IMAGE_ENCODER}),
         (DataFacts(sites=2, image_side=65), {"encoder": "mine/own"}, {}),
         (DataFacts(sites=2, text_columns=("body", "title")), {}, {"encoder": "minilm", "text": "body"}),

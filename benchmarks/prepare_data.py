@@ -276,6 +276,47 @@ def flights(path: Path) -> bytes:
     return site_table(table[["month", "hour", "dep_delay", "origin", "distance"]], table["carrier"], arrival)
 
 
+def yes_or_no(is_event: pd.Series) -> pd.Series:
+    return is_event.map({False: "no", True: "yes"})
+
+
+def chemistry(path: Path) -> bytes:
+    """An A-level score of 8 or more in chemistry, in the ten largest education authorities."""
+    table = pd.read_csv(path)
+    table = table[table["lea"].isin(table["lea"].value_counts().index[:10])]
+    inputs = table[["gender", "age", "gcsescore"]]
+    return site_table(inputs, table["lea"].map("authority{}".format), yes_or_no(table["score"] >= 8))
+
+
+def poverty(path: Path) -> bytes:
+    """The opinion that the government does too little about poverty, by country."""
+    table = pd.read_csv(path)
+    return site_table(table, table["country"], yes_or_no(table["poverty"] == "Too Little"))
+
+
+def happiness(path: Path) -> bytes:
+    """The answer "very happy", by region. Recoded copies of columns, and rarely asked questions, are left out."""
+    table = pd.read_csv(path)
+    columns = ["year", "workstat", "prestige", "educ", "babies", "preteen", "teens", "income", "attend", "tvhours"]
+    inputs = table[[*columns, "mothfath16", "black", "female", "unem10"]]
+    return site_table(inputs, table["region"], yes_or_no(table["vhappy"] == 1))
+
+
+def searches(path: Path) -> bytes:
+    """A search of the person at a police stop, by precinct. Other results of the stop, and its place, are left out."""
+    table = pd.read_csv(path)
+    hours = pd.to_datetime(table["date"]).dt.tz_convert("America/Chicago").dt.hour
+    inputs = table[["problem", "preRace", "race", "gender"]].assign(hour=hours)
+    is_searched = table["personSearch"].map({"NO": "no", "YES": "yes"})
+    return site_table(inputs, table["policePrecinct"].map("precinct{}".format), is_searched)
+
+
+def earnings(path: Path) -> bytes:
+    """Hourly earnings above 20 dollars, by region."""
+    table = pd.read_csv(path)
+    return site_table(table, table["region"], yes_or_no(table["earnings"] > 20))
+
+
 def reviews(positive: Path, negative: Path) -> bytes:
     files = {"positive": positive, "negative": negative}
     rows = [(line.decode().strip(), label) for label, path in files.items() for line in path.read_bytes().splitlines()]
@@ -441,6 +482,11 @@ CONVERSIONS = (
     Conversion("faults/hotels.csv", hotels, _RDATASETS, ("csv/modeldata/hotel_rates.csv",)),
     Conversion("faults/salaries.csv", salaries, _RDATASETS, ("csv/modeldata/stackoverflow.csv",)),
     Conversion("faults/flights.csv", flights, _RDATASETS, ("csv/openintro/nycflights.csv",)),
+    Conversion("exports/chemistry.csv", chemistry, _RDATASETS, ("csv/mlmRev/Chem97.csv",)),
+    Conversion("exports/poverty.csv", poverty, _RDATASETS, ("csv/carData/WVS.csv",)),
+    Conversion("exports/happiness.csv", happiness, _RDATASETS, ("csv/wooldridge/happiness.csv",)),
+    Conversion("exports/searches.csv", searches, _RDATASETS, ("csv/carData/MplsStops.csv",)),
+    Conversion("exports/earnings.csv", earnings, _RDATASETS, ("csv/AER/CPSSW8.csv",)),
     Conversion("gam/shoppers.csv", shoppers, "BlueGranite/AI-in-a-Day@66e8a2c", ("online_shoppers_intention.csv",)),
     Conversion("gam/churn.csv", churn, "IBM/telco-customer-churn-on-icp4d@d5371f5", ("data/Telco-Customer-Churn.csv",)),
     Conversion("gam/beans.csv", beans, "Giovana2ma/DatasetsTP2@6c4a163", ("Dry_Bean_Dataset.csv",)),

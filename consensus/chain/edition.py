@@ -284,6 +284,10 @@ class Rules:
     """New tasks leave out impossible private sums, and clip updates near the median norm. Else one broken site can
     spoil the model, and is paid."""
 
+    handles_bad_exports: bool = False
+    """A task may name its sites. Nodes may also use the checks for a bad export that version 0.10 does not know: new
+    dictionary hints, the note on a site that contradicts an analysis, and cancellation when a site disagrees."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -389,7 +393,7 @@ _TENTH = replace(_NINTH, has_stable_groups=True, has_size_allowance=True)
 
 _ELEVENTH = replace(_TENTH, has_input_records=True, has_gam=True)
 
-_TWELFTH = replace(_ELEVENTH, bounds_updates=True)
+_TWELFTH = replace(_ELEVENTH, bounds_updates=True, handles_bad_exports=True)
 
 _EDITIONS = (
     *(Rules(), _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH),

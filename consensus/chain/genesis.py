@@ -499,6 +499,7 @@ def _validate_task(path: str, task: GenesisTask) -> None:
     faults = specification_faults(specification) if terms is None else contract_faults(specification, terms)
     for name, fault, remedy in faults:
         _require(False, f"{path}.{name}", fault, remedy)
+    _require(terms is None or not terms.sites, f"{path}.terms.sites", "need a published task", "omit them")
     cost = specification.rounds * specification.reward
     _require(
         task.escrow >= cost,

@@ -12,7 +12,7 @@ from typing import Annotated
 from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.records import Record
-from bflnode.consensus.codec.types import AccountId, AtMost, Between, BlobId, Hash
+from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, AtMost, Between, BlobId, Hash
 
 from .edition import Rules
 from .optimiser_terms import MAX_OPTIMISER_BYTES, OptimiserTerms
@@ -252,6 +252,8 @@ class Terms(Record):
     match datasets against it before they have the manifest. Consensus never reads it."""
     bounds_updates: bool = False
     """Whether screening bounds private sums, or clips updates without noise near the median. The chain sets it."""
+    sites: Annotated[tuple[AccountId, ...], AtMost(MAX_CLIENTS)] = ()
+    """The only accounts that may register, ascending; empty for any member. See `membership.named_sites` for heirs."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -349,6 +351,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "has_size_allowance": rules.has_size_allowance,
         "plain_manifest": rules.has_input_records,
         "bounds_updates": rules.bounds_updates,
+        "sites": rules.handles_bad_exports,
         "screen": rules.screens_updates,
         "local_training": rules.has_regularised_training,
         "min_steps": rules.has_regularised_training,
@@ -611,6 +614,21 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
         yield from _optimiser_faults(specification, terms, terms.optimiser)
     if terms.selection is not None:
         yield from _selection_faults(specification, terms, terms.selection)
+    if terms.sites:
+        yield from _site_faults(specification, terms)
+
+
+def _site_faults(specification: TaskSpecification, terms: Terms) -> Iterator[FieldFault]:
+    if terms.sites != tuple(sorted(set(terms.sites))):
+        yield FieldFault("terms.sites", "are not distinct accounts in ascending order", "sort them, and list each once")
+    for field in ("clients_start", "clients_max"):
+        if (count := getattr(specification, field)) != len(terms.sites):
+            fault = f"is {count}, but the task names {len(terms.sites)} sites"
+            yield FieldFault(f"specification.{field}", fault, f"make it {len(terms.sites)}")
+    # Sites compare the cohorts of analyses and trees across tasks. For other exact masked sums they have no such rule.
+    if is_masked(terms) and not (terms.epsilon_milli or is_analysis(terms) or tree_version(terms)):
+        fault = "would let a requester subtract two masked sums without noise that differ by one site"
+        yield FieldFault("terms.sites", fault, "set an epsilon, or omit them")
 
 
 def _suits_group_models(specification: TaskSpecification, terms: Terms) -> bool:

@@ -25,6 +25,7 @@ from bflnode.consensus.store.membership import (
     Removal,
     governance,
     is_removed,
+    named_sites,
     voting_members,
 )
 from bflnode.consensus.store.tables import (
@@ -121,8 +122,11 @@ def _expel_from_task(work: Workspace, task: Task, account: AccountId) -> None:
 
 
 def _expect_fewer(work: Workspace, task: Task) -> None:
-    """Wait for one client fewer, if a task waits for more than its minimum and more than the remaining members."""
-    accounts = voting_members(work.view) or current_validators(work.view).accounts
+    """Wait for one client fewer, if a task waits for more than its minimum and more than the remaining members.
+
+    Of a task that names its sites, only those count as members.
+    """
+    accounts = named_sites(work.view, task.terms) or voting_members(work.view) or current_validators(work.view).accounts
     members = sum(not is_removed(work.view, account) for account in accounts)
     is_waiting = task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION)
     if is_waiting and task.awaited_clients > max(members, task.fewest_clients):

@@ -26,7 +26,7 @@ from bflnode.consensus.chain.transaction import TaskAccept, TaskCancel, TaskPubl
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import MAX_VALIDATORS, TOKEN, AccountId, Amount, Hash, TransactionId
 from bflnode.consensus.economy.scheduling import enter_task, open_tasks, task_index
-from bflnode.consensus.store.tables import ADMISSION_POOL, TASKS, Tokens, current_rules, current_validators
+from bflnode.consensus.store.tables import ACCOUNTS, ADMISSION_POOL, TASKS, Tokens, current_rules, current_validators
 from bflnode.consensus.store.task_tables import MAX_OPEN_TASKS
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import EventKind, Workspace
@@ -67,7 +67,7 @@ def check_publish(work: Workspace, sender: AccountId, body: TaskPublish) -> None
 
     Raises:
         Rejection: MALFORMED (rules that span fields), UNSUPPORTED (a schema or a bound for privacy, before they are
-            known), LIMIT (too many open contracts, of all or of the sender).
+            known), UNKNOWN_ACCOUNT (a named site), LIMIT (too many open contracts, of all or of the sender).
     """
     if body.terms.is_of_tables and not work.rules.has_tables:
         raise Rejection(Reason.UNSUPPORTED, advice="a schema and epsilon need a later edition: `bflnode chain upgrade`")
@@ -77,6 +77,9 @@ def check_publish(work: Workspace, sender: AccountId, body: TaskPublish) -> None
     fault = next(chain(*faults), None)
     if fault is not None:
         raise Rejection(Reason.MALFORMED, field=fault.field, fault=fault.text, advice=fault.remedy)
+    for site in body.terms.sites:  # a replaced key has no account, so no two of them can mean one member
+        if ACCOUNTS.get(work.view, site) is None:
+            raise Rejection(Reason.UNKNOWN_ACCOUNT, site=site, advice="name only present members as sites")
     contracts = _open_contracts(work.view)
     if len(contracts) >= MAX_OPEN_TASKS:
         raise Rejection(Reason.LIMIT, open_tasks=len(contracts), advice="wait until one has ended")

@@ -32,7 +32,7 @@ from bflnode.consensus.economy.repetition import repeat_task
 from bflnode.consensus.economy.reputation import is_barred, note_task
 from bflnode.consensus.economy.scheduling import begin_turn, by_turn, has_place, leave_task, open_tasks
 from bflnode.consensus.store.archive import ARCHIVING, is_archived
-from bflnode.consensus.store.membership import is_removed
+from bflnode.consensus.store.membership import is_left_out, is_removed
 from bflnode.consensus.store.tables import (
     PARTICIPANTS,
     TASKS,
@@ -69,8 +69,8 @@ def register(work: Workspace, sender: AccountId, body: TaskRegister) -> None:
 
     Raises:
         Rejection: UNKNOWN_TASK, NOT_OPEN (done or cancelled), MALFORMED (histogram against samples or classes),
-            DUPLICATE (takes part already), BARRED (from this contract, or all of its requester's), LIMIT (`clients_max`
-            take part).
+            DUPLICATE (takes part already), BARRED (from this contract, or all of its requester's; or the task names
+            other sites), LIMIT (`clients_max` take part).
     """
     task = TASKS.get(work.view, body.task)
     if task is None:
@@ -88,6 +88,8 @@ def register(work: Workspace, sender: AccountId, body: TaskRegister) -> None:
         raise Rejection(Reason.DUPLICATE, task=body.task, participant=sender)
     if task.terms is not None and (has_broken_too_often(known) or is_barred(work.view, task.requester, sender)):
         raise Rejection(Reason.BARRED, task=body.task, participant=sender, requester=task.requester)
+    if is_left_out(work.view, task.terms, sender):
+        raise Rejection(Reason.BARRED, task=body.task, participant=sender, fault="the task names other sites")
     is_same = known is not None and (known.data_commitment, known.samples) == (body.data_commitment, body.samples)
     if task.cohort and not (sender in task.cohort and is_same):
         raise Rejection(Reason.BARRED, task=body.task, participant=sender, fault="cohort and data are pinned")

@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from typing import Annotated
 
 from bflnode.consensus.chain.genesis import MAX_MEMBERS, Genesis
+from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.chain.transaction import MAX_ACTIONS, Action
 from bflnode.consensus.codec.keys import admission_payload, is_signed, signed_message
 from bflnode.consensus.codec.records import Record
@@ -138,6 +139,16 @@ def lineage(reader: StateReader, account: AccountId) -> tuple[AccountId, ...]:
     while (predecessor := PREDECESSORS.get(reader, keys[-1])) is not None:
         keys.append(predecessor.account)
     return tuple(keys)
+
+
+def named_sites(reader: StateReader, terms: Terms | None) -> tuple[AccountId, ...]:
+    """The present keys of the sites that a task names, removed ones included; empty if any member may register."""
+    return () if terms is None else tuple(current_key(reader, site) for site in terms.sites)
+
+
+def is_left_out(reader: StateReader, terms: Terms | None, account: AccountId) -> bool:
+    """Whether a task names its sites, but neither this key nor one that it inherits from."""
+    return terms is not None and bool(terms.sites) and set(terms.sites).isdisjoint(lineage(reader, account))
 
 
 def pool_amount(reader: StateReader) -> Amount:

@@ -7,7 +7,7 @@ from bflnode.consensus.economy.reputation import is_barred
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.registration import has_broken_too_often, is_expelled
-from bflnode.consensus.store.membership import is_removed
+from bflnode.consensus.store.membership import is_left_out, is_removed
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, round_of, settled_key
 from bflnode.consensus.store.task_tables import VALUATIONS, Stage
 from bflnode.consensus.store.tree import StateReader
@@ -21,6 +21,8 @@ TOO_LATE = (
     "the task's last round has begun without this node, so it does not register and spends no privacy budget, "
     "unless the task has to wait for more sites"
 )
+
+NOT_NAMED = "it names its sites, and this member is not one of them: ask the requester for a task that names it"
 
 EXCLUSION_REASONS = {
     Exclusion.NO_COMMIT: "no update in time",
@@ -47,6 +49,7 @@ def registration_refusal(state: StateReader, task: Task, account: AccountId) -> 
     is_contract = task.terms is not None
     reasons = (
         (is_removed(state, account), "a decision has removed this account or replaced its key: see `bflnode health`"),
+        (is_left_out(state, task.terms, account), NOT_NAMED),
         (
             bool(task.cohort) and account not in task.cohort,
             "its cohort is closed, because secure aggregation without noise pins the sites of the first round: ask "

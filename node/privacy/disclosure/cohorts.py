@@ -2,8 +2,9 @@
 
 from collections.abc import Iterable
 
+from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.config.account_names import known_names
+from bflnode.node.config.account_names import known_names, stored_chain_names
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import SHORT_ID
 from bflnode.node.privacy.context import TaskView
@@ -124,6 +125,17 @@ def member_names(home: Home, accounts: Iterable[str]) -> list[str]:
     """Accounts by the names that this home has for them, or else by their short ids."""
     names = {account: name for name, account in known_names(home).items()}
     return sorted(names.get(account, account[:SHORT_ID]) for account in accounts)
+
+
+def site_accounts(home: Home, terms: Terms | None) -> set[str]:
+    """The present keys of the sites that a task names, as far as this home knows; empty if any member may register."""
+    heirs = {key: keys[0] for keys in stored_chain_names(home).lineages for key in keys}
+    return {heirs.get(site, site) for site in map(account_text, terms.sites if terms else ())}
+
+
+def site_names(home: Home, terms: Terms | None) -> list[str]:
+    """The `member_names` of the `site_accounts`."""
+    return member_names(home, site_accounts(home, terms))
 
 
 def names_text(home: Home, accounts: Iterable[str]) -> str:

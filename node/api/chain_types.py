@@ -103,6 +103,9 @@ class PendingTask(TypedDict):
     epsilon_after: float | None
     """The dataset's budget once this task and all others have ended."""
     limit: float | None
+    tasks_left: NotRequired[int]
+    """The further tasks with this epsilon that the budget then covers, each on new data. Absent without a limit, or if
+    this task does not fit."""
     net_pay: int
     """Estimated micro-tokens for all remaining rounds, after fees."""
     obstacle: str

@@ -14,9 +14,10 @@ from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.api._dataset_choice import FIRST_ALLOWED, TASK_NAME, ChoiceFacts, choice_text
-from bflnode.node.config.home import Home
+from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import summary
 from bflnode.node.formatting import listed, printable, short
+from bflnode.node.privacy.budget_text import epsilon_text
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
@@ -27,7 +28,8 @@ from bflnode.node.privacy.owner._binding import (
     choose_dataset,
     fits,
 )
-from bflnode.node.privacy.owner.enrolment import candidates
+from bflnode.node.privacy.owner.enrolment import approval_entry, candidates
+from bflnode.node.privacy.owner.overview import offer
 from bflnode.node.privacy.owner.risk_list import task_risks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import Reader
@@ -78,6 +80,7 @@ class OwnDataset:
         obstacle: why the task must not be published.
         attempts: the ids of this request's unconfirmed transactions.
         classes_warning: that other sites may train on data with other classes.
+        budget: as `own_budget` in a plan; empty if the task would cost this site none.
     """
 
     choice: DatasetChoice | None = None
@@ -86,6 +89,7 @@ class OwnDataset:
     obstacle: str = ""
     attempts: tuple[str, ...] = ()
     classes_warning: str = ""
+    budget: str = ""
 
     @property
     def dataset(self) -> str:
@@ -112,6 +116,8 @@ class OwnDataset:
         plan["obstacle"] = plan["obstacle"] or self.obstacle
         if (facts := self.facts) is not None:
             plan["dataset_choice"] = facts
+        if self.budget:
+            plan["own_budget"] = self.budget
 
     def bind(self, home: Home, task: str) -> None:
         """Fix the dataset of a task, by id. Call this before its transaction is sent."""
@@ -140,11 +146,18 @@ def review_dataset(
     reader: Reader, home: Home, order: Draft, request: DataRequest, is_attempt: IsAttempt | None = None
 ) -> OwnDataset:
     """Choose this site's dataset for a draft, and check it as an approval would. Binds nothing."""
-    if not request.dataset and len(DatasetStore.of(home).names()) < 2:
+    names = DatasetStore.of(home).names()
+    has_choice = bool(request.dataset) or len(names) > 1
+    if not (has_choice or (names and order.body.terms.epsilon_milli)):
         return OwnDataset()
     status = reader.status()
     if "approval" not in status:  # a node of version 0.2, which has no approvals
         return OwnDataset()
+    if not has_choice:
+        try:
+            return OwnDataset(budget=_budget_text(*draft_context(reader, home, order, is_attempt)[:3], ""))
+        except (HomeError, OperationError):  # a damaged privacy ledger prevents an approval, but no publication
+            return OwnDataset()
     gate, context, task, attempts = draft_context(reader, home, order, is_attempt)
     if not context.is_client:
         return OwnDataset()
@@ -153,6 +166,7 @@ def review_dataset(
     if request.asks_owner and needed_embedding(gate, context, task, request.dataset):
         return OwnDataset()  # the approval makes the dataset
     own = replace(_reviewed(gate, context, task, request), attempts=attempts)
+    own = replace(own, budget=_budget_text(gate, context, task, own.dataset))
     own = replace(own, classes_warning=_classes_warning(gate.store, task, order, own.dataset))
     if context.is_automatic and own.facts and status["version"] != version("bflnode"):
         usable = [name for name, refusal in candidates(gate, context, task).items() if not refusal]
@@ -210,6 +224,23 @@ def _reviewed(gate: Gate, context: Context, task: TaskView, request: DataRequest
     if choice.is_fixed and takes_part and not request.is_optional:
         return replace(own, obstacle=f"this site cannot take part with dataset {choice.dataset}: {refusal}")
     return replace(own, warning=_warning(choice.dataset, refusal))
+
+
+def _budget_text(gate: Gate, context: Context, task: TaskView, chosen: str) -> str:
+    """For the chosen dataset, or else the one that an approval would propose."""
+    if not (task.is_private and context.is_client and task.id == DRAFT_ID):
+        return ""
+    try:
+        if not (name := chosen or choose_dataset(gate, context, task).dataset):
+            return ""
+        cost = offer(gate, context, task, name)
+        if not context.limit or "tasks_left" in cost:
+            return f"dataset {name}: {epsilon_text(cost)}"
+        epsilon = gate.largest_epsilon(context, task, approval_entry(gate, context, task, name))
+    except (PolicyError, DatasetError):  # the approval gives the reason
+        return ""
+    fitting = f"the largest epsilon that fits is {epsilon:g}" if epsilon else "no smaller epsilon fits either"
+    return f"dataset {name} has too little left, so this site cannot take part: {fitting}"
 
 
 def _classes_warning(store: DatasetStore, task: TaskView, order: Draft, chosen: str) -> str:

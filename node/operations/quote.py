@@ -41,6 +41,8 @@ class Plan(learning_types.Publishing):
     files_bytes: int
     edition: int
     privacy: str
+    own_budget: NotRequired[str]
+    """A private task's cost at the requester's own site, and the further tasks that its budget then covers."""
     dataset_choice: NotRequired[ChoiceFacts]
     """The requester's own dataset, if others fit too."""
     method: NotRequired[str]
@@ -105,6 +107,7 @@ def plan_text(plan: Plan) -> str:
             ),
             *((name, plan.get(name)) for name in ("method", "training", "screening", "visibility") if plan.get(name)),
             ("privacy", plan["privacy"] or "none: datasets that require differential privacy will not take part"),
+            *([("own budget", plan["own_budget"])] if "own_budget" in plan else []),
             *chain_facts(plan.get("on_chain")),
         ]
     )

@@ -66,7 +66,7 @@ def budget_text(found: PrivacyBudget, *, is_brief: bool = False) -> str:
 
 def cost_text(offer: PendingTask) -> str:
     """The privacy cost of a pending task."""
-    text = _epsilon_text(offer)
+    text = epsilon_text(offer)
     if "members" in offer:
         text += f", under secure aggregation (registered so far: {', '.join(offer['members']) or 'nobody'})"
     if reason := offer.get("full_noise"):
@@ -84,7 +84,8 @@ def cost_text(offer: PendingTask) -> str:
     return text
 
 
-def _epsilon_text(offer: PendingTask) -> str:
+def epsilon_text(offer: PendingTask) -> str:
+    """The beginning of `cost_text`: the task's epsilon, and the budget after it."""
     if offer["epsilon"] is None:
         if offer.get("is_exact"):
             return f"publishes EXACT SUMS without differential privacy ({SITE_FIGURES})"
@@ -93,4 +94,6 @@ def _epsilon_text(offer: PendingTask) -> str:
     after = f"then {offer['epsilon_after']:.3g}{limit} spent"
     if earlier := offer.get("earlier_key_epsilon"):
         after += f", including epsilon {earlier:.3g} under this member's earlier key"
+    if (left := offer.get("tasks_left")) is not None:
+        after += f"; that leaves budget for {left or 'no'} more such task{'s' * (left != 1)}"
     return f"epsilon {offer['epsilon']:g} at delta {offer['delta']:.2g} ({after})"

@@ -6,6 +6,7 @@ checks for each class of output, and a new kind of task declares its class in `o
 """
 
 import secrets
+from bisect import bisect_left
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -40,6 +41,9 @@ from .policy import PolicyError
 
 MIN_ROUND_SHARE = 0.01
 """With less than this share of a round's privacy budget a model would be mere noise, and none is trained."""
+
+EPSILON_STEP_MILLI = 10
+"""The precision of an advised epsilon, in thousandths."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,9 +129,35 @@ class Gate:
             remedy = f", or free reserved budget with `bflnode task leave` ({', '.join(waiting)})" if waiting else ""
             raise PolicyError(
                 f"it would take {budget_name(entry.budget)} to epsilon {after.epsilon(total):.3g} at delta "
-                f"{after.delta:.2g}, and training.epsilon is {context.limit:g}: ask for a task with a smaller epsilon"
-                f"{remedy}"
+                f"{after.delta:.2g}, and training.epsilon is {context.limit:g}: "
+                f"{self._smaller_task_advice(context, task, entry)}{remedy}"
             )
+
+    def largest_epsilon(self, context: Context, task: TaskView, entry: Entry) -> float:
+        """The largest epsilon, below a private task's own, that the budget covers for a task in its place; else 0.
+
+        The cost is that of an approval of the dataset in `entry`, so it has a new count unless one is published.
+        """
+        assert task.terms is not None, "a private task has terms"
+        terms = task.terms
+        rest = balance(
+            self.store, context, entry.budget, Entry(event=Event.REJECTED, task=task.key, budget=entry.budget)
+        )
+
+        def is_refused(epsilon_milli: int) -> bool:
+            smaller = replace(terms, epsilon_milli=epsilon_milli, has_fixed_delta=context.has_fixed_delta)
+            other = replace(task, terms=smaller)
+            count = self.published_count(other, entry)
+            cost = other.cost(count or rest.count)
+            return not rest.covers(cost.models + (0.0 if count else cost.count))
+
+        steps = range(EPSILON_STEP_MILLI, terms.epsilon_milli, EPSILON_STEP_MILLI)
+        return bisect_left(steps, True, key=is_refused) * EPSILON_STEP_MILLI / 1000
+
+    def _smaller_task_advice(self, context: Context, task: TaskView, entry: Entry) -> str:
+        if task.is_private and (epsilon := self.largest_epsilon(context, task, entry)):
+            return f"ask for a task with epsilon {epsilon:g}, the largest that fits with today's data"
+        return "no smaller epsilon fits either, so reject the task"
 
     def check_code_access(self, context: Context, name: str, requester: AccountId | None) -> None:
         """Refuse to give a recipe a dataset outside a task, unless the policy allows outputs without noise.

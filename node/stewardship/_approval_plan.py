@@ -29,7 +29,15 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.privacy.preparation import manifest_model
 
 from ._embedding import Embedding, plan_embedding
-from .approvals import Choices, PreparedApproval, missing_consents, prepare_chosen, recipe_warnings, resolve_dataset
+from .approvals import (
+    Choices,
+    PreparedApproval,
+    dataset_findings,
+    missing_consents,
+    prepare_chosen,
+    recipe_warnings,
+    resolve_dataset,
+)
 
 DOWNLOAD = "download"
 EMBEDDING = "embedding"
@@ -90,6 +98,7 @@ class ApprovalPlan:
         lacking: the consents that the owner has yet to give.
         other_datasets: those that the owner could name instead, if their order has decided.
         warnings: about the query, the data and the code. Every front end shows them.
+        has_finding: whether one of them is an open finding on the dataset, which a terminal and a page ask about.
     """
 
     request: ApprovalRequest
@@ -99,6 +108,7 @@ class ApprovalPlan:
     other_datasets: tuple[str, ...]
     warnings: tuple[str, ...]
     embedding: Embedding | None
+    has_finding: bool = False
 
     def has(self, name: str) -> bool:
         """Whether the task needs a consent."""
@@ -170,6 +180,7 @@ def plan_approval(
         other_datasets=tuple(one for one in options if one != name),
         warnings=tuple(dict.fromkeys(warnings)),
         embedding=embedding,
+        has_finding=bool(dataset_findings(gate, task, name)),
     )
 
 

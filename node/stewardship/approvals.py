@@ -41,6 +41,7 @@ from bflnode.node.privacy.disclosure.risks import (
     with_consents,
 )
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.outputs._open_findings import finding_warnings
 from bflnode.node.privacy.owner._binding import (
     DatasetChoice,
     SeveralDatasetsError,
@@ -241,6 +242,7 @@ def prepare_chosen(
         query["refusal"] = ""  # the gate decides, with the owner's overrides
         if OTHER_SITES in choices.accepted:
             query["warnings"] += absence_warnings(gate, context, task, name)
+        query["warnings"] += dataset_findings(gate, task, name)
     elif warnings := task_warnings(gate, context, task, name):
         answer["warnings"] = warnings
     unlisted = [one for one in choices.named if one in RISKS and all(one != risk.name for risk in risks)]
@@ -271,10 +273,18 @@ def refusal_text(lacking: Sequence[Risk], command: str, other_datasets: Sequence
 
 
 def task_warnings(gate: Gate, context: Context, task: TaskView, name: str) -> list[str]:
-    """The warnings about using a dataset for a task that has no query. A new kind must pass `may_have_warnings`."""
+    """The warnings about using a dataset for a task that has no query.
+
+    For `task show`, a new kind must pass `may_have_warnings`.
+    """
     sources = context.split_sources.get(task.key, ())
     about_data = (split_warning(gate.store, task, sources, name), shape_warning(gate.store, task, name))
-    return list(filter(None, (*about_data, *recipe_warnings(gate.store.home, task))))
+    return [*filter(None, about_data), *recipe_warnings(gate.store.home, task), *dataset_findings(gate, task, name)]
+
+
+def dataset_findings(gate: Gate, task: TaskView, name: str) -> list[str]:
+    """The warning about a dataset's open findings, until this site takes part in the task."""
+    return [] if task.takes_part else finding_warnings(gate.store, name)
 
 
 def recipe_warnings(home: Home, task: TaskView, folder: Path | None = None) -> Iterator[str]:

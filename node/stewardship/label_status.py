@@ -5,14 +5,14 @@ from typing import Literal, TypedDict
 from bflnode.node.formatting import moment
 from bflnode.node.privacy.datasets.confirmed_labels import last_confirmation
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.outputs.label_warnings import active_warnings
+from bflnode.node.privacy.outputs._open_findings import open_findings
 
 CONFIRMED = "From the next round on, the dataset passes the label check in every task, until its data changes."
 UNDONE = "From the next round on, the label check tests the dataset again."
 
 
 class LabelFinding(TypedDict):
-    """The label check's latest finding in one task."""
+    """A task's latest finding of one kind: by the label check, or that this site disagreed with the others."""
 
     task: str
     round: int
@@ -29,16 +29,14 @@ class LabelStatus(TypedDict):
     confirmed_ms: int | None
     confirmed_by: str | None
     findings: list[LabelFinding]
-    """Those about the present data, oldest first; none while its labels are confirmed."""
+    """Those about the present data, as in `open_findings`; none while its labels are confirmed."""
 
 
 def label_status(store: DatasetStore, name: str) -> LabelStatus:
     """Read a dataset's confirmation and findings; raises `DatasetError`."""
     version, last = store.recipe_version(name), last_confirmation(store, name)
     findings: list[LabelFinding] = [
-        {"task": task.hex(), "round": warning.round, "text": warning.text}
-        for task, warning in active_warnings(store)
-        if warning.dataset == name
+        {"task": one.task.hex(), "round": one.round, "text": one.text} for one in open_findings(store, name)
     ]
     return {
         "dataset": name,

@@ -19,8 +19,14 @@ def queries_of(gate: "Gate", context: "Context", datasets: Mapping[str, str]) ->
     """The queries of the tasks on tables among `datasets`, which maps task ids to dataset names or empty texts."""
     from bflnode.node.privacy.owner.query import task_query
 
-    tasks = filter(None, map(context.task, datasets))
-    return {task.key: query for task in tasks if (query := task_query(gate, context, task, datasets[task.key]))}
+    from .approvals import dataset_findings
+
+    queries = {}
+    for task in filter(None, map(context.task, datasets)):
+        if query := task_query(gate, context, task, datasets[task.key]):
+            query["warnings"] += dataset_findings(gate, task, query["dataset"])
+            queries[task.key] = query
+    return queries
 
 
 def query_facts(query: Query, indent: str = "") -> list[tuple[str, object]]:

@@ -43,6 +43,7 @@ class TaskReview:
         entry: the ledger entry of an approval with all the risks.
         facts: the shown terms. Pay and registered sites are none of them: they change after an approval too.
         warnings: those of the approval's plan.
+        has_finding: as in that plan.
     """
 
     task: str
@@ -54,6 +55,7 @@ class TaskReview:
     entry: Entry | None = None
     facts: frozenset[str] = field(default_factory=frozenset)
     warnings: tuple[str, ...] = ()
+    has_finding: bool = False
 
 
 def review_task(gate: Gate, context: Context, task: TaskView, dataset: str = "") -> TaskReview:
@@ -76,7 +78,8 @@ def review_task(gate: Gate, context: Context, task: TaskView, dataset: str = "")
                 review = replace(review, offer=refused.offer, warnings=refused.warnings)
         return replace(review, refusal=str(error))
     offer, facts = plan.prepared.offer, _facts(plan, entry)
-    return replace(review, offer=offer, risks=plan.risks, entry=entry, facts=facts, warnings=plan.warnings)
+    review = replace(review, warnings=plan.warnings, has_finding=plan.has_finding)
+    return replace(review, offer=offer, risks=plan.risks, entry=entry, facts=facts)
 
 
 def approve_reviewed(

@@ -26,9 +26,10 @@ def plan_facts(plan: ApprovalPlan) -> Iterator[tuple[str, object]]:
 
 
 def consent_clause(plan: ApprovalPlan) -> str:
-    """The end of the question, which names each consent; empty if there is none."""
+    """The end of the question, which names an open finding and each consent; empty if there is none."""
     names = [risk.name for risk in plan.risks if risk.is_required or risk.name in plan.request.choices.accepted]
-    return f", with consent to {', '.join(names)}" if names else ""
+    finding = " despite the open finding" * plan.has_finding
+    return finding + f", with consent to {', '.join(names)}" * bool(names)
 
 
 def refusal(plan: ApprovalPlan, action: str, command: str, *, is_exact_usage: bool) -> CommandError:

@@ -31,10 +31,11 @@ if TYPE_CHECKING:
 @local_options
 @command_errors()
 def data_labels(name: str | None, confirm: bool, undo: bool, home: "Home", as_json: bool) -> None:
-    """Show the label check's findings, or confirm a dataset's labels.
+    """Show the open findings about a dataset, or confirm its labels.
 
-    The check cannot tell wrong labels from a population that differs. A confirmed dataset passes it in every task,
-    from the next round until the data changes. The node may be running. `bflnode data report` records who confirmed.
+    The label check cannot tell wrong labels from a population that differs. A confirmed dataset passes it in every
+    task, from the next round until the data changes, and approvals no longer ask about its findings. The node may be
+    running. `bflnode data report` records who confirmed.
     """
     from bflnode.node.privacy.datasets.confirmed_labels import confirm_labels, undo_confirmation
     from bflnode.node.privacy.datasets.store import DatasetStore

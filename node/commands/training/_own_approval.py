@@ -26,6 +26,7 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state.unconfirmed import IsAttempt
 from bflnode.node.stewardship._approval_plan import ApprovalPlan, ApprovalRequest, plan_approval
+from bflnode.node.stewardship.approvals import dataset_findings
 from bflnode.node.tasks.publish import Draft
 
 _CONSENT_OPTIONS = ("exact", "allow", "allow_differencing", "share_metrics")
@@ -54,10 +55,15 @@ def plan_own_approval(
 
 
 def amend(plan: Plan, approval: ApprovalPlan | str) -> None:
-    """Add the approval's obstacle or its missing options to the plan of a dry run."""
+    """Add the approval's obstacle, or its open finding and missing options, to the plan of a dry run."""
     if isinstance(approval, str):
         plan["obstacle"] = plan["obstacle"] or approval
-    elif approval.lacking:
+        return
+    prepared = approval.prepared
+    plan["notes"] += [
+        f"Warning: {one}." for one in dataset_findings(prepared.gate, prepared.task, prepared.entry.dataset)
+    ]
+    if approval.lacking:
         plan["notes"].append(f"Without a terminal, --approve needs {_options(approval)}.")
 
 

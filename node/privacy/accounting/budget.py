@@ -67,6 +67,10 @@ class Balance:
         """The amount available for further tasks."""
         return max(0.0, self.limit - self.committed)
 
+    def covers(self, cost: float) -> bool:
+        """Whether a further amount stays within the limit."""
+        return self.committed + cost <= self.limit * TOLERANCE
+
     def epsilon(self, cost: float) -> float:
         """An amount as epsilon at this budget's delta."""
         return epsilon_at(cost, self.delta)

@@ -14,7 +14,13 @@ from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api import chain_types
 from bflnode.node.config.home import HomeError
 from bflnode.node.data._plain_manifest import plain_manifest_id
-from bflnode.node.privacy.accounting.budget import balance, last_registration, shared_cost, tasks_without_noise
+from bflnode.node.privacy.accounting.budget import (
+    TOLERANCE,
+    balance,
+    last_registration,
+    shared_cost,
+    tasks_without_noise,
+)
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import load_former_use, needs_new_approval
 from bflnode.node.privacy.disclosure.cohorts import _full_noise_reason, member_names, released_cohort, relies_on_peers
@@ -173,6 +179,9 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
         "model_label": task.specification.architecture if model is None else model.label,
         "on_chain": kept_on_chain(task),
     }
+    if task.is_private and context.limit and after.covers(0.0):
+        cost = task.cost(entry.count or after.count)
+        answer["tasks_left"] = max(0, floor((after.limit * TOLERANCE - after.committed) / (cost.models + cost.count)))
     if (use := load_former_use(gate.store.home)) is not None:
         answer["earlier_key_epsilon"] = use.epsilon
     profile = task.profile

@@ -28,7 +28,7 @@ from bflnode.consensus.economy.reputation import is_barred
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.economy.valuation import deadline_header_ms
 from bflnode.consensus.store.archive import SUMMARIES
-from bflnode.consensus.store.membership import admission_obstacle, is_removed
+from bflnode.consensus.store.membership import admission_obstacle, is_left_out, is_removed
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
     PARTICIPANTS,
@@ -369,7 +369,9 @@ def _may_register(reader: StateReader, task: Task, account: AccountId) -> bool:
     # Who was left out for missing rounds comes back; who has left by itself comes back by itself.
     may_enter = participant is None or is_dropped(participant.misses, is_leaving=participant.is_leaving)
     is_refused = task.terms is not None and (
-        has_broken_too_often(participant) or is_barred(reader, task.requester, account)
+        has_broken_too_often(participant)
+        or is_barred(reader, task.requester, account)
+        or is_left_out(reader, task.terms, account)
     )
     is_refused = is_refused or (bool(task.cohort) and account not in task.cohort)
     return may_enter and not is_refused and task.clients < task.specification.clients_max

@@ -30,6 +30,10 @@ class Attendance(TypedDict):
     """Those of the absent members that had a round: their updates were all excluded, or never arrived."""
     joining: NotRequired[list[str]]
     """Those of the absent members that registered late for a running task, and whose first round is not settled."""
+    named: NotRequired[list[str]]
+    """The present keys of the sites that the task names, if it names any. The other lists then have only these."""
+    left_out: NotRequired[list[str]]
+    """The members that such a task does not name."""
 
 
 def absence_groups(attendance: Attendance | None) -> dict[str, list[str]]:

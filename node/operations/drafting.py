@@ -31,6 +31,7 @@ from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import disk_errors
 
+from ._named_sites import with_site_accounts
 from ._recorded_draft import with_input_record
 from .datasets import require_code_access
 from .errors import ArgumentError, OperationError
@@ -82,7 +83,7 @@ def draft_task(
         network = reader.publishing(architecture=settings.architecture)
         validators = network["validators"]
         counts = site_counts(reader, network)
-        settings = with_propensity_models(reader, settings, notify)
+        settings = with_site_accounts(reader, home, with_propensity_models(reader, settings, notify))
     settings = with_network_defaults(settings, counts)
     if not is_dry_run and (missing := missing_rule(settings, rules, ["has_manifests"])):
         raise OperationError(missing.obstacle)

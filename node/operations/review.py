@@ -11,6 +11,7 @@ from bflnode.consensus.chain.terms import INITIAL_MODEL, NO_BLOB, WHOLE, task_fi
 from bflnode.consensus.chain.transaction import TaskPublish, Transaction
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.rounds.publication import price_factor
+from bflnode.fl.dp.accounting import DELTA, cost_at
 from bflnode.fl.formulas.plan import Plan as AnalysisPlan
 from bflnode.fl.formulas.text import plan_lines
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
@@ -21,10 +22,13 @@ from bflnode.node.api.task_names import name_in_use_warning
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Storage, load_configuration
+from bflnode.node.config.settings import Training as TrainingSettings
 from bflnode.node.config.testnet_file import has_seeded_division
-from bflnode.node.formatting import short, tokens_text
+from bflnode.node.formatting import printable, short, tokens_text
+from bflnode.node.privacy.accounting.budget import TOLERANCE
+from bflnode.node.privacy.disclosure.cohorts import names_text
 from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
-from bflnode.node.privacy.guarantee import privacy_text
+from bflnode.node.privacy.guarantee import epsilon_asked, privacy_text
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import Reader
 from bflnode.node.queries.sum_tasks import screen_text
@@ -38,6 +42,7 @@ from bflnode.node.tasks.notes import participation_notes, publishing_notes, sele
 from bflnode.node.tasks.publish import Draft, waiting_text
 from bflnode.node.tasks.sizing import footprint
 
+from ._named_sites import consent_notes, site_lists, sites_text
 from .quote import Plan
 from .site_files import FileReview, review_files
 from .training_review import training_notes
@@ -53,6 +58,11 @@ def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt
     plan = plan_for(reader, order, load_configuration(home).storage.keep_rounds)
     candidates = {one["account"] for one in plan["candidates"]}
     plan["candidate_names"] = {account: name for name, account in known_names(home).items() if account in candidates}
+    named, left_out = site_lists(reader, order)
+    if named:
+        plan["start"] += f" {sites_text(home, named, left_out)}"
+        plan["notes"] += consent_notes(reader, home, order, left_out)
+    plan["notes"] += _budget_notes(reader, home, order, named)
     files = review_files(reader, home, order)
     files.amend(plan)
     if order.body.terms.epsilon_milli and has_seeded_division(home):
@@ -66,6 +76,30 @@ def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt
     if equal := equal_open_task(reader, order.body):
         plan["notes"].append(duplicate_warning(equal))
     return plan
+
+
+def _budget_notes(reader: Reader, home: Home, order: Draft, named: list[str]) -> list[str]:
+    """The warning that the other sites' tasks on the chain leave too little of the default privacy budget."""
+    terms = terms_in_force(order.body.terms, rules_of(reader.edition()["edition"]))
+    if terms is None or not terms.epsilon_milli:
+        return []
+    limit, own, short_of = TrainingSettings().epsilon, reader.account()["account"], list[str]()
+    for account in set(named or _member_accounts(reader)) - {own}:
+        spent = reader.account(reference=account).get("privacy")
+        delta = DELTA if spent is None else spent.get("delta", DELTA)
+        before = 0.0 if spent is None else cost_at(spent["agreed_epsilon"], delta)
+        if before + cost_at(epsilon_asked(terms), delta) > TOLERANCE * cost_at(limit, delta):
+            short_of.append(account)
+    if not short_of:
+        return []
+    return [
+        printable(
+            f"Warning: with the tasks that the chain shows, this one would exceed the default privacy budget (epsilon "
+            f"{limit:g}) at {names_text(home, short_of)}. A site cannot take part then, unless it has a higher limit "
+            "or a dataset with its own budget. Ask those sites first, or lower epsilon: a site that registers spends "
+            "budget even if the task never starts."
+        )
+    ]
 
 
 def file_refusal(files: FileReview) -> str:
@@ -166,7 +200,7 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
         sites = specification.clients_start
         step = "consented with `bflnode task approve TASK --exact`" if profile.needs_exact_consent else "registered"
         yield f"The analysis starts once {sites} sites have {step}."
-        if (members := _member_count(reader)) > sites:
+        if (members := len(_member_accounts(reader))) > sites and not terms.sites:
             yield f"Warning: the network has {members} members. If more than {sites} have data, raise participants."
 
 
@@ -175,16 +209,16 @@ def site_counts(reader: Reader, network: Publishing) -> SiteCounts:
     if "counts" in network:
         return network["counts"]
     active = network.get("sites") or max([network["validators"], *(task["clients"] for task in reader.tasks())])
-    members = _member_count(reader)
+    members = len(_member_accounts(reader))
     return {"members": members, "sites": max(members, active), "active_sites": active}
 
 
-def _member_count(reader: Reader) -> int:
+def _member_accounts(reader: Reader) -> list[str]:
     """The accounts include the founding task's treasury, which is no member."""
     try:
-        return len(reader.decisions()["members"])
+        return [one["account"] for one in reader.decisions()["members"]]
     except RpcError:  # a node of version 0.2.0, which runs no analyses
-        return 0
+        return []
 
 
 def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rounds) -> Plan:

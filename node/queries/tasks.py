@@ -30,6 +30,7 @@ from bflnode.consensus.store.membership import (
     current_key,
     governance,
     is_removed,
+    named_sites,
     voting_members,
 )
 from bflnode.consensus.store.tables import (
@@ -331,11 +332,16 @@ class Roster:
         """A task's missing members: before its start the awaited sites, and after a round the absent ones."""
         found: Attendance = {"start": "", "awaited": [], "declined": [], "absent": [], "unaccepted": []}
         entries = [(current_key(self.state, one.account), one) for one in registrations(self.state, task.id)]
+        sites = self.sites()
+        if named := named_sites(self.state, task.terms):
+            found["named"] = sorted(map(account_text, named))
+            found["left_out"] = sorted(map(account_text, self.members() - {*named} - self._added_after(task)))
+            sites = {account for account in named if not is_removed(self.state, account)}
         if _has_ended_a_round(task):
             contributors = {account for account, entry in entries if entry.included}
             registered = {account for account, _ in entries}
             contributors = contributors or registered  # an evaluation counts no rounds
-            expected = self.sites() - self._added_after(task)
+            expected = sites - self._added_after(task)
             found["absent"] = sorted(map(account_text, expected - contributors))
             unaccepted = (expected & registered) - contributors
             late = self._without_round(task, unaccepted & {account for account, one in entries if not one.is_leaving})
@@ -343,7 +349,7 @@ class Roster:
             if late and task.status in JOINABLE:
                 found["joining"] = sorted(map(account_text, late))
         elif task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION):
-            missing = self.sites() - {account for account, entry in entries if not entry.is_leaving}
+            missing = sites - {account for account, entry in entries if not entry.is_leaving}
             abstained = {current_key(self.state, one.account) for _, one in ABSTENTIONS.scan(self.state, task.id)}
             found["declined"] = sorted(map(account_text, missing & abstained))
             missing -= abstained
@@ -351,7 +357,9 @@ class Roster:
             found["awaited"] = sorted(map(account_text, eligible))
             members, wait_ms = len(self.members()), task.specification.deadlines.registration_ms
             found["start"] = start_text(task.awaited_clients, task.fewest_clients, members, wait_ms, task.clients)
-            if task.fewest_clients > members and governance(self.state).removed:
+            if named and task.fewest_clients > len(sites):
+                found["start"] += " Too few of its sites are still members: its requester must cancel it."
+            elif task.fewest_clients > members and governance(self.state).removed:
                 found["start"] += " Unless more sites join, its requester must cancel it and publish it for fewer."
         return found
 
@@ -415,7 +423,11 @@ def expected_sites(state: StateReader, genesis: Genesis, declared_rows: Mapping[
 
 def _members_at_last_task(state: StateReader, genesis: Genesis, tasks: Sequence[Task]) -> list[AccountId]:
     """The genesis validators and added members that could have joined a task which has run."""
-    times_ms = [task.header_ms for task in tasks if task.round > 1 or task.status is TaskStatus.DONE]
+    times_ms = [
+        task.header_ms
+        for task in tasks
+        if (task.round > 1 or task.status is TaskStatus.DONE) and not named_sites(state, task.terms)
+    ]
     if not times_ms:
         return []
     last_ms = max(times_ms)

@@ -43,7 +43,7 @@ from bflnode.consensus.chain.terms import (
     unsupported_term,
 )
 from bflnode.consensus.codec.keys import parse_account
-from bflnode.consensus.codec.types import MAX_CLIENTS, TOKEN, BlobId, Hash
+from bflnode.consensus.codec.types import MAX_CLIENTS, TOKEN, AccountId, BlobId, Hash
 from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.node.api.attendance_types import SiteCounts
 from bflnode.node.config.home import HomeError
@@ -85,6 +85,8 @@ the usual few seconds one crash would cost the following rounds too."""
 
 MASKED_REVEAL_MS = 180_000
 """Time for a site to restart between COMMIT and REVEAL: without its masked update, the attempt is lost for all."""
+
+SITES_NEED_NETWORK = "only a task that is published on a running network can name its sites: leave it out"
 
 Spelling = Callable[[str, str], str]
 """Writes a setting, with a value unless that is empty, as the user of an entry point would type it."""
@@ -199,7 +201,7 @@ def with_network_defaults(settings: TaskSettings, counts: SiteCounts) -> TaskSet
 
     After the registration time it needs two thirds of the active sites, and an analysis needs them all.
     """
-    if settings.is_given("participants"):
+    if settings.is_given("participants") or settings.sites:
         return settings
     settings = with_default_participants(settings, counts["sites"])
     active, floor = counts["active_sites"], 2  # one of several sites never trains alone by default
@@ -343,6 +345,7 @@ def build_terms(
         skips_label_check=settings.label_check is False,
         adapts_clusters=adapts_clusters(settings),
         has_group_models=has_group_models(settings),
+        sites=_site_accounts(settings),
         **numbers,
     )
     if settings.pay != "shapley":
@@ -358,6 +361,14 @@ def build_terms(
         centres=tuple(map(parse_account, settings.centres)),
         **{part: round(percent * PERCENT) for part, percent in settings.split},
     )
+
+
+def _site_accounts(settings: TaskSettings) -> tuple[AccountId, ...]:
+    """Only a network knows its members' names, so `draft_task` has replaced them."""
+    try:
+        return tuple(sorted(map(parse_account, settings.sites)))
+    except ValueError as error:
+        raise OrderError(f"sites: {SITES_NEED_NETWORK}") from error
 
 
 def _optimiser_terms(settings: TaskSettings) -> OptimiserTerms | None:

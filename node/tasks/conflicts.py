@@ -25,6 +25,7 @@ from bflnode.fl.sums.plans.keys import PLAN_KEYS
 
 from .builder import (
     PLAN_SETTINGS,
+    SITES_NEED_NETWORK,
     OrderError,
     Spelling,
     fit_on_chain,
@@ -208,6 +209,8 @@ _LINKS = Condition("<links>", lambda s: s.links.model_fields_set)
 _USE_TESTNET = ": leave it out, or use `bflnode testnet run`"
 _ROLES = ("outcome", "event", "columns")
 _ONLY_GRADIENTS = "experiments simulate only unmasked gradient steps"
+_SITES = Condition("<sites>", lambda s: s.sites)
+_NO_SITES = Conflict((_SITES,), (ALWAYS,), "all its sites take part", f"{{setting}}: {SITES_NEED_NETWORK}")
 _WITHHELD = "an aggregator could cancel a round by withholding its probe"
 
 CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
@@ -340,6 +343,32 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
     ),
     Scope.METHOD: (
+        Conflict(
+            (
+                Condition("another number of <participants>", lambda s: s.participants != len(s.sites)),
+                Condition("another number of <max_participants>", lambda s: s.max_participants != len(s.sites)),
+            ),
+            (_SITES,),
+            "the task expects exactly the sites that it names",
+        ),
+        Conflict(
+            (_SITES,),
+            (
+                Condition(
+                    "secure aggregation without <epsilon>",
+                    lambda s: s.secure_aggregation and s.has_model and not (s.epsilon or s.grows_trees),
+                ),
+            ),
+            "subtracting the sums of two such tasks could give one site's update; analyses and trees prevent that",
+            "{setting} cannot be used with {other}, because subtracting the sums of two such tasks could give one "
+            "site's update: set <epsilon>, or leave out {setting}",
+        ),
+        Conflict(
+            (Condition("too few <sites>", lambda s: 0 < len(s.sites) < s.min_cohort),),
+            (_MASKED,),
+            "a site's update would follow from the sum",
+            "secure aggregation needs at least {s.min_cohort} sites (colluders + 2), or {reason}: name more in <sites>",
+        ),
         Conflict(
             given("columns", "site_effects", "report_times", *(key for key in PLAN_KEYS if key != "complete_rows")),
             used("analyses"),
@@ -668,6 +697,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
     ),
     Scope.FOUNDING: (
+        _NO_SITES,
         Conflict(
             (_SHAPLEY, *used("validation")),
             (ALWAYS,),
@@ -712,6 +742,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
     ),
     Scope.ONE_MACHINE: (
+        _NO_SITES,
         Conflict(
             (_OWN_PROBE,),
             (_EPSILON,),
@@ -837,6 +868,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_regularised_training": (*used("local_training", "min_steps"), changed("image_shifts")),
     "screens_updates": tuple(used("screen")),
     "screens_mistakes": (Condition("<label_check>", lambda s: s.label_check is not None),),
+    "handles_bad_exports": (_SITES,),
     "has_contracts": (_TERMS,),
 }
 """The settings that need a consensus rule, by the rule's flag in `edition.Rules`."""

@@ -228,6 +228,12 @@ class Split(Section):
         return self
 
 
+def _sites(value: object) -> tuple[str, ...]:
+    if not isinstance(value, list | tuple) or not all(isinstance(one, str) and one.strip() for one in value):
+        raise ValueError('give a list of members\' names or accounts, such as ["north", "south"]')
+    return tuple(value)
+
+
 def _schema(value: object) -> Schema | None:
     if value is None:
         return None
@@ -297,6 +303,8 @@ def _with_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
         if _fits(kind, {**implied, **values}):
             implied = {**own, **implied}
     said = {**(FOR_TABLES if "schema" in values else {}), **implied, **values}
+    if isinstance(sites := said.get("sites"), list | tuple) and 0 < len(sites) <= MAX_CLIENTS:
+        said = {"participants": len(sites), "max_participants": len(sites), **said}
     if said.get("server_optimiser"):
         said = {**FOR_OPTIMISERS, **said}
     if said.get("recipe"):
@@ -415,6 +423,8 @@ class TaskSettings(Section):
     evaluate: str = ""
     """The model file to evaluate, which becomes `initial`. `task publish` also takes a finished task."""
 
+    sites: Annotated[tuple[str, ...], BeforeValidator(_sites), Field(max_length=MAX_CLIENTS)] = ()
+    """The only members that may take part, by name or account; empty for any member."""
     participants: Participants = 5
     min_participants: Participants | None = None
     max_participants: Participants | None = None
@@ -680,6 +690,8 @@ class Order(TaskSettings):
     @model_validator(mode="after")
     def _minimum(self) -> Self:
         if self.min_participants is not None and self.min_participants > self.participants:
+            if self.sites:
+                raise ValueError(f"min_participants is above the {len(self.sites)} named in sites: lower it")
             if not self.is_given("participants"):
                 raise ValueError(f"min_participants may be above participants: over {self.participants}, set both")
             raise ValueError(f"min_participants is above participants, {self.participants}: change one of them")

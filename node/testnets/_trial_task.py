@@ -36,7 +36,7 @@ _NETWORK_KEYS = NetworkFile.model_fields.keys() - TaskSettings.model_fields.keys
 _ATTENDANCE_KEYS = ("participants", "min_participants", "max_participants", "times.registration", "times.approval")
 """The settings that describe a trial's own nodes, which all start together."""
 
-_FILE_KEYS = {
+FILE_KEYS = {
     "validation": "a validation set, which every node can read after training",
     "probe": "probe samples, which every node can read",
     "evaluate": "the model to evaluate",
@@ -117,7 +117,7 @@ class Trial:
         return flat | {"recipe": folder}
 
     def _check_files(self, flat: Mapping[str, Any], assigned: Mapping[str, Any]) -> None:
-        named = with_absolute_paths({key: assigned[key] for key in assigned.keys() & _FILE_KEYS}, Path())
+        named = with_absolute_paths({key: assigned[key] for key in assigned.keys() & FILE_KEYS}, Path())
         for key, source in named.items():
             if self._holds(key, source):
                 raise OrderError(
@@ -129,7 +129,7 @@ class Trial:
                 "the trial's validation set is part of your data, and is never published. For Shapley pay, add --set "
                 "validation=PATH with samples that every node may read; or add --set pay=bfln"
             )
-        for key, description in _FILE_KEYS.items():
+        for key, description in FILE_KEYS.items():
             if key not in named and _path(key, source := flat.get(key)):
                 option = _option(key, "PATH" if self._holds(key, source) else str(source))
                 raise OrderError(

@@ -172,7 +172,7 @@ class World:
         self.public[blob] = data
         return blob
 
-    def publish(self, method=Method.NEWTON, epsilon=0, *, shape=None, **sums):
+    def publish(self, method=Method.NEWTON, epsilon=0, *, shape=None, sites=(), **sums):
         """Publish a task, masked unless `sums` say otherwise; `shape` changes its specification."""
         weights = parse(MODEL.network.initial_weights(0), MODEL.table)
         shape = {
@@ -187,6 +187,7 @@ class World:
         terms = replace(
             TERMS, election=Election.STAKE, schema=self.put(SCHEMA.to_bytes()), epsilon_milli=1000 * epsilon
         )
+        terms = replace(terms, sites=tuple(sorted(site.account for site in sites)))
         summed = replace(SumTerms(method, 1, is_masked=True), **sums)
         task = sum_task(replace(ORDER, **shape), replace(terms, sums=summed), self.public.get)
         self.reducer, self.totals = methods.reducer_for(task), {}

@@ -21,6 +21,11 @@ def sooner_text(task: Task) -> str:
     fewer = specification["clients_start"] - 1
     if not _waits_long(task) or fewer < max(2, (task["colluders"] or 0) + 2):
         return ""
+    if "named" in task["attendance"]:
+        return (
+            f"its requester runs `bflnode task cancel {task['number']}`, and publishes it again with fewer names in "
+            "--set sites"
+        )
     sites = min(fewer, max(task["clients"], specification["clients_min"]))
     return (
         f"its requester runs `bflnode task cancel {task['number']}`, and publishes it again with --set "

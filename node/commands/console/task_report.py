@@ -232,6 +232,8 @@ def _attendance_facts(answer: learning_types.Task, label: Labels, *, has_stateme
         absent = [account for account in found["absent"] if account not in found["unaccepted"]]
         found = {**found, "absent": absent, "unaccepted": []}
     lines = {
+        "sites": ", ".join(sorted(map(label, found.get("named", ())))),
+        "leaves out": ", ".join(sorted(map(label, found.get("left_out", ())))),
         "start": found["start"],
         "not registered yet": ", ".join(sorted(map(label, found["awaited"]))),
         "declined": ", ".join(sorted(map(label, found["declined"]))),

@@ -34,7 +34,7 @@ def task_source(
         return None, file_table(file), file
     assigned = dict(map(parse_assignment, options["assignments"]))
     content = trial.settings(assigned)
-    if "participants" not in assigned:
+    if not assigned.keys() & {"participants", "sites"}:
         _require_other_members(home)
     if trial.options is not None and trial.network.needs_code_approval:
         options["python"] = options["python"] or trial.options.python
@@ -53,7 +53,7 @@ def review_trial(trial: Trial, home: Home, order: Draft, plan: Plan, options: Ma
             click.echo(printable(line), err=True)
     if ignored := [key for key in trial.ignored if key not in assigned]:
         plan["notes"].append(f"The trial's {listed(ignored)} applied only to its own nodes; --set gives this task's.")
-    if not assigned.keys() & {"participants", "times.registration"}:
+    if not assigned.keys() & {"participants", "sites", "times.registration"}:
         plan["notes"] += filter(None, [_sooner_note(specification, order)])
 
 

@@ -13,9 +13,10 @@ from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.table_content import empty_columns, has_rows
 from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.state.participation import NOT_NAMED
 from bflnode.node.state.privacy_ledger import Entry, Event
 
-from .cohorts import names_text, released_cohort, strangers
+from .cohorts import names_text, released_cohort, site_accounts, strangers
 from .consent import approve_command, latest_approval
 from .requests import RequestedAnalysis, request_of
 from .risks import OTHER_SITES, SITE_TOTALS, accepted_risks, is_accepted, risk_error
@@ -115,6 +116,18 @@ def absent_sites(store: DatasetStore, task: TaskView, others: Sequence[TaskView]
     return earlier - own - set(map(account_text, (*task.members, *task.abstained)))
 
 
+def awaits_abstention(store: DatasetStore, context: Context, task: TaskView) -> bool:
+    """Whether an open task leaves this site out, and its sites refuse that without this site's consent."""
+    if task.refusal != NOT_NAMED or not (task.takes_abstentions and task.profile.counts_in_pins):
+        return False
+    named = site_accounts(store.home, task.terms)
+    return any(
+        other.participant.account not in task.abstained and named & released_cohort(store, other)
+        for other in context.tasks
+        if other.participant is not None and other.profile.counts_in_pins
+    )
+
+
 def abstain_command(task: TaskView) -> str:
     """The command by which a site consents to being left out of a task."""
     return f"bflnode task reject {task.key[:12]} --allow-differencing"
@@ -134,6 +147,8 @@ def _check_same_sites(store: DatasetStore, task: TaskView, other: TaskView, entr
     if found and not is_accepted(store, task, entry, OTHER_SITES, other):
         theirs = abstain_command(task).removeprefix("bflnode ")  # a whole command would get this site's --home
         ask = f": wait for the missing sites, or ask each to consent with `{theirs}`"
+        if task.terms is not None and task.terms.sites:
+            ask = f": ask each missing site to consent with `{theirs}`, and then approve the task again"
         finding = (
             f"compared with the analysis {other.specification.name!r} ({other.key[:12]}), {'; '.join(found)}. "
             "Subtracting their exact sums can expose the totals of the sites in which they differ (a differencing "
@@ -149,7 +164,9 @@ def _cohort_differences(store: DatasetStore, task: TaskView, other: TaskView, en
     if pinned and not task.takes_abstentions and (added := cohort - pinned):
         yield f"the cohort also has {names_text(store.home, added)}"
     needed = pinned - set(map(account_text, task.abstained))
-    if task.specification.clients_max < len(needed):
+    if (named := site_accounts(store.home, task.terms)) and needed - named:
+        yield f"the task leaves out {names_text(store.home, needed - named)}"
+    elif task.specification.clients_max < len(needed):
         yield (
             f"the cohort has at most {task.specification.clients_max} sites instead of {len(needed)} "
             f"({names_text(store.home, needed)})"

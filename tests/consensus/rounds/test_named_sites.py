@@ -11,6 +11,7 @@ from bflnode.consensus.chain.terms import contract_faults
 from bflnode.consensus.chain.transaction import TaskLeave, TaskPublish
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.rounds.duties import Register, duties
 from bflnode.consensus.store.membership import named_sites
 from tests.consensus.deciding import decision, removal, replace_key
 from tests.consensus.economy.contract_harness import ORDER, REQUESTER, TERMS, accept, network, publish
@@ -54,6 +55,15 @@ def test_member_that_is_not_named_cannot_register_even_as_the_requester():
     refused = rejection(harness, harness.register(REQUESTER, task=harness.task_id))
 
     assert (refused.reason, refused.values["fault"]) == (Reason.BARRED, "the task names other sites")
+
+
+def test_only_named_sites_have_the_duty_to_register():
+    harness = waiting()
+
+    owed = (duties(harness.genesis, harness.tree, key.account, has_credential=False) for key in harness.keys)
+
+    duty = Register(harness.task_id, harness.task.specification, harness.task.terms)
+    assert [duty in one for one in owed] == [True, True, True, False]
 
 
 def test_task_starts_with_the_last_named_registration():

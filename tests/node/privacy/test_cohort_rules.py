@@ -11,7 +11,7 @@ from bflnode.consensus.chain.transaction import TaskAbstain
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.formulas.plan import Analysis, Plan
 from bflnode.fl.formulas.terms import Factor
-from bflnode.node.privacy.disclosure.cohort_rules import absent_sites
+from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, awaits_abstention
 from bflnode.node.privacy.owner.enrolment import Consent, approve
 from bflnode.node.privacy.owner.query import task_query
 from bflnode.node.privacy.policy import PolicyError
@@ -126,6 +126,50 @@ async def test_the_others_wait_until_the_absent_site_consents_on_the_chain(tmp_p
     describe(world, clients_max=3)
     with pytest.raises(PolicyError, match="at most 3 sites instead of 4"):
         consent(first)
+
+
+def describe_at(world, sites):
+    shape = dict.fromkeys(("clients_min", "clients_start", "clients_max"), len(sites))
+    world.publish(Method.DESCRIBE, shape=shape, sites=sites)
+
+
+def is_asked(site):
+    return awaits_abstention(site.gate.store, site.context(), site.task)
+
+
+@pytest.mark.parametrize("count", [4, 5], ids=["dropped", "swapped"])
+async def test_a_study_of_four_is_repeated_without_one_only_with_its_consent(tmp_path, count):
+    world = World(tmp_path, count, exact=True)
+    chain, (absent, *named) = world.chain, world.sites
+    describe_at(world, world.sites[:4])
+    assert [is_asked(site) for site in world.sites] == [False] * count, "nobody has sums in an earlier result"
+    await first_release(world, world.sites[:4])
+
+    describe_at(world, named)
+
+    assert [is_asked(site) for site in world.sites] == [True] + [False] * len(named)
+    assert absent.duties() == []
+    for site in named[:3]:
+        assert [await site.do(duty) for duty in site.duties()] == [None]
+        assert f"the task leaves out {account_text(absent.account)[:12]}" in site.refusal
+    chain.block(chain.sign(absent.actor, TaskAbstain(chain.task_id), nonce=chain.nonce(absent.actor)))
+    assert not is_asked(absent)
+    for newcomer in named[3:]:
+        consent(newcomer, Consent.DIFFERENCING)
+    await first_release(world, named)
+
+
+async def test_a_site_that_was_not_named_still_decides_about_joining_later(tmp_path):
+    world = World(tmp_path, exact=True)
+    *old, new = world.sites
+    describe_at(world, old)
+    await first_release(world, old)
+
+    describe_at(world, world.sites)
+
+    await world.step(old)
+    assert [await new.do(duty) for duty in new.duties()] == [None]
+    assert "this site's totals" in new.refusal
 
 
 DESCRIBE, LINEAR = analysis("describe", "pulse"), analysis("linear", "age", outcome="pulse")

@@ -121,6 +121,8 @@ class PendingTask(TypedDict):
     """Added by commands from the home's files; never part of an RPC response."""
     warnings: NotRequired[list[str]]
     """For a task without a query; added by commands, as a query is."""
+    sites: NotRequired[list[str]]
+    """Names of the only members that may register, if the task names them."""
     members: NotRequired[list[str]]
     """Names of the sites that have registered for a masked task."""
     shared_noise: NotRequired[SharedNoise]

@@ -37,7 +37,13 @@ def query_facts(query: Query, indent: str = "") -> list[tuple[str, object]]:
 def offer_facts(offer: PendingTask) -> list[tuple[str, object]]:
     """The lines about a task in an approval, at a terminal and on a page. Its risks and warnings are shown apart."""
     query = offer.get("query")
-    return query_facts({**query, "risks": [], "consents": {}, "warnings": []}) if query else []
+    lines = query_facts({**query, "risks": [], "consents": {}, "warnings": []}) if query else []
+    return [*lines, *named_site_facts(offer)]
+
+
+def named_site_facts(offer: PendingTask, indent: str = "") -> list[tuple[str, object]]:
+    """The line with the only members that may take part, if the task names them."""
+    return [(f"{indent}named sites", ", ".join(offer["sites"]))] if "sites" in offer else []
 
 
 def part_facts(parts: list[QueryPart]) -> list[tuple[str, str]]:

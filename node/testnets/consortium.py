@@ -144,6 +144,8 @@ def approve_task(home: Home, identifier: str, notify: Notify, dataset: str = "")
     settle_dataset(gate, context, task, dataset, notify)
     plan = plan_approval(gate, context, task, ApprovalRequest(Choices(), front_end=PROGRAM))
     plan.prepared.record()
+    if sites := plan.prepared.offer.get("sites"):
+        notify(f"{home.root.name} approved the task, whose named sites are {', '.join(sites)}")
     for warning in plan.warnings:
         notify(f"Warning from {home.root.name}: {warning}")
     if named := plan.prepared.choices.named:

@@ -30,7 +30,7 @@ from bflnode.node.formatting import short
 from bflnode.node.stewardship.descriptions import ENDED, MAX_REASON
 from bflnode.node.stewardship.descriptions import NEXT_ROUND as NEXT_ROUND
 from bflnode.node.stewardship.descriptions import next_step as next_step
-from bflnode.node.stewardship.query_report import offer_facts, queries_of, query_facts, risk_facts
+from bflnode.node.stewardship.query_report import named_site_facts, offer_facts, queries_of, query_facts, risk_facts
 
 from ._dataset_question import ask_dataset
 from ._recipe_output import show_output
@@ -403,6 +403,7 @@ def pending_facts(home: "Home", status: "chain_types.Status") -> list[tuple[str,
     lines: list[tuple[str, object]] = []
     for one in status["pending_tasks"]:
         lines += [("pending", offer_text(home, one)), *(query_facts(one["query"], "  ") if "query" in one else ())]
+        lines += named_site_facts(one, "  ")
         if choice := one.get("dataset_choice"):
             lines.append(("  also fitting", f"{', '.join(choice['others'])}: choose with --data NAME"))
         lines += [("  warning", warning) for warning in one.get("warnings", ())]

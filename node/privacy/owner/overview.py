@@ -23,7 +23,13 @@ from bflnode.node.privacy.accounting.budget import (
 )
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import load_former_use, needs_new_approval
-from bflnode.node.privacy.disclosure.cohorts import _full_noise_reason, member_names, released_cohort, relies_on_peers
+from bflnode.node.privacy.disclosure.cohorts import (
+    _full_noise_reason,
+    member_names,
+    released_cohort,
+    relies_on_peers,
+    site_names,
+)
 from bflnode.node.privacy.disclosure.filters import filter_texts
 from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
 from bflnode.node.privacy.gate import Gate
@@ -184,6 +190,8 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
         answer["tasks_left"] = max(0, floor((after.limit * TOLERANCE - after.committed) / (cost.models + cost.count)))
     if (use := load_former_use(gate.store.home)) is not None:
         answer["earlier_key_epsilon"] = use.epsilon
+    if task.terms is not None and task.terms.sites:
+        answer["sites"] = site_names(gate.store.home, task.terms)
     profile = task.profile
     if not profile.has_model:
         answer["analysis"] = profile.method

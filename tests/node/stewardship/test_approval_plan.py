@@ -14,6 +14,7 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.stewardship._approval_plan import PROGRAM, ApprovalRequest, plan_approval
 from bflnode.node.stewardship.approvals import Choices, recipe_warnings
+from bflnode.node.stewardship.query_report import offer_facts
 from bflnode.node.stewardship.task_review import review_task
 from bflnode.node.testnets.consortium import approve_task
 from tests.node.command_line import read, run
@@ -24,7 +25,7 @@ from tests.node.privacy.test_recipe_tasks import RecipeSite
 ANALYSIS = ("participants=3", "analysis=linear", "formula=pulse ~ age", "per_site=true", "subset=age > 75")
 """Its subset singles out a few people, which gives it warnings and an optional consent."""
 TASKS = {
-    "private": TABLE,
+    "private": (*TABLE, '--set=sites=["north"]'),
     "analysis": ("task", "publish", *(f"--set={one}" for one in ANALYSIS)),
     "plain": PLAIN,
     "trees": TREES,
@@ -76,9 +77,14 @@ async def test_commands_the_dashboard_and_python_name_the_same_consents_and_warn
         named = named_by_command(home, ids[name]), named_by_page(home, ids[name])
         assert (*named, given_by_program(home, ids[name], said.append)) == (consents,) * 3
     task = ids["private"]
+    assert ("named sites", "north") in offer_facts(reviewed(home, task).offer)
+    assert "named sites north" in " ".join(run("task", "pending", "--home", home.root).stdout.split())
     assert (named_by_page(home, task), given_by_program(home, task, said.append), named_by_command(home, task)) == (
         ([],) * 3
     )
+
+    assert "north approved the task, whose named sites are north" in said
+    assert "named sites north" in " ".join(run("task", "approve", task, "--home", home.root).stdout.split())
 
     warnings = reviewed(home, ids["analysis"]).warnings
     report = run("task", "approve", "analysis", "--exact", "--allow", "per-site", "--home", home.root)

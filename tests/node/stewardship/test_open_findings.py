@@ -18,7 +18,8 @@ from bflnode.node.testnets.consortium import approve_task
 from tests.node.command_line import run
 from tests.node.commands.datasets.test_one_approval import DECLINED, TABLE, at_terminal, table_home
 from tests.node.nodes import by_command, running
-from tests.node.privacy.sites import Site, patients
+from tests.node.privacy.sites import SCHEMA, Site, patients
+from tests.node.rpc.test_logins import PROXY, command, stewarded
 
 from .test_approval_plan import reviewed
 
@@ -82,7 +83,25 @@ def test_a_finding_belongs_to_the_rows_of_its_round(tmp_path):
 
 
 @pytest.mark.slow
-async def test_a_terminal_and_the_page_ask_while_scripts_and_python_warn_and_go_on(tmp_path, monkeypatch):
+async def test_the_page_asks_until_the_labels_are_confirmed(tmp_path):
+    (tmp_path / "task.toml").write_text(f'name = "again"\nreward = 0.1\nparticipants = 2\nepsilon = 1\n{SCHEMA}')
+    async with stewarded(tmp_path) as (node, browser):
+        await command(node, "task", "publish", tmp_path / "task.toml", "--yes")
+        version = DatasetStore.of(node.home).recipe_version("shard")
+        record_check(node.home, Slot(b"e" * 32, 7, 0), version, REVERSED, is_urgent=True)
+
+        async def is_shown_and_asked():
+            page = (await browser(PROXY).get("/steward/tasks/1?data=")).text
+            assert "more such tasks" in page
+            return REVERSED in page, 'id="finding"><input type="checkbox" required>' in page
+
+        assert await is_shown_and_asked() == (True, True)
+        await command(node, "data", "labels", "shard", "--confirm")
+        assert await is_shown_and_asked() == (False, False)
+
+
+@pytest.mark.slow
+async def test_a_terminal_asks_while_scripts_and_python_warn_and_go_on(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     home, said = table_home(), []
     store = DatasetStore(home)

@@ -179,7 +179,10 @@ class SumRun:
     def _aggregate(self, offer: Offer) -> Claim:
         """The steps of `run_sum_screen` and `run_sum`. The ledger judges the measurements again."""
         start, length = RoundStart(offer.duty.slot.number, self._result.model, self._result.state), self._engine.length
-        vectors, measurements = [self._vector(start, site, offer.clients) for site in offer.clients], ()
+        try:
+            vectors, measurements = [self._vector(start, site, offer.clients) for site in offer.clients], ()
+        except ring.OutOfRangeError:  # an exact fit has diverged so far that honest sites cannot send their sums
+            return Claim(SumOutcome.SPOILT, ())
         if offer.screen is not None:
             groups = [vectors] if offer.screen.is_masked else [[vector] for vector in vectors]
             totals = (ring.total(group, length) for group in groups)

@@ -138,8 +138,8 @@ STUDIES = {
         *_runs(_TUNED, range(1, 9), SCALED, (OLD, *FACTORS)),
     ],
     "confirmation": [
-        *_runs(_CONFIRMING, _SEEDS, SCALED, (*_EDITIONS, "factor 1.1")),
-        *_runs(["cnn-equal"], _SEEDS[:2], SCALED, (*_EDITIONS, "factor 1.1")),
+        *_runs(_CONFIRMING, _SEEDS, SCALED, (OLD, "factor 1.1", "factor 1.25")),
+        *_runs(["cnn-equal"], _SEEDS[:2], SCALED, (OLD, "factor 1.1", "factor 1.25")),
     ],
     "faults": [
         *_runs(_CHEAP, _SEEDS, FAULTS, _EDITIONS),

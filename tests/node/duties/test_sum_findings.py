@@ -18,6 +18,7 @@ from bflnode.node.notifications.outbox import Outbox
 from bflnode.node.notifications.service import _Observer
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.runtime.round_log import ROUND_LOGGER
 from bflnode.node.state import _round_findings
 from bflnode.node.state._site_findings import SiteFinding, record_finding
 from bflnode.node.testnets.report import make_report
@@ -161,6 +162,7 @@ async def test_every_screen_names_a_repaired_site_and_shows_a_spoilt_round_and_a
 
 
 async def test_under_masks_only_the_owner_learns_which_site_has_cancelled_the_task(monkeypatch, caplog, capsys):
+    caplog.set_level("INFO", ROUND_LOGGER.name)
     testnet = network("--secure-aggregation")
     async with opened(testnet.homes) as nodes:
         break_in(nodes[2], monkeypatch, [2, 3])

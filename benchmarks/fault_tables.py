@@ -150,8 +150,12 @@ def bound(folder: Path = TABLES) -> str:
 
 
 def round_cpu(folder: Path = TABLES) -> str:
-    """A round's CPU time with `gam`, in pairs of trials."""
-    seconds = read("sums_cpu", folder).pivot(index="pair", columns="program", values="round_cpu_s")
-    times = (median_range(seconds[program], ".2f") for program in ("baseline", "current"))
-    line = [str(len(seconds)), *times, estimate(seconds["current"] / seconds["baseline"], ".2f")]
-    return table(["pairs of trials", "version 0.10.0, CPU s", f"edition {EDITION}, CPU s", "ratio"], [line])
+    """A round's CPU time, in pairs of trials."""
+    runs, lines = read("cpu", folder), []
+    for model, own in runs.groupby("model"):
+        seconds = own.pivot(index="pair", columns="program", values="round_cpu_s")
+        times = (median_range(seconds[program], ".2f") for program in ("baseline", "current"))
+        ratio = estimate(seconds["current"] / seconds["baseline"], ".2f")
+        lines.append([f"`{model}`", str(len(seconds)), *times, ratio])
+    titles = ["model", "pairs of trials", "version 0.10.0, CPU s", f"edition {EDITION}, CPU s", "ratio"]
+    return f"{table(titles, lines)}\n\n{_caption(runs)}"

@@ -1,11 +1,11 @@
-"""Compare a round's CPU time with `gam` on five real nodes with that of another version of bflnode.
+"""Compare a round's CPU time on real nodes with that of another version of bflnode.
 
 \b
     python -m benchmarks.round_cpu FOLDER --baseline OTHER/.venv/bin/bflnode --output runs.csv
 
-The sites are the five largest states of FOLDER/faults/votes.csv. The two programs run trials in turn, and each pair
-reverses the order of the last. A trial's CPU time is that of all its processes between two settled rounds, so start-up
-and the final checks do not count. The same command resumes.
+With `gam`, the sites are the five largest states of FOLDER/faults/votes.csv. With `resnet18`, four sites share 500
+digits. The two programs run trials in turn, and each pair reverses the order of the last. A trial's CPU time is that of
+all its processes between two settled rounds, so start-up and the final checks do not count. The same command resumes.
 """
 
 import subprocess
@@ -24,8 +24,8 @@ from benchmarks.scorecard.grid.sum_sites import TABLES, source_path
 from bflnode.node.config.home import Home
 from bflnode.node.testnets import processes
 
-ROUNDS, FIRST_MARK, LAST_MARK = 30, 3, 28
-"""The first rounds import modules, and the last one calibrates."""
+MARKS = {"gam": (3, 28), "resnet18": (2, 5)}
+"""The rounds between which CPU time counts. The first rounds import modules, and the last one calibrates `gam`."""
 
 POLL_S, TRIAL_DEADLINE_S = 0.2, 900
 
@@ -43,10 +43,10 @@ def _settled_rounds(home: Path) -> int:
     return int((processes.status_of(Home(home)).status or {}).get("settled_rounds", 0))
 
 
-def _marks(trial: subprocess.Popen[bytes], home: Path) -> Iterator[tuple[int, float]]:
+def _marks(trial: subprocess.Popen[bytes], home: Path, marks: tuple[int, int]) -> Iterator[tuple[int, float]]:
     """The settled rounds, and the CPU seconds of all processes so far, at each of the two marks."""
     usage, end_s = ProcessUsage(), time.monotonic() + TRIAL_DEADLINE_S
-    for mark in (FIRST_MARK, LAST_MARK):
+    for mark in marks:
         while True:
             settled, usage.processes = _settled_rounds(home), list(process_tree(trial.pid))
             usage.sample_processes()
@@ -58,11 +58,17 @@ def _marks(trial: subprocess.Popen[bytes], home: Path) -> Iterator[tuple[int, fl
         yield settled, sum(usage.cpu_s.values())
 
 
-def round_cpu_s(program: Path, sites: Path, net: Path) -> float:
-    options = ["--sites", sites, "--outcome", "outcome", "--architecture", "gam", "--rounds", ROUNDS, "--keep", net]
+def round_cpu_s(program: Path, model: str, table: Path, scratch: Path) -> float:
+    options: list[object] = ["--architecture", model, "--keep", scratch / "net"]
+    if model == "gam":
+        write_sites(table, scratch / "sites")
+        options += ["--sites", scratch / "sites", "--outcome", "outcome", "--rounds", 30]
+    else:
+        options += ["-v", 4, "--samples", 500, "--rounds", 6, "--set", "epochs=1", "--set", "min_steps=0"]
+    home = scratch / "net" / ("site0" if model == "gam" else "node0")
     with subprocess.Popen([program, "testnet", "run", *map(str, options)], stdout=sys.stderr) as trial:
         try:
-            (first, before_s), (last, after_s) = _marks(trial, net / "site0")
+            (first, before_s), (last, after_s) = _marks(trial, home, MARKS[model])
         except BaseException:
             trial.terminate()  # which stops its nodes
             raise
@@ -79,21 +85,21 @@ def round_cpu_s(program: Path, sites: Path, net: Path) -> float:
     required=True,
     help="The program `bflnode` of the other version.",
 )
+@click.option("--model", type=click.Choice(list(MARKS)), default="gam", show_default=True, help="The task's model.")
 @click.option("--pairs", type=click.IntRange(1), default=5, show_default=True, help="Trials of each program.")
 @click.option("--output", type=click.Path(dir_okay=False, path_type=Path), required=True, help="The runs' CSV file.")
-def main(folder: Path, baseline: Path, pairs: int, output: Path) -> None:
-    if not (table := source_path(folder, "votes")).exists():
+def main(folder: Path, baseline: Path, model: str, pairs: int, output: Path) -> None:
+    if not (table := source_path(folder, "votes")).exists() and model == "gam":
         raise click.ClickException(f"{table} is missing: see the datasets in benchmarks/README.md")
     use_one_thread()
     programs = [("baseline", baseline.absolute()), ("current", Path(sys.executable).with_name("bflnode"))]
     rows = pd.read_csv(output, dtype={"commit": str}).to_dict("records") if output.exists() else []
     commit = current_commit()
-    for pair in range(len(rows) // len(programs), pairs):
+    for pair in range(sum(row["model"] == model for row in rows) // len(programs), pairs):
         for name, program in programs[:: (-1) ** pair]:
             with TemporaryDirectory(prefix="trial-") as scratch:
-                write_sites(table, sites := Path(scratch, "sites"))
-                seconds = round_cpu_s(program, sites, Path(scratch, "net"))
-            rows.append({"pair": pair, "program": name, "round_cpu_s": round(seconds, 4), "commit": commit})
+                seconds = round(round_cpu_s(program, model, table, Path(scratch)), 4)
+            rows.append({"model": model, "pair": pair, "program": name, "round_cpu_s": seconds, "commit": commit})
             click.echo(f"Pair {pair}, {name}: {seconds:.3f} CPU seconds per round")
         pd.DataFrame(rows).to_csv(output, index=False, lineterminator="\n")
 

@@ -5,17 +5,23 @@ from .methods import Questions
 from .task_names import SharedName
 
 
-def open_namesake(reader: Questions, reference: str) -> SharedName | None:
-    """The only open task among several with this name; None if there is none, or if the name stays ambiguous.
+def only_open_task(reader: Questions, reference: str) -> SharedName | None:
+    """The only open task among several with this name, whoever published them; otherwise None.
 
-    Any member can reuse a name, so one requester must have published all of these tasks. A name that is also a task's
-    number or the start of its id selects nothing here.
+    A name that is also a task's number or the start of its id selects nothing here.
     """
     tasks = reader.tasks()
     named = [task for task in tasks if task["name"] == reference]
     candidates = [task for task in named if task["status"] in OPEN and not task.get("is_cancelled")]
-    if len(named) < 2 or len(candidates) != 1 or len({task["requester"] for task in named}) > 1:
+    if len(named) < 2 or len(candidates) != 1:
         return None
     if any(reference == str(task["number"]) or task["id"].startswith(reference.lower()) for task in tasks):
         return None
     return SharedName(candidates[0], tuple(task for task in named if task is not candidates[0]))
+
+
+def open_namesake(reader: Questions, reference: str) -> SharedName | None:
+    """`only_open_task` for a consent. Any member can reuse a name, so one requester must have published them all."""
+    shared = only_open_task(reader, reference)
+    is_safe = shared is not None and all(task["requester"] == shared.selected["requester"] for task in shared.others)
+    return shared if is_safe else None

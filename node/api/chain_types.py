@@ -103,6 +103,8 @@ class PendingTask(TypedDict):
     epsilon_after: float | None
     """The dataset's budget once this task and all others have ended."""
     limit: float | None
+    is_left_out: NotRequired[bool]
+    """The task names other sites, and waits only for this site's consent to that; `obstacle` has the command."""
     tasks_left: NotRequired[int]
     """The further tasks with this epsilon that the budget then covers, each on new data. Absent without a limit, or if
     this task does not fit."""

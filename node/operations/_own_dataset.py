@@ -34,6 +34,7 @@ from bflnode.node.privacy.owner.risk_list import task_risks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state._dataset_choices import save_advance_choice
+from bflnode.node.state.participation import NOT_NAMED
 from bflnode.node.state.privacy_ledger import bound_dataset
 from bflnode.node.state.unconfirmed import IsAttempt, unconfirmed_payments
 from bflnode.node.stewardship._approval_plan import needed_embedding
@@ -159,7 +160,7 @@ def review_dataset(
         except (HomeError, OperationError):  # a damaged privacy ledger prevents an approval, but no publication
             return OwnDataset()
     gate, context, task, attempts = draft_context(reader, home, order, is_attempt)
-    if not context.is_client:
+    if not context.is_client or task.refusal == NOT_NAMED:
         return OwnDataset()
     if task.id != DRAFT_ID and (bound_dataset(home, task.key) or not task.is_open):
         return OwnDataset(warning=other_binding_text(home, task.key, request.dataset))
@@ -287,4 +288,6 @@ def _draft_view(reader: Reader, home: Home, order: Draft) -> TaskView:
         blobs.put(content)
     terms = terms_in_force(order.body.terms, rules) or order.body.terms
     view = TaskView(DRAFT_ID, order.body.specification, terms, home.load_account(), status=TaskStatus.PROPOSED)
+    if terms.sites and view.requester not in terms.sites:
+        view = replace(view, refusal=NOT_NAMED)
     return replace(view, takes_abstentions=view.profile.colluders is not None and rules.has_abstentions)

@@ -1,14 +1,14 @@
 """Ids as people give them: whole, or the first digits where these are enough."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.node.api.errors import InspectionError
-from bflnode.node.config.account_names import matching_accounts
+from bflnode.node.config.account_names import matching_accounts, named_account
 from bflnode.node.formatting import MIN_PREFIX as MIN_PREFIX
-from bflnode.node.formatting import short, task_label
+from bflnode.node.formatting import moment, short, task_label
 
 MAX_LISTED_TASKS = 4
 """Tasks that the one-line error about an ambiguous reference lists."""
@@ -68,12 +68,14 @@ def find_account(reference: str, names: Mapping[str, str], known: Sequence[Accou
         raise InspectionError(str(error)) from error
 
 
-def find_task(reference: str, tasks: Sequence[Task], account: AccountId) -> Task:
+def find_task(
+    reference: str, tasks: Sequence[Task], account: AccountId, names: Mapping[str, str] | None = None
+) -> Task:
     """The task with this number, name or id prefix, among tasks in ascending order.
 
     Any member can give a task any name, including another task's name, number or id. A whole id always means its task,
     and a shared name means the newest task if `account` published it, or if all are repetitions of a genesis task.
-    Every other collision is an error.
+    Every other collision is an error, which gives the requesters by their `names`.
 
     Raises:
         InspectionError: unknown or ambiguous.
@@ -95,10 +97,17 @@ def find_task(reference: str, tasks: Sequence[Task], account: AccountId) -> Task
     is_name = all(task.specification.name == reference for task in found)
     if len(found) == 1 or (is_name and found[-1].requester == account):
         return found[-1]
-    newest = ", ".join(
-        f"{task.id.hex()} (number {task.number}, {task.status.name.lower()})" for task in found[-MAX_LISTED_TASKS:]
-    )
-    raise InspectionError(f"{_shown(reference)} matches {len(found)} tasks: give an id, such as {newest}")
+    taken = {task.specification.name for task in tasks}
+    newest = "; ".join(_choice(task, taken, names or {}) for task in reversed(found[-MAX_LISTED_TASKS:]))
+    rest = ". `bflnode task list` has the others" * (len(found) > MAX_LISTED_TASKS)
+    raise InspectionError(f"{_shown(reference)} matches {len(found)} tasks. Give one of these instead: {newest}{rest}")
+
+
+def _choice(task: Task, taken: Collection[str], names: Mapping[str, str]) -> str:
+    """A task by its number, or by its id if a task has that number as its name. The date is of its last wait."""
+    reference = task.id.hex() if str(task.number) in taken else task.number
+    requester, status = named_account(account_text(task.requester), names), task.status.name.lower()
+    return f"{reference} (from {requester}, {moment(task.header_ms)}, {status})"
 
 
 def _shown(text: str) -> str:

@@ -22,6 +22,7 @@ from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks.task_file import merge_settings, setting_schemas
 from bflnode.node.wait_notices import print_to_stderr
 
+from ._retraining import retraining_request
 from .errors import SettingsError, StudyError, translated
 from .own_code import CODE_KEYS, KEY_ADVICE, RECIPE_FUNCTIONS, SPELLINGS
 from .publication import Quote, Request
@@ -105,7 +106,8 @@ class Plan(_Analyses["Plan"]):
             raise SettingsError("the plan is empty: add an analysis, such as plan.describe()")
         (first, *others), study = self._analyses, self._study
         analyses = {"analyses": self._analyses} if others or "name" in first else first
-        table = {**self._settings, **analyses, "schema": study.dictionary, "name": self._name or study.name}
+        settings = _with_defaults(study.node.sites, self._settings)
+        table = {**settings, **analyses, "schema": study.dictionary, "name": self._name or study.name}
         node, registered = study.node, study._table
         return Request(node.home, table, node.report, is_named=bool(self._name), sites=node.sites, _table=registered)
 
@@ -125,7 +127,7 @@ class Study(_Analyses[AnalysisTask]):
         with translated():
             store = DatasetStore.of(node.home)
             self._table = name if store.names()[1:] and name in store.table_names() else ""
-        self._settings = {"reward": DEFAULT_REWARD, **node.sites.defaults, **_task_settings(settings)}
+        self._settings = {"reward": DEFAULT_REWARD, **_task_settings(settings)}
 
     def plan(self, name: str = "", **settings: Any) -> Plan:
         """An empty plan. `name` is its task's; by default, the study's name and a hash of the analyses."""
@@ -190,7 +192,7 @@ class Node:
         is_named = bool(settings.get("name"))
         with shared_trials(), TemporaryDirectory(prefix="bflnode-") as scratch:
             with translated():
-                chosen = {**self.sites.defaults, **given, **resolved}
+                chosen = {**_with_defaults(self.sites, given), **resolved}
                 table, site = training_settings(self.home, model, data, chosen, self.report, scratch=Path(scratch))
             table |= {key: given[key] for key in resolved}  # earlier calls are recognised by the name as it was given
             names = sample_names(self.home, table, Path(scratch))
@@ -209,6 +211,41 @@ class Node:
         task = TrainingTask(self.sites, found, self.report, code)
         self.sites.approve(task, task.code)
         return task
+
+    def retrain(self, task: str | int, *, data: str = "", **settings: Any) -> TrainingTask:
+        """Publish a training task with the settings and schema of any member's earlier one, and pay for it.
+
+        Repeating the call returns the same task, and pays nothing. To train once more, give another `name`.
+
+        Args:
+            task: the earlier task, as for `training`.
+            data: this home's dataset that this site trains on.
+            settings: keys of a task file that replace the earlier task's, such as `sites`, `epsilon` or `epochs`. Files
+                are not copied: give `probe`, `validation`, `initial` or `recipe` again as a path.
+
+        Raises:
+            SettingsError: a setting is invalid, or a file is missing. Nothing was published.
+            PublicationError: the chain refuses the task.
+        """
+        known = [*_task_keys(), "name", "schema", *SHORTHANDS]
+        _require_keys(settings, known, "a retrained task", {*CODE_KEYS, *ANALYSIS_KEYS}, "train() or study()")
+        given = _plain(settings)
+        if type(given.get("initial")) is int:
+            given["initial"] = str(given["initial"])
+        earlier = self._references.find(str(task))
+        if not earlier["has_model"]:
+            raise StudyError(
+                f"task {earlier['name']} is an analysis: use study(), or `bflnode task publish {earlier['number']}`"
+            )
+        with shared_trials():
+            request = retraining_request(
+                self.home, earlier, str(task), given, data=data, sites=self.sites, report=self.report
+            )
+            found = request.find_or_send()
+        self._references.remember(found)
+        published = TrainingTask(self.sites, found, self.report, _optional_path(given.get("recipe")))
+        self.sites.approve(published, published.code)
+        return published
 
     def training(self, reference: str | int, recipe: str | Path | None = None) -> TrainingTask:
         """Any member's training task, by its name, number or id prefix.
@@ -277,6 +314,11 @@ def connect(home: str | Path | None = None, *, report: Callable[[str], object] =
     with translated():
         folder = expanded(home or os.environ.get("BFLNODE_HOME") or DEFAULT_HOME)
         return Node(Home(folder.absolute()).require(), report)
+
+
+def _with_defaults(sites: Sites, settings: Mapping[str, Any]) -> dict[str, Any]:
+    """A testnet expects all its sites, unless the task names some."""
+    return {**({} if settings.get("sites") else sites.defaults), **settings}
 
 
 def _optional_path(path: str | Path | None) -> Path | None:

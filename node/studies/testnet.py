@@ -135,6 +135,14 @@ class Testnet(Node):
         finally:
             self._all_sites.dataset = ""
 
+    def retrain(self, task: str | int, *, data: str = "", **settings: Any) -> TrainingTask:
+        """As `Node.retrain`. Every site that has the dataset `data` trains on it."""
+        self._all_sites.dataset = data
+        try:
+            return super().retrain(task, data=data, **settings)
+        finally:
+            self._all_sites.dataset = ""
+
     def close(self) -> None:
         """Stop all nodes. Results stay readable, so their baselines finish first, unless you interrupt that."""
         with translated():

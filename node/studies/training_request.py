@@ -169,7 +169,7 @@ def training_settings(
         raise SettingsError(f"`{min(functions)}` belongs to your own model: give its class as the first argument")
     elif model is not None:
         table["architecture"] = model
-    name = _dataset_name(home, data)
+    name = dataset_name(home, data)
     if "outcome" in table and not table.keys() & _INPUT_KEYS:
         table = with_default_schema(home, table, data, 'give schema="FILE.toml", or a table in `data`')
     if not table.keys() & _INPUT_KEYS and "/" not in str(table.get("architecture")):
@@ -197,7 +197,8 @@ def _names_classes(arguments: Mapping[str, Any]) -> bool:
     return "load_data" in arguments or "train" in arguments
 
 
-def _dataset_name(home: Home, name: str) -> str:
+def dataset_name(home: Home, name: str) -> str:
+    """The dataset that `data` names, or else the home's only one; raises `SettingsError`."""
     names = DatasetStore.of(home).names()
     if name and name not in names:
         raise SettingsError(f"`data` must name a dataset of {home.root}, which has: {', '.join(names) or 'none'}")

@@ -76,15 +76,21 @@ def _described_settings(path: Path, metric: object, *, trains: bool = False) -> 
         raise OrderError(f"{path} {error}") from error
     except ValueError as error:
         raise OrderError(f"{path}: {error}") from error
-    if not defines_inputs(description.architecture):
-        if not (metric or trains):
-            raise OrderError('a recipe\'s model is evaluated by one of its own metrics: name it, as in select = "loss"')
-        assert manifest.recipe is not None, "`task_model` has checked the manifest"
+    if not (defines_inputs(description.architecture) or metric or trains):
+        raise OrderError('a recipe\'s model is evaluated by one of its own metrics: name it, as in select = "loss"')
+    return model_settings(description.architecture, description.class_names, schema, manifest, trains=trains)
+
+
+def model_settings(
+    architecture: str, names: tuple[str, ...], schema: Schema | None, manifest: TaskManifest, *, trains: bool
+) -> dict[str, Any]:
+    """The settings that give a task this model, with these class names and inputs."""
+    if manifest.recipe is not None:
         trained_with = {"settings": dict(manifest.recipe.settings)} if manifest.recipe.settings else {}
         return {"recipe": manifest.recipe.digest, **trained_with}
-    names, encoder = description.class_names, manifest.preprocessing.encoder
+    encoder = manifest.preprocessing.encoder
     settings = {
-        "architecture": description.architecture,
+        "architecture": architecture,
         "schema": schema and schema.to_document(),
         "classes": () if schema or (names == numbered_classes(len(names)) and not encoder) else names,
         "encoder": encoder and encoder_setting(encoder),

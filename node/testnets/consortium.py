@@ -24,6 +24,7 @@ from bflnode.node.privacy.outputs.repeated_rows import mark_repeats_across
 from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.queries.reader import open_reader
+from bflnode.node.state.participation import NOT_NAMED
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.stewardship._approval_plan import PROGRAM, ApprovalRequest, plan_approval
 from bflnode.node.stewardship.approvals import Choices, load_gate
@@ -139,7 +140,7 @@ def approve_task(home: Home, identifier: str, notify: Notify, dataset: str = "")
             raise TestnetError(f"{home.root.name} has not received the task: see {home.log_file}")
         gate, context = load_gate(home, reader)
     task = context.task(identifier)
-    if task is None or not task.is_open or gate.ledger.decision(identifier) is not None:
+    if task is None or not task.is_open or task.refusal == NOT_NAMED or gate.ledger.decision(identifier) is not None:
         return
     settle_dataset(gate, context, task, dataset, notify)
     plan = plan_approval(gate, context, task, ApprovalRequest(Choices(), front_end=PROGRAM))

@@ -5,6 +5,7 @@ A seed determines the whole history. Transactions are offered to the proposer, w
 
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 from random import Random
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
@@ -30,7 +31,7 @@ from bflnode.consensus.governance.votes import decision_votes
 from bflnode.consensus.ledger import next_deadline_ms
 from bflnode.consensus.rounds import duties
 from bflnode.consensus.store import tree
-from bflnode.consensus.store.membership import STAKE_OFFERS, governance
+from bflnode.consensus.store.membership import STAKE_OFFERS, governance, is_left_out
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
     SETTLED,
@@ -61,6 +62,7 @@ class RandomHistory:
 
     def __init__(self, seed: int) -> None:
         self.random = random = Random(seed)
+        self._site_random = Random(f"sites {seed}")
         self.fault_rate, self.event_rate = random.choice([0.02, 0.1, 0.3]), random.choice([0.15, 0.5])
         edition = random.randrange(OLDEST_EDITION, LATEST_EDITION) if random.random() < 0.3 else LATEST_EDITION
         specification, terms = random_task(random, rules_of(edition), is_founding=True)
@@ -115,6 +117,9 @@ class RandomHistory:
                 elif isinstance(duty, TASK_DUTIES):
                     harness.task_id = duty.task
                     yield harness.answer(actor, duty)
+            for task in open_tasks(harness.tree):
+                if is_left_out(harness.tree, task.terms, harness.account(actor)) and self._site_random.random() < 0.1:
+                    yield harness.register(actor, task=task.id)
 
     def _event(self) -> Transaction:
         weights = {
@@ -146,7 +151,18 @@ class RandomHistory:
         state = self.harness.tree
         if len(open_tasks(state)) >= MAX_OPEN_TASKS:
             return self._send(actor, TaskLeave(self._some_task()))
-        return self._send(actor, TaskPublish(*random_task(self.random, current_rules(state), is_founding=False)))
+        body = TaskPublish(*random_task(self.random, current_rules(state), is_founding=False))
+        return self._send(actor, self._with_sites(body) if self._site_random.random() < 0.3 else body)
+
+    def _with_sites(self, body: TaskPublish) -> TaskPublish:
+        """The task for some of the members. Older editions and masked training without noise reject it."""
+        members, specification = self._members(), body.specification
+        chosen = self._site_random.sample(members, min(len(members), specification.clients_start))
+        count = len(chosen)
+        specification = replace(
+            specification, clients_start=count, clients_max=count, clients_min=min(count, specification.clients_min)
+        )
+        return TaskPublish(specification, replace(body.terms, sites=tuple(sorted(map(self.harness.account, chosen)))))
 
     def _leave_or_cancel(self, actor: int) -> Transaction:
         return self._send(actor, self.random.choice([TaskLeave, TaskCancel])(self._some_task()))
@@ -207,6 +223,10 @@ def reached(harness: Harness) -> Counter[str]:
         counts["unchanged models"] += sum(client.is_unchanged for client in settled.clients)
         counts["masked rounds"] += is_masked(terms)
         counts["rounds with group models"] += terms.has_group_models
+        counts["rounds of named sites"] += bool(terms.sites)
+        counts["heirs of named sites"] += bool(terms.sites) and any(
+            client.account not in terms.sites for client in settled.clients
+        )
         counts["Shapley rounds"] += terms.pay is Pay.SHAPLEY
         if aggregation is not None:
             counts["rounds with several chosen clusters"] += terms.adapts_clusters and len(aggregation.centroids) > 1

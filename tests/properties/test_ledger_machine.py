@@ -24,7 +24,7 @@ from bflnode.consensus.economy.audit import due_round, due_values, first_wrong, 
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.governance.votes import decision_votes
 from bflnode.consensus.ledger import assert_supply, next_deadline_ms
-from bflnode.consensus.store.membership import PREDECESSORS, REMOVED, governance, is_removed
+from bflnode.consensus.store.membership import PREDECESSORS, REMOVED, current_key, governance, is_removed
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
     NEXT_RELEASE,
@@ -61,6 +61,7 @@ FEATURES = (
     *(f"transaction {name}" for name in ("UPGRADE", "SKETCHED_AGGREGATE", "CHECKED_REVEAL", "TASK_JUDGE")),
     *("masked rounds", "repeated tasks", "rounds with several chosen clusters", "unchanged models"),
     *("rounds with group models", "transaction CHOICE_COMMIT", "transaction SCREENED_SUM"),
+    *("rounds of named sites", "heirs of named sites"),
 )
 """The histories that CI plays, and the events that they must reach together."""
 
@@ -425,6 +426,9 @@ def checked_history(seed: int) -> Harness:
             assert terms.setdefault(task.id, task.terms) == task.terms
             for _, entry in PARTICIPANTS.scan(tree, task.id):
                 assert entry.unchanged <= entry.included or entry.account in early_heirs
+                assert not task.terms.sites or current_key(tree, entry.account) in {
+                    current_key(tree, site) for site in task.terms.sites
+                }
     for task in all_tasks(tree):
         check_pay_and_counts(harness, task, early_heirs)
     assert harness.replayed().root == tree.root

@@ -16,10 +16,13 @@ _ROUND_COMMANDS = ("reward statement", "round", "rounds", "reward show", "reward
 _DECIDING_COMMANDS = (" task approve", " task reject")
 """The commands for which a shared name means the open task."""
 
+_ENDING_COMMANDS = (" task leave", " task cancel")
+"""The same, also among the tasks of several members: these commands give no consent."""
+
 
 def announce_task(reader: "Reader") -> str:
     """Announce the selection. Returns the advice for the errors of a command that needs a result, if there is any."""
-    from bflnode.node.api._open_namesake import open_namesake
+    from bflnode.node.api._open_namesake import only_open_task, open_namesake
     from bflnode.node.api.task_names import shared_name
 
     context = click.get_current_context(silent=True)
@@ -32,6 +35,8 @@ def announce_task(reader: "Reader") -> str:
     if parameter is None or not isinstance(reference, str):
         return ""
     only_open = open_namesake(reader, reference) if context.command_path.endswith(_DECIDING_COMMANDS) else None
+    if context.command_path.endswith(_ENDING_COMMANDS):
+        only_open = only_open_task(reader, reference)
     if (shared := only_open or shared_name(reader, reference)) is None:
         return ""
     if reference not in (announced := context.meta.setdefault(_ANNOUNCED, set())):

@@ -69,8 +69,9 @@ def task_pending(home: "Home", as_json: bool) -> None:
         if status.get("privacy_fault"):
             raise CommandError(status["privacy_fault"])
         pending = status.get("pending_tasks", [])
-        queries = local_queries(home, reader, dict.fromkeys((one["task"] for one in pending), ""))
-        others = {one["task"]: one["dataset"] for one in pending if one["task"] not in queries}
+        offers = [one for one in pending if not one.get("is_left_out")]
+        queries = local_queries(home, reader, dict.fromkeys((one["task"] for one in offers), ""))
+        others = {one["task"]: one["dataset"] for one in offers if one["task"] not in queries}
         warnings = local_warnings(home, reader, others)
     for one in pending:
         if one["task"] in queries:
@@ -407,7 +408,7 @@ def pending_facts(home: "Home", status: "chain_types.Status") -> list[tuple[str,
         if choice := one.get("dataset_choice"):
             lines.append(("  also fitting", f"{', '.join(choice['others'])}: choose with --data NAME"))
         lines += [("  warning", warning) for warning in one.get("warnings", ())]
-        lines += chain_facts(one.get("on_chain"), "  ")
+        lines += [] if one.get("is_left_out") else chain_facts(one.get("on_chain"), "  ")
     return [*lines, ("", "decide with `bflnode task approve ID` or `bflnode task reject ID`")]
 
 
@@ -418,6 +419,8 @@ def offer_text(home: "Home", offer: "chain_types.PendingTask") -> str:
     from bflnode.node.privacy.budget_text import cost_text
 
     requester = with_names(short(offer["requester"]), known_names(home))
+    if offer.get("is_left_out"):
+        return f"task {short(offer['task'])} {offer['name']!r} from {requester}: {offer['obstacle']}"
     text = (
         f"task {short(offer['task'])} {offer['name']!r} from {requester}: "
         f"dataset {offer['dataset'] or '(none)'}, "
@@ -472,4 +475,21 @@ def _open_task(reader: "Reader", context: "Context", reference: str) -> "TaskVie
 
     if not reference.strip():
         raise click.UsageError("name the task by its number, name or id.")
-    return open_task(reader, context, reference)
+    return open_task(reader, context, _confirmed_namesake(reader, reference) or reference)
+
+
+def _confirmed_namesake(reader: "Reader", reference: str) -> str:
+    """The id of the only open task of a name that several members have used, once a person has seen its requester."""
+    from bflnode.node.api._open_namesake import only_open_task, open_namesake
+    from bflnode.node.config.account_names import named_account
+
+    options = click.get_current_context().params
+    if not has_terminal() or options.get("yes") or options.get("as_json") or open_namesake(reader, reference):
+        return ""
+    if (shared := only_open_task(reader, reference)) is None:
+        return ""
+    task = shared.selected
+    requester = named_account(task["requester"], reader.names())
+    question = f"The only open task named {task['name']} is number {task['number']}, from {requester}. Do you mean it?"
+    click.confirm(printable(question), abort=True, err=True)
+    return task["id"]

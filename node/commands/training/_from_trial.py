@@ -1,5 +1,6 @@
-"""The parts of `task publish` that apply only to a trial's folder."""
+"""The parts of `task publish` that apply only to a trial's folder or to an earlier task."""
 
+import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -10,6 +11,8 @@ from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema, schema_text
+from bflnode.node.api.errors import InspectionError, RpcError
+from bflnode.node.api.task_names import shared_name
 from bflnode.node.commands.console.options import CommandError, reading
 from bflnode.node.commands.console.output import printable
 from bflnode.node.commands.console.recipe_settings import parse_assignment
@@ -17,6 +20,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.formatting import listed
 from bflnode.node.operations.quote import Plan
 from bflnode.node.operations.review import site_counts
+from bflnode.node.studies._earlier_task import EarlierTask, read_earlier_task
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.testnets._trial_task import Trial, read_trial
 
@@ -25,11 +29,14 @@ from .publish_settings import file_table
 
 def task_source(
     file: Path | None, home: Home, options: dict[str, Any]
-) -> tuple[Trial | None, dict[str, Any], Path | None]:
-    """The trial that the argument names, if any; the settings; and their file.
+) -> tuple[Trial | EarlierTask | None, dict[str, Any], Path | None]:
+    """The trial or the earlier task that the argument names, if any; the settings; and their file.
 
     A trial's interpreter and node settings become the defaults in `options`.
     """
+    if file is not None and not os.path.lexists(file) and file.name == str(file) and file.suffix != ".toml":
+        earlier = _earlier_task(home, file.name)
+        return earlier, earlier.settings(dict(map(parse_assignment, options["assignments"]))), None
     if file is None or (trial := read_trial(file)) is None:
         return None, file_table(file), file
     assigned = dict(map(parse_assignment, options["assignments"]))
@@ -42,9 +49,27 @@ def task_source(
     return trial, content, trial.file
 
 
-def review_trial(trial: Trial, home: Home, order: Draft, plan: Plan, options: Mapping[str, Any]) -> None:
-    """Show the schema unless the members have it, and add the trial's notes to the plan."""
+def with_source_defaults(source: Trial | EarlierTask | None, content: dict[str, Any]) -> dict[str, Any]:
+    """The settings from `task_source` with a trial's defaults, which are no part of a request's identity."""
+    return source.with_defaults(content) if isinstance(source, Trial) else content
+
+
+def _earlier_task(home: Home, reference: str) -> EarlierTask:
+    with reading(home) as reader:
+        if shared := shared_name(reader, reference):
+            click.echo(f"? {shared.note()}", err=True)
+        try:
+            return read_earlier_task(reader, home, reference, lambda key, value: f"--set {key}={value}")
+        except (InspectionError, RpcError) as error:
+            raise CommandError(printable(f"there is no file or folder {reference}, and as a task: {error}")) from error
+
+
+def review_trial(trial: Trial | EarlierTask, home: Home, order: Draft, plan: Plan, options: Mapping[str, Any]) -> None:
+    """Add the source's notes to the plan, and show a trial's schema unless the members have it."""
     assigned = dict(map(parse_assignment, options["assignments"]))
+    if isinstance(trial, EarlierTask):
+        plan["notes"] += trial.review(order, assigned)
+        return
     specification = order.body.specification
     schema = order.settings and order.settings.columns
     if schema and "schema" not in assigned and trial.dictionary != _network_dictionary(home):

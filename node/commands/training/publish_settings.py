@@ -60,14 +60,15 @@ def publish_settings(
 ) -> Order:
     """The task's settings.
 
-    `dataset` is the registered table whose dictionary is the default. `content` is the `file_table`, if it is known.
+    `dataset` is the registered table whose dictionary is the default. `content` is the `file_table`, if it is known,
+    or the settings of an earlier task.
 
     Raises:
         click.UsageError: an option is invalid.
         HomeError: the file or the combined settings are invalid.
     """
     assigned = _assigned(home, assignments, name)
-    if file is None and "name" not in assigned:
+    if file is None and not content and "name" not in assigned:
         raise click.UsageError("give a task file, or --name NAME and the settings with --set KEY=VALUE.")
     written = _file_settings(home, file, dict(file_table(file) if content is None else content), assigned)
     table = {"reward": DEFAULT_REWARD, **merge_settings(written, nest(assigned))}
@@ -120,12 +121,10 @@ def _assigned(home: Home, assignments: Sequence[str], name: str | None) -> dict[
 
 
 def _file_settings(home: Home, file: Path | None, table: dict[str, Any], assigned: Mapping[str, Any]) -> dict[str, Any]:
-    if file is None:
-        return {}
     if assigned and isinstance(table.get("times"), list) and "report_times" not in table:
         table["report_times"] = table.pop("times")  # otherwise `--set times.training` would replace them
     kept = {key: value for key, value in table.items() if key not in assigned}
-    return with_inline_schema(_with_centre_ids(home, kept), file.parent)
+    return with_inline_schema(_with_centre_ids(home, kept), file.parent if file else Path())
 
 
 def _with_centre_ids(home: Home, table: dict[str, Any]) -> dict[str, Any]:

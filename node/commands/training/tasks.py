@@ -165,6 +165,8 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
     "publish",
     epilog=examples(
         "bflnode task publish patients-trial --approve",
+        "bflnode task publish patients --approve",
+        'bflnode task publish 3 --set \'sites=["north", "south", "east"]\'',
         "bflnode task publish --name risk --set outcome=died --approve",
         "bflnode task publish --name effect --set analysis=logistic --set formula='died == yes ~ arm'",
         "bflnode task publish examples/orders/digits.toml --dry-run",
@@ -173,7 +175,7 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
         "bflnode task publish task.toml --name lr-0.01 --set settings.lr=0.01",
     ),
 )
-@click.argument("file", metavar="[FILE.toml|TRIAL]", type=OwnPath(), required=False)
+@click.argument("file", metavar="[FILE.toml|TRIAL|TASK]", type=OwnPath(), required=False)
 @click.option(
     "--dry-run",
     is_flag=True,
@@ -240,6 +242,9 @@ def task_publish(
     model, settings, schema and code, but none of its data or trained models, and waits up to seven days for all
     members.
 
+    TASK is the number or name of any member's earlier task, unless a file or folder has that name. The new task gets
+    its settings, schema and named sites, but none of its samples, models or code.
+
     Validators must accept the task. This node serves the task's files until they have them; then it may go offline.
     With Shapley pay, it must run again when training ends, to open the validation set.
 
@@ -256,14 +261,14 @@ def task_publish(
 
     from . import _own_approval
     from ._data_request import data_request
-    from ._from_trial import review_trial, task_source
+    from ._from_trial import review_trial, task_source, with_source_defaults
     from .publish_settings import publish_call, publish_settings
 
     if as_json and not (yes or dry_run):
         raise click.UsageError("--json cannot prompt for confirmation: give --yes, or --dry-run.")
     approval = _approval_options(home, options, wait=wait)
     trial, content, file = task_source(file, home, options)
-    folder, full = file.parent if file else Path(), trial.with_defaults(content) if trial else content
+    folder, full = file.parent if file else Path(), with_source_defaults(trial, content)
     settings = publish_settings(home, file, options["assignments"], options["name"], approval["name"], content=full)
     order = draft_for_chain(settings, folder, home, dry_run, options)
     repetition = Repetition(home, publish_call(content, folder, options), order)
@@ -460,7 +465,7 @@ def task_cancel(reference: str, wait: bool, home: "Home", as_json: bool) -> None
     from bflnode.node.operations.publishing import cancel_task
 
     with reading(home) as reader:
-        answer = cancel_task(reader, home, reference, wait_s=wait_seconds(wait))
+        answer = cancel_task(reader, home, _open_reference(reader, reference), wait_s=wait_seconds(wait))
     emit_sent(answer, as_json)
     if not as_json:
         click.echo("unspent rewards are refunded once the current round ends; the publishing price is not", err=True)
@@ -561,7 +566,10 @@ def task_leave(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
     with reading(home) as reader:
         require_running(reader, home)
         own = reader.account()
-        found = reader.task(reference=reference or _only_task(reader, own, is_joined=True))
+        reference = _open_reference(reader, reference) or _only_task(reader, own, is_joined=True)
+        if not reference and all(one["status"] in ENDED for one in reader.tasks()):
+            raise CommandError("there is nothing to leave: no task is open")
+        found = reader.task(reference=reference)
         require_open(found)
         if not (_takes_part(found, own["account"]) or _still_counts(found, own["account"])):
             raise CommandError(f"this node does not take part in task {found['name']}")
@@ -570,6 +578,13 @@ def task_leave(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
 
 
 task.add_command(task_result)
+
+
+def _open_reference(reader: "Reader", reference: str) -> str:
+    """The reference, or the id of the only open task if several have that name."""
+    from bflnode.node.api._open_namesake import only_open_task
+
+    return shared.selected["id"] if (shared := only_open_task(reader, reference)) else reference
 
 
 def _only_task(reader: "Reader", own: "chain_types.Account", *, is_joined: bool) -> str:

@@ -23,6 +23,7 @@ from bflnode.node.privacy.accounting.budget import (
 )
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import load_former_use, needs_new_approval
+from bflnode.node.privacy.disclosure.cohort_rules import abstain_command, awaits_abstention
 from bflnode.node.privacy.disclosure.cohorts import (
     _full_noise_reason,
     member_names,
@@ -107,7 +108,7 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
     """Open tasks that wait for the owner: for a decision, consent to a recipe or to exact sums, or a dataset."""
     if not context.is_client:
         return []
-    pending = []
+    pending: list[chain_types.PendingTask] = []
     for task in context.open_tasks:
         decision, has_manifest = gate.ledger.decision(task.key), plain_manifest_id(task.terms) != NO_BLOB
         profile = task.profile
@@ -116,6 +117,9 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
         needs_consent = profile.needs_code_approval or profile.needs_exact_consent or bool(selection_of(task.terms))
         has_prerequisite = has_manifest or needs_consent or not profile.has_model
         may_wait = needs_decision or (has_prerequisite and decision is not Event.REJECTED)
+        if decision is not Event.REJECTED and awaits_abstention(gate.store, context, task):
+            pending.append({**offer(gate, context, task, "", _abstention_request(task)), "is_left_out": True})
+            continue
         if decision is not Event.REJECTED and _awaits_resumption(gate, task):
             needs_decision = True
         elif task.refusal or not (may_wait and task.is_open and task.participant is None):
@@ -132,6 +136,13 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
             elif not name and (needs_decision or needs_consent or has_manifest or not profile.has_model):
                 pending.append(offer(gate, context, task, "", _advice_to_prepare(gate, task)))
     return pending
+
+
+def _abstention_request(task: TaskView) -> str:
+    return (
+        "it leaves out this site, which took part in an earlier exact result. Subtracting the two can give this site's "
+        f"totals, so its sites wait for your consent: `{abstain_command(task)}`. Without that option, you refuse"
+    )
 
 
 def _is_automatic(context: Context, task: TaskView) -> bool:

@@ -198,3 +198,18 @@ def test_a_cancellation_is_logged_once_and_warns_all_but_the_requester_that_chos
     for actor, is_warned in ((0, True), (REQUESTER, cause == "a decision")):
         found = task_findings(harness.genesis, harness.tree, harness.account(actor), started_ms=0, time_ms=0)
         assert [one.finding.text for one in found] == [text] * is_warned
+
+
+def test_a_cancelled_task_that_has_been_replaced_is_not_reported():
+    harness = network()
+    harness.registers = False
+    publish(harness)
+    accept(harness)
+    harness.block(harness.register(0, task=harness.task_id))
+    cancel(harness)
+    counts = []
+    for name in ("another", "order"):
+        publish(harness, name=name)
+        counts.append(len([*task_findings(harness.genesis, harness.tree, harness.account(0), started_ms=0, time_ms=0)]))
+
+    assert counts == [1, 0]

@@ -108,6 +108,17 @@ def test_a_table_trial_gives_the_dictionary_and_the_same_task(options, drafts):
 
 
 @pytest.mark.slow
+def test_a_trial_is_published_for_named_sites():
+    created("trial", *ILL)
+    found()
+
+    plan = read("task", "publish", "trial", "--dry-run", "--home", "north", "--set", 'sites=["north"]')
+
+    assert plan["participants"] == [1, 1, 1]
+    assert plan["start"].endswith("It is only for north, and leaves out no member.")
+
+
+@pytest.mark.slow
 def test_other_images_than_the_trials_keep_its_person_column():
     rows = (f"{number}.png,{'abc'[number % 3]},m{number}" for number in range(60))
     Path("sheet.csv").write_text("\n".join(("file,label,code", *rows)))

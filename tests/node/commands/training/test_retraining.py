@@ -1,0 +1,314 @@
+"""`task publish TASK` and the setting `sites`, on stopped homes. tests/node/studies/test_retraining.py runs them."""
+
+import re
+import shlex
+from dataclasses import replace
+from itertools import count
+from pathlib import Path
+
+import numpy as np
+import pytest
+import tomli_w
+
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.samples import LabelledData, Shard, save_shard
+from bflnode.fl.models.architectures import architecture
+from bflnode.node.commands.datasets import approval
+from bflnode.node.commands.training import tasks
+from bflnode.node.config.account_names import add_names
+from bflnode.node.tasks.task_file import nest
+from bflnode.storage.blob_store import BlobStore
+from tests.consensus.deciding import decision, removal, replace_key
+from tests.consensus.economy.contract_harness import REQUESTER, accept, cancel, network, publish
+from tests.node.command_line import complaint, read, run
+from tests.node.stored_homes import home_of
+
+NAMES = ("north", "south", "east", "west")
+MODEL = architecture("mlp/1x2x2/2")
+IMAGES = {"architecture": MODEL.id}
+COLUMNS = {
+    "age": {"centre": 60, "scale": 10},
+    "arm": {"levels": ["a", "b"]},
+    "days": {"centre": 900, "scale": 400},
+    "visits": {"centre": 3, "scale": 2},
+    "state": {"levels": ["well", "ill"]},
+}
+DICTIONARY = {"schema": {"version": 2, "columns": COLUMNS}}
+TABLE = {**DICTIONARY, "outcome": "state"}
+FIXED = {"schema": {"target": "ill", "classes": {"no": [0], "yes": [1]}, "columns": {"age": COLUMNS["age"]}}}
+PLAN = [
+    {"analysis": "describe", "columns": ["age", "days"], "by": "arm"},
+    {"name": "treated", "analysis": "logistic", "formula": "arm == b ~ age"},
+    {"analysis": "logistic", "formula": "state == ill ~ arm", "weights": {"propensity": "treated"}},
+    {"analysis": "cox", "formula": "Surv(days, state == ill) ~ arm * age", "subset": "age >= 18", "censor_at": 800},
+    {
+        "analysis": "poisson",
+        "formula": "visits ~ age",
+        "offset": "log(days)",
+        "site_effects": "none",
+        "errors": "robust",
+    },
+    {"analysis": "linear", "formula": "days ~ age", "per_site": True, "complete_rows": ["visits"]},
+]
+
+KINDS = {
+    "images": {**IMAGES, "classes": ["cat", "dog"]},
+    "tuned": {**IMAGES, "rounds": 4, "training.epochs": 2, "training.learning_rate": 0.02, "clusters": 3, "rho": 3}
+    | {"shared": 0.6, "momentum": 0.1, "election": "race", "compression": "int8", "screen": "strict"}
+    | {"times.registration": 30, "times.approval": 50, "times.training": 40, "wait_for_all": True},
+    "plain": {**IMAGES, "local_training": "plain", "label_check": False, "intensity": [0, 1], "classes": ["a", "é"]},
+    "robust": {**IMAGES, "rule": "paa", "similarity": "updates", "combination": "trimmed-mean", "hostile": 0.34},
+    "optimiser": {**IMAGES, "server_optimiser": "yogi", "eta": 0.0316, "tau": 1e-9},
+    "selection": {**IMAGES, "select": "loss", "patience": 4, "min_test_samples": 3},
+    "masked": {**IMAGES, "secure_aggregation": True, "colluders": 2},
+    "private images": {**IMAGES, "epsilon": 3},
+    "text": {"encoder": "minilm", "text": "note", "target": "kind", "classes": ["a", "b"]},
+    "class means": {"encoder": "minilm", "text": "note", "target": "kind", "classes": ["a", "b"], "epsilon": 2},
+    "newton": {**TABLE, "epsilon": 1.5, "columns": ["age", "arm"], "screen": "off"},
+    "exact newton": {**TABLE, "epsilon": 0, "solver": "newton", "rounds": 5},
+    "shared noise": {**TABLE, "shared_noise": True},
+    "gradient": {**TABLE, "solver": "gradient", "training.learning_rate": 0.2},
+    "table without noise": {**TABLE, "architecture": "mlp", "epsilon": 0},
+    "numeric": {**DICTIONARY, "outcome": "days"},
+    "splines": {**TABLE, "architecture": "splines"},
+    "gam": {**TABLE, "architecture": "gam", "times.registration": 7 * 86_400},
+    "trees": {**TABLE, "architecture": "trees", "depth": 2, "rounds": 9, "training.learning_rate": 0.1},
+    "analysis": {**FIXED, "analysis": "logistic", "columns": ["age"], "site_effects": False},
+    "private analysis": {**DICTIONARY, "analysis": "describe", "columns": ["age"], "epsilon": 1},
+    "plan": {**DICTIONARY, "analyses": PLAN},
+    "named sites": {**TABLE, "sites": list(NAMES[:3]), "min_participants": 2},
+}
+
+WITH_FILES = {
+    "probe": ({**IMAGES, "rule": "paa", "psi": 2}, "probe=samples.npz"),
+    "validation": (
+        {**IMAGES, "pay": "shapley", "valued": 2, "split.value": 60, "split.centre": 10},
+        "validation=samples.npz",
+    ),
+    "initial": (IMAGES, "initial=start.safetensors"),
+    "evaluate": (IMAGES, "evaluate=start.safetensors"),
+}
+
+
+class Consortium:
+    """Four members on the ledger's harness, whose commands run on a fresh copy of its chain."""
+
+    def __init__(self, monkeypatch, **changes):
+        self.chain, self.drafts, self._files, self._numbers = network(**changes), [], [], count()
+        self.chain.registers = False
+        self.chain.block()
+        self.names = {name: account_text(key.account) for name, key in zip(NAMES, self.chain.keys, strict=True)}
+        draft = tasks.draft_for_chain
+        monkeypatch.setattr(tasks, "draft_for_chain", lambda *given: self._drafted(draft(*given)))
+
+    def _drafted(self, draft):
+        self.drafts.append(draft)
+        return draft
+
+    def home(self, actor=0):
+        home = home_of(Path(f"home{next(self._numbers)}"), self.chain, actor)
+        add_names(home, self.names)
+        for content in self._files:
+            BlobStore(home.blobs, is_shared=True).put(content)
+        return home.root
+
+    def dry_run(self, source, *assignments):
+        options = (word for one in assignments for word in ("--set", one))
+        return "task", "publish", source, *options, "--dry-run", "--home", self.home()
+
+    def publish(self, settings, *assignments):
+        """Put a task on the chain as west's, and return its draft."""
+        read(*self.dry_run(task_file(settings), *assignments))
+        draft = self.drafts[-1]
+        self._files += filter(None, (draft.schema, draft.plan, draft.manifest))
+        sent = self.chain.sign(REQUESTER, draft.body, nonce=self.chain.nonce(REQUESTER))
+        self.chain.block(sent)
+        self.chain.task_id = Hash(sent.id)
+        return draft
+
+
+@pytest.fixture
+def consortium(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    return Consortium(monkeypatch)
+
+
+def task_file(settings):
+    Path("task.toml").write_text(tomli_w.dumps(nest({"name": "patients", "reward": 0.5, **settings})))
+    return "task.toml"
+
+
+def advised(message, key):
+    return next(word for word in shlex.split(message.replace("'s", "s")) if word.startswith(f"{key}=")).rstrip(",")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_another_member_gets_the_same_task_and_files(consortium, kind):
+    earlier = consortium.publish(KINDS[kind])
+
+    plan = read(*consortium.dry_run("patients"))
+
+    assert (consortium.drafts[-1].body, consortium.drafts[-1].files) == (earlier.body, earlier.files)
+    assert any(note.endswith("are those of task 1.") for note in plan["notes"])
+
+
+@pytest.mark.parametrize("key", WITH_FILES)
+def test_samples_and_models_are_asked_for_and_never_copied(consortium, key):
+    data = LabelledData(np.ones((4, 1, 2, 2), np.float32), np.arange(4) % 2, ("0", "1"))
+    save_shard(Path("samples.npz"), Shard(data, data))
+    Path("start.safetensors").write_bytes(MODEL.initial_weights(77))
+    settings, option = WITH_FILES[key]
+    earlier = consortium.publish(settings, option).body
+
+    assert f"add --set {key}=PATH" in complaint(run(*consortium.dry_run("1")), 1)
+    read(*consortium.dry_run("1", option, *[f"architecture={MODEL.id}"] * (key == "evaluate")))
+
+    body = consortium.drafts[-1].body
+    sealed = replace(body.specification, validation_set=earlier.specification.validation_set)
+    assert (sealed, replace(body.terms, seal=earlier.terms.seal)) == (earlier.specification, earlier.terms)
+
+
+def test_another_seed_is_not_guessed(consortium):
+    consortium.publish({**IMAGES, "seed": 9})
+
+    refusal = complaint(run(*consortium.dry_run("1")), 1)
+
+    read(*consortium.dry_run("1", advised(refusal, "seed")))
+
+
+@pytest.mark.slow
+def test_code_is_asked_for_and_keeps_its_settings(consortium):
+    from tests.node.tasks.test_modules import IMAGE_MODEL, module_recipe
+
+    module_recipe(Path("code"), IMAGE_MODEL)
+    earlier = consortium.publish({"recipe": "code", "classes": ["a", "b", "c"], "rounds": 3, "momentum": 0.2})
+
+    assert "add --set recipe=FOLDER" in complaint(run(*consortium.dry_run("1")), 1)
+    read(*consortium.dry_run("1", "recipe=code"))
+
+    assert consortium.drafts[-1].body == earlier.body
+
+
+def test_options_override_the_earlier_task_and_other_differences_are_named(consortium):
+    consortium.publish({**TABLE, "architecture": "gam", "participants": 2})
+
+    plan = read(*consortium.dry_run("1", "epsilon=1.2"))
+
+    assert (consortium.drafts[-1].body.terms.epsilon_milli, plan["participants"][1]) == (1200, 4)
+    assert any("task 1, except participants and min_participants" in note for note in plan["notes"])
+
+
+def test_a_file_of_that_name_keeps_its_meaning_and_an_unknown_word_names_both(consortium):
+    consortium.publish(TABLE)
+    assert "no file or folder nothing, and as a task" in complaint(run(*consortium.dry_run("nothing")), 1)
+    assert "as a task" not in complaint(run(*consortium.dry_run("nothing.toml")), 1)
+
+    Path(task_file({**IMAGES, "name": "from the file"})).rename("patients")
+
+    assert read(*consortium.dry_run("patients"))["name"] == "from the file"
+
+
+def test_a_missing_schema_is_reported(consortium):
+    consortium.publish(TABLE)
+    consortium._files.clear()
+
+    assert "does not have the schema of task 1: start the node" in complaint(run(*consortium.dry_run("1")), 1)
+
+
+def test_the_plan_and_the_task_list_the_sites_and_whom_they_leave_out(consortium):
+    consortium.publish({**TABLE, "sites": ["south", consortium.names["east"], "north"]})
+    accept(consortium.chain)
+
+    plan = run(*consortium.dry_run("1")).output
+    shown = " ".join(run("task", "show", "1", "--home", consortium.home()).output.split())
+
+    assert "It is only for east, north, south, and leaves out west." in plan
+    assert "sites east, north, south leaves out west" in shown
+    assert "not registered yet east, north, south " in shown
+
+
+def test_copied_sites_follow_a_new_key_and_can_be_replaced_or_dropped(consortium):
+    consortium.publish(KINDS["named sites"])
+    actor = replace_key(consortium.chain, 2)
+    heir = consortium.chain.keys[actor].account
+
+    read(*consortium.dry_run("1"))
+    assert heir in consortium.drafts[-1].body.terms.sites
+    assert read(*consortium.dry_run("1", 'sites=["north"]'))["participants"] == [1, 1, 1]
+    read(*consortium.dry_run("1", "sites=[]"))
+    assert consortium.drafts[-1].body.terms.sites == ()
+
+
+def test_a_removed_site_is_not_dropped_silently(consortium):
+    consortium.publish(KINDS["named sites"])
+    consortium.chain.block(decision(consortium.chain, removal(consortium.chain, 2)))
+
+    refusal = complaint(run(*consortium.dry_run("1")), 1)
+
+    assert "sites: east has been removed from the network: choose from north, south, west" in refusal
+
+
+@pytest.mark.parametrize(
+    ("settings", "reason"),
+    [
+        ({"sites": "north"}, "give a list of members' names"),
+        ({"sites": ["north", "nowhere"]}, "sites: 'nowhere' names no account"),
+        ({"sites": ["north", "North"]}, "are the same member"),
+        ({"sites": ["north", "south"], "participants": 3}, "another number of participants"),
+        ({"sites": ["north", "south"], "max_participants": 3}, "another number of max_participants"),
+        ({"sites": ["north", "south"], "min_participants": 3}, "above the 2 named in sites"),
+        ({"sites": ["north", "south"], "shared_noise": True}, "needs at least 3 sites"),
+        ({"sites": list(NAMES[:3]), "architecture": "trees", "colluders": 2}, "needs at least 4 sites"),
+        ({"sites": list(NAMES), "epsilon": 0, "secure_aggregation": True}, "secure aggregation without epsilon"),
+    ],
+)
+def test_sites_that_cannot_be_honoured_are_refused(consortium, settings, reason):
+    assert reason in complaint(run(*consortium.dry_run(task_file(TABLE | settings))), 1)
+
+
+def test_sites_need_edition_12(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    consortium = Consortium(monkeypatch, edition=11)
+
+    plan = read(*consortium.dry_run(task_file(KINDS["named sites"])))
+
+    assert plan["obstacle"].startswith("sites needs edition 12")
+
+
+def test_the_plan_warns_of_other_sites_whose_default_budget_is_too_small(consortium):
+    consortium.publish({**TABLE, "epsilon": 3.5})
+    accept(consortium.chain)
+    consortium.chain.block(*(consortium.chain.register(actor, task=consortium.chain.task_id) for actor in (0, 1)))
+
+    def warnings(*assignments):
+        return [note for note in read(*consortium.dry_run("1", *assignments))["notes"] if "default privacy" in note]
+
+    (warning,) = warnings("epsilon=2")
+    assert "(epsilon 4) at south. " in warning
+    assert warnings("epsilon=1") == warnings("epsilon=2", 'sites=["north", "east"]') == []
+
+
+def test_an_ambiguous_name_lists_tasks_to_choose_from(consortium):
+    consortium.publish(TABLE)
+    cancel(consortium.chain)
+    publish(consortium.chain, actor=2, name="patients")
+
+    refusal = complaint(run(*consortium.dry_run("patients")), 1)
+
+    day = r"\d{4}-\d\d-\d\d [\d:]+ UTC"
+    assert re.search(rf"instead: 2 \(from .+, {day}, proposed\); 1 \(from .+, {day}, cancelled\)$", refusal.strip())
+
+
+def test_a_person_may_choose_another_members_open_namesake_and_a_script_may_not(consortium, monkeypatch):
+    consortium.publish(TABLE)
+    cancel(consortium.chain)
+    publish(consortium.chain, actor=2, name="patients")
+    reject = ("task", "reject", "patients", "--home", consortium.home())
+    assert "matches 2 tasks" in complaint(run(*reject), 1)
+
+    monkeypatch.setattr(approval, "has_terminal", lambda: True)
+    declined, confirmed = run(*reject, typed="n\n"), run(*reject, typed="y\n")
+
+    assert "is number 2, from east" in declined.output
+    assert (declined.exit_code != 0, confirmed.exit_code) == (True, 0)

@@ -1,0 +1,97 @@
+"""Named sites and retraining on one network of four real nodes."""
+
+import random
+
+import pytest
+
+from bflnode.consensus.codec.types import BlobId
+from bflnode.node.state.privacy_ledger import Ledger
+from bflnode.node.testnets.processes import poll
+from bflnode.storage.blob_store import BlobStore
+from bflnode.studies import SettingsError, start_testnet
+from tests.node.command_line import complaint, read, run
+
+pytestmark = pytest.mark.slow
+
+THREE = ["north", "south", "east"]
+DICTIONARY = """
+[schema]
+version = 2
+[schema.columns]
+age = { centre = 60, scale = 10 }
+state = { levels = ["well", "ill"] }
+"""
+WAIT_S = 300
+
+
+@pytest.fixture(scope="module")
+def net(tmp_path_factory, forked_recipes):
+    folder, generator = tmp_path_factory.mktemp("sites"), random.Random(1)
+    (folder / "dictionary.toml").write_text(DICTIONARY)
+    tables = {name: folder / f"{name}.csv" for name in (*THREE, "west")}
+    for path in tables.values():
+        rows = (f"{generator.gauss(60, 9):.1f},{generator.choice(['ill', 'well'])}" for _ in range(200))
+        path.write_text("\n".join(["age,state", *rows]))
+    config = {"training": {"control": False}}
+    with start_testnet(sites=tables, dictionary=folder / "dictionary.toml", config=config, report=print) as started:
+        yield started
+
+
+def at(net, name):
+    return "--home", net.directory / name
+
+
+def until_seen(net, name, number, status):
+    def is_seen():
+        return any((one["number"], one["status"]) == (number, status) for one in read("task", "list", *at(net, name)))
+
+    assert poll(lambda: is_seen() or None, WAIT_S)
+
+
+def test_three_named_sites_train_and_retrain_while_the_fourth_spends_nothing(net):
+    west = net.nodes["west"].home
+    first = net.train(name="patients", outcome="state", rounds=2, epsilon=1, sites=THREE)
+    first.wait(WAIT_S)
+
+    second = net.retrain("patients")
+    until_seen(net, "west", second.number, "done")
+
+    earlier, later = (read("task", "show", one.number, *at(net, "west")) for one in (first, second))
+    assert (later["specification"], later["terms"]) == (earlier["specification"], earlier["terms"])
+    assert (second.id != first.id, net.retrain("patients").id) == (True, second.id)
+    assert (later["clients"], len(later["attendance"]["left_out"]), later["attendance"]["absent"]) == (3, 1, [])
+    assert [one for one in Ledger(west.privacy_ledger).entries() if one.task in (first.id, second.id)] == []
+    assert "no task is open" in complaint(run("task", "leave", *at(net, "south")), 1)
+    with pytest.raises(SettingsError, match="sites: 'nowhere' names no account"):
+        net.retrain(first.number, sites=["nowhere"])
+
+    BlobStore(west.blobs, is_shared=True).path(BlobId(bytes.fromhex(later["terms"]["schema"]))).unlink(missing_ok=True)
+    plan = read("task", "publish", first.number, "--dry-run", "--approve", *at(net, "west"))
+    assert "this member is not one of them" in plan["obstacle"], "it has fetched the schema, and may not take part"
+
+
+def test_a_study_of_four_is_repeated_by_three_once_the_fourth_has_consented(net):
+    first = net.study("ages").describe(["age"])
+    first.wait(WAIT_S)
+    until_seen(net, "south", first.number, "done")
+
+    done = run("task", "publish", first.number, "--set", f"sites={THREE}", "--yes", *at(net, "south"))
+
+    assert "an earlier exact result includes west" in done.stderr, done.output
+    number = first.number + 1
+    for name in (*THREE, "west"):
+        until_seen(net, name, number, "registration")
+    assert "the task leaves out west" in complaint(run("task", "approve", number, "--exact", *at(net, "north")), 1)
+    assert "names its sites" in complaint(run("task", "register", number, *at(net, "west")), 1)
+    asked = " ".join(run("task", "pending", *at(net, "west")).output.split())
+    assert "it leaves out this site" in asked
+    assert "--allow-differencing" in asked
+
+    read("task", "reject", number, "--allow-differencing", *at(net, "west"))
+
+    assert read("task", "pending", *at(net, "west")) == []
+    for name in THREE:
+        assert poll(
+            lambda name=name: not run("task", "approve", number, "--exact", *at(net, name)).exit_code or None, 60
+        )
+    until_seen(net, "south", number, "done")

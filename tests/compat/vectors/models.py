@@ -43,6 +43,7 @@ from tests.fl.recipes.modules import module_recipe
 from .bounds import median_clip, pay_of_screened_sums, sum_limits, sum_measurements
 from .gam import gam_rounds, valued_rounds
 from .inputs import dense, integers, scaled, uneven, whole
+from .named_sites import named_sites
 from .rounds import group_bases, queue_and_pay, stable_groups
 from .screening import (
     agreement_without_sketches,
@@ -479,6 +480,7 @@ EXACT: dict[str, Callable[[Path], Iterator[bytes]]] = {
     "limits of sums": sum_limits,
     "pay of screened sums": pay_of_screened_sums,
     "clip near the median": median_clip,
+    "named sites": named_sites,
 }
 
 WITH_RECIPE = {"similarities of an own model": own_similarities, "coalitions of an own model": own_coalitions}

@@ -76,6 +76,20 @@ def test_task_starts_with_the_last_named_registration():
     assert (harness.task.status, harness.task.is_extended) == (TaskStatus.RUNNING, False)
 
 
+@pytest.mark.parametrize(("actors", "status"), [((0, 1), TaskStatus.RUNNING), ((0,), TaskStatus.CANCELLED)])
+def test_without_a_named_site_the_task_waits_and_then_needs_its_minimum(actors, status):
+    harness = network()
+    harness.registers = False
+    publish(harness, replace(naming(harness, 0, 1, 2), approval_ms=2 * ORDER.deadlines.registration_ms), **THREE)
+    accept(harness)
+    register(harness, *actors)
+
+    while harness.task.status is TaskStatus.REGISTRATION:
+        harness.wait_until_due()
+
+    assert (harness.task.status, harness.task.is_extended) == (status, True)
+
+
 def test_site_that_leaves_may_return_and_nobody_takes_its_place():
     harness = waiting()
     register(harness, 0, 1)

@@ -85,7 +85,7 @@ def test_without_a_named_site_the_task_waits_and_then_needs_its_minimum(actors, 
     register(harness, *actors)
 
     while harness.task.status is TaskStatus.REGISTRATION:
-        harness.wait_until_due()
+        harness.wait(ORDER.deadlines.registration_ms)
 
     assert (harness.task.status, harness.task.is_extended) == (status, True)
 

@@ -33,12 +33,18 @@ _log = logging.getLogger(__name__)
 
 
 def common_schema(
-    tables: Sequence[Table], target: str, cuts: Sequence[float] = (), *, options: DraftOptions = AUTOMATIC
+    tables: Sequence[Table],
+    target: str,
+    cuts: Sequence[float] = (),
+    *,
+    options: DraftOptions = AUTOMATIC,
+    keeps_hints: bool = False,
 ) -> Schema:
     """A schema with the columns of the largest site, and with the classes, levels and gaps of all.
 
     Usual numbers are those of the largest site: by them a site is noticed that has another unit. A column with a single
-    value at each site is left out: it only says which site that is.
+    value at each site is left out: it only says which site that is. A site that contradicts the largest site's hints
+    gets a warning; with `keeps_hints`, the schema also has them.
 
     Raises:
         DatasetError: there is no such target, or it can't be cut into classes.
@@ -80,11 +86,9 @@ def common_schema(
     draft = drafted(pooled, target, cuts, options=replace(options, exclude=()))
     for line in replace(draft, left_out={**left_out, **draft.left_out}).decisions():
         _log.warning("drafted schema: %s", line)
-    schema = draft.schema
+    schema = draft.schema.without_hints()
     usual = (
-        _with_usual_numbers(
-            replace(column, codes=(), rises_with=""), largest, [_own(table, column.name) for table in tables]
-        )
+        _with_usual_numbers(column, largest, [_own(table, column.name) for table in tables])
         for column in schema.columns
     )
     numeric_target, time = (_usual_outcome(column, largest) for column in (schema.numeric_target, schema.time))
@@ -92,22 +96,26 @@ def common_schema(
     hinted = with_hints(schema, ensure_parsed(largest, schema, NOTHING_ANSWERED))
     for table in tables:
         _warn_of_other_codes(table, hinted)
-    return schema
+    return hinted if keeps_hints else schema
 
 
 def _warn_of_other_codes(table: Table, hinted: Schema) -> None:
     """Non-IID sites can contradict hints too, so hints that nobody has reviewed stop no site."""
-    columns = tuple(one for one in hinted.columns if (one.codes or one.rises_with) and table.has(one.name))
-    if not columns:
+    columns = tuple(one for one in hinted.columns if table.has(one.name))
+    if not columns or hinted == hinted.without_hints():
         return
     schema, answers = (
         replace(hinted, columns=columns),
         Answers(column={} if table.has(hinted.target) else {hinted.target: ""}),
     )
-    text = "%s: %s may have other codes than at the largest site. If so, write a schema and map them: %s"
+    text = (
+        "%s: %s may have other codes than at the largest site: it %s. If they are swapped or shifted here, and not at "
+        "the largest site, write a schema and map them: %s"
+    )
     with suppress(DatasetError):  # an ambiguous column name, which the site's own check reports
         for finding in check_hints(ensure_parsed(table, schema, answers), schema, answers):
-            _log.warning(text, table.path, finding.column, "; ".join(finding.answers))
+            evidence = finding.text.partition(". ")[0]
+            _log.warning(text, table.path, finding.column, evidence, "; ".join(finding.answers))
 
 
 def parted(table: Table, column: str, *, keep_column: bool = False) -> Mapping[str, Table]:

@@ -1,8 +1,8 @@
-"""The settings that an import inherits from the dataset that it replaces, and warnings about the others."""
+"""The settings that an import inherits from the dataset that it replaces, and reports on the differences."""
 
 import os
 import shlex
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -20,6 +20,7 @@ from bflnode.fl.tables.schemas._stored_mapping import (
 from bflnode.fl.tables.schemas.mapping import answers_beside, parse_answers
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import name_key
+from bflnode.fl.tables.views._export_changes import ExportChanges, export_changes
 from bflnode.node.config.home import HomeError
 
 from .datasets import IMAGES, TABLE, shown
@@ -39,9 +40,11 @@ class Replacement:
         """`path` is the dataset's file, and `unit` the privacy unit of its policy."""
         self._name, self._is_damaged = name, False
         self.replaced: Shard | None = None
+        self._table: Shard | None = None
         try:
             if path.is_file() and stored_folder(path) is None:
                 self.replaced = load_shard(path, exact=False)
+                self._table = load_shard(path) if self.replaced.schema and not self.replaced.is_table else self.replaced
         except DatasetError:
             self._is_damaged = True
         self._mapping = StoredMapping(self.replaced.answers if self.replaced else b"")
@@ -146,6 +149,15 @@ class Replacement:
                 f"if the file still has the earlier codes and units, {remedy}"
             )
         return warnings
+
+    def changes(self, stored: Shard | None, comparable: Callable[[Shard], Shard]) -> ExportChanges | None:
+        """The known persons whose values differ in the newly stored dataset; None unless a table replaced a table.
+
+        `comparable` is `DatasetStore.comparable`.
+        """
+        if self._table is None or stored is None:
+            return None
+        return export_changes(comparable(self._table), comparable(stored))
 
     def changed_inputs(self, dataset: Shard) -> list[str]:
         """For an import that names no task, schema or encoder: how it differs from one that may have named them."""

@@ -27,7 +27,7 @@ from bflnode.node.tasks.builder import unsupported_setting
 from bflnode.node.tasks.conflicts import missing_rule
 
 from .member import Member, SignedMember
-from .network_file import Agreement, founding_task
+from .network_file import Agreement, NetworkFile, founding_task
 
 POCKET = TOKEN
 """Free tokens of a founder at the start, to pay for transfers."""
@@ -96,11 +96,21 @@ def beacon_of(members: Sequence[SignedMember]) -> Hash:
     return tagged_hash("founding", *(tagged_hash("member", signed.to_bytes()) for signed in members))
 
 
+def _without_rare(network: NetworkFile, edition: int) -> NetworkFile:
+    """A dictionary just loses the hints. Founders have stored their data under the hash of a schema with a target."""
+    if network.columns is None or (plain := network.columns.without_rare()) == network.columns:
+        return network
+    if not plain.is_dictionary:
+        raise FoundingError(f"edition {edition} does not support `rare` in the schema: remove it from the network file")
+    return network.model_copy(update={"columns": plain})
+
+
 def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Hash, edition: int) -> Founded:
     network = agreement.network
     accounts = [signed.member.account for signed in members]
     participants = sum(signed.member.rows > 0 for signed in members)
     rules, seed = rules_of(edition), int.from_bytes(beacon[:7], "big")
+    network = network if rules.handles_bad_exports else _without_rare(network, edition)
     # `join` must find the genesis again that an earlier release made, whose deadlines did not grow with the model.
     validators = len(network.validating) if rules.has_member_votes else 0
     venue = replace(network.venue, sizes_deadlines=rules.scales_founding_deadlines, validators=validators)

@@ -18,6 +18,7 @@ from bflnode.fl.data.folder_dataset import FolderDataset
 from bflnode.fl.data.samples import DatasetError, Shard, numbered_classes
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.views._export_changes import ExportChanges
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError, make_home, read_secret_key, require_private_disk
 from bflnode.node.config.settings import PeerToPeer, initialise_settings
@@ -91,6 +92,7 @@ class Introduced:
         shard: the own data; None without.
         own_names: what the data call each of the network's classes; an empty one for each that they lack.
         warnings: about the imported dataset.
+        changes: the comparison with the table of an earlier call, if the data replaced one.
     """
 
     home: Home
@@ -100,6 +102,7 @@ class Introduced:
     shard: Shard | None
     own_names: tuple[str, ...]
     warnings: tuple[str, ...] = ()
+    changes: ExportChanges | None = None
 
 
 def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> Introduced:
@@ -126,7 +129,8 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
     with replacement.explaining():
         source = wanted.source if folder else replacement.source
         shard, names = founders_data(network, learnt, source, progress, agreement.task.schema)
-    changes = () if shard is None else replacement.warnings(shard)
+    is_new_data = shard is not None
+    inherited = () if shard is None else replacement.warnings(shard)
     if wanted.source.class_names is None and learnt.model is not None:
         _check_classes(wanted.network, learnt, shard)
     if shard is None and folder is None and learnt.model is None and FIRST in store.folders():
@@ -169,9 +173,9 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
         sync_tree(home.root)
     except OSError as error:
         raise HomeError(f"cannot initialise the home {wanted.root}: {error.strerror}: {error.filename}") from error
-    return Introduced(
-        home, file, member, agreement, shard, names, (*changes, *warnings, *undialable_address_warnings(address))
-    )
+    warnings = (*inherited, *warnings, *undialable_address_warnings(address))
+    changes = replacement.changes(shard, store.comparable) if is_new_data else None
+    return Introduced(home, file, member, agreement, shard, names, warnings, changes)
 
 
 def _store(

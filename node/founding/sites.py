@@ -108,12 +108,14 @@ class Site:
         kind: of data.
         path: where they are.
         read: what was read of them to find out what fits all sites.
+        checks_hints: False if the schema was drafted for all sites. Nobody has reviewed its hints, so they only warn.
     """
 
     name: str
     kind: str
     path: Path
     read: Shard | None = None
+    checks_hints: bool = True
 
     @property
     def source(self) -> Source:
@@ -124,7 +126,7 @@ class Site:
         """The source with the named columns, which for images are those of their labels table."""
         if self.kind == IMAGES:
             return replace(self.source, labels=replace(wish.labels, target=wish.target, unit=wish.unit))
-        return replace(self.source, table=TableOptions(unit=wish.unit))
+        return replace(self.source, table=TableOptions(unit=wish.unit, checks_hints=self.checks_hints))
 
 
 def sites_in(folder: Path) -> tuple[Site, ...]:
@@ -204,9 +206,11 @@ def model_settings(stated: Mapping[str, Any], spell: Spelling = toml_spelling) -
 
 
 def agreed_by(
-    folder: Path, sites: Sequence[Site], wish: Wish, progress: Progress
+    folder: Path, sites: Sequence[Site], wish: Wish, progress: Progress, *, keeps_hints: bool = False
 ) -> tuple[Mapping[str, Any], tuple[Site, ...]]:
     """What the network's file says: what somebody has written, or else what fits the data of all sites.
+
+    With `keeps_hints`, a drafted schema has the largest site's hints, for a network that is founded from it later.
 
     Returns:
         That, and the sites with what was read of them.
@@ -239,7 +243,8 @@ def agreed_by(
     if needs_schema:
         if schema is None:
             read = {site.name: read_site(site.path, site.source_with(wish).table, progress) for site in tables}
-            schema = _common_schema(file, read, wish, draft_options(wish, settings))
+            schema = _common_schema(file, read, wish, draft_options(wish, settings), keeps_hints=keeps_hints)
+            sites = [replace(site, checks_hints=False) for site in sites]
             schema = with_indicators(schema) if settings.grows_trees else schema
             agreed.pop("columns", None)  # the schema has no others
         agreed["schema"] = schema.to_document()
@@ -394,7 +399,13 @@ def _check_sites(tables: Mapping[str, SiteTable], schema: Schema) -> None:
 
 
 def _common_schema(
-    place: Path, tables: Mapping[str, SiteTable], wish: Wish, options: DraftOptions, site_column: str = ""
+    place: Path,
+    tables: Mapping[str, SiteTable],
+    wish: Wish,
+    options: DraftOptions,
+    site_column: str = "",
+    *,
+    keeps_hints: bool = False,
 ) -> Schema:
     """A schema that fits all tables; who should answer something first is told how."""
     written = place.with_name(PLACES[0])
@@ -405,9 +416,9 @@ def _common_schema(
     mapped = [
         with_mapped_values(with_mapped_names(one.table, one.answers), one.answers.value) for one in tables.values()
     ]
-    schema = common_schema(mapped, wish.target, wish.cuts, options=options)
+    schema = common_schema(mapped, wish.target, wish.cuts, options=options, keeps_hints=keeps_hints)
     for name, read in tables.items():
-        findings = checked(read.table, schema, read.answers).findings
+        findings = checked(read.table, schema.without_hints(), read.answers).findings
         finding = next((one for one in findings if one.is_serious), None)
         if finding is not None:
             log_questions(read.table, [one for one in findings if one is not finding])

@@ -32,6 +32,7 @@ from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import disk_errors
 
 from ._named_sites import with_site_accounts
+from ._older_schemas import settings_for_chain
 from ._recorded_draft import with_input_record
 from .datasets import require_code_access
 from .errors import ArgumentError, OperationError
@@ -84,7 +85,7 @@ def draft_task(
         validators = network["validators"]
         counts = site_counts(reader, network)
         settings = with_site_accounts(reader, home, with_propensity_models(reader, settings, notify))
-    settings = with_network_defaults(settings, counts)
+    settings, omitted = settings_for_chain(with_network_defaults(settings, counts), rules)
     if not is_dry_run and (missing := missing_rule(settings, rules, ["has_manifests"])):
         raise OperationError(missing.obstacle)
     if settings.evaluate and settings.initial != settings.evaluate:
@@ -103,7 +104,7 @@ def draft_task(
             draft = with_input_record(home, draft, dataset)
     if not rules.has_manifests and settings.columns is not None and (keys := settings.columns.format_4_keys):
         draft = replace(draft, warnings=(*draft.warnings, NEW_SCHEMA.format(keys=", ".join(keys))))
-    return with_analysis_version(draft, rules)
+    return with_analysis_version(replace(draft, warnings=(*draft.warnings, *omitted)), rules)
 
 
 def continued_settings(home: Home, reference: str) -> dict[str, Any]:

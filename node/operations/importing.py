@@ -11,6 +11,7 @@ from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.readers.reading import SharedRead
+from bflnode.fl.tables.views._export_changes import ExportChanges
 from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import Home
 from bflnode.node.data._replacement import Replacement
@@ -27,6 +28,7 @@ from bflnode.node.privacy.owner.inheritance import Relatives
 from bflnode.node.privacy.owner.report import policy_json
 from bflnode.node.privacy.policy import Policy
 
+from ._older_schemas import dataset_for_chain
 from .datasets import dataset_file, open_datasets
 from .errors import ArgumentError, OperationError
 from .sources import read_dataset, stored_table, task_inputs
@@ -68,6 +70,7 @@ class Imported:
         path: its file.
         policy: as `data policy --json` shows it.
         note: says if tasks will use another dataset by default; otherwise empty.
+        changes: the comparison with the table that it replaced, if any.
     """
 
     path: Path
@@ -76,6 +79,7 @@ class Imported:
     withdrawn_rows: int
     inherited: dict[str, list[str]]
     warnings: tuple[str, ...]
+    changes: ExportChanges | None = None
 
 
 def import_dataset(
@@ -164,7 +168,8 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
     else:
         with replacement.explaining():
             dataset = read_dataset(home, source, task, new.encoder, replaced, progress)
-        warnings += replacement.warnings(dataset)
+        dataset, omitted = (dataset, []) if new.task else dataset_for_chain(home, dataset)
+        warnings += [*omitted, *replacement.warnings(dataset)]
         if not (new.task or new.encoder or is_chosen):
             warnings += replacement.changed_inputs(dataset)
         if not source.columns:
@@ -184,6 +189,7 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
         withdrawn_rows=stored.withdrawn_rows,
         inherited=inherited,
         warnings=(*warnings, *stored.warnings),
+        changes=None if new.stored else replacement.changes(stored.shard, store.comparable),
     )
 
 

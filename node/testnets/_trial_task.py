@@ -6,7 +6,7 @@ models, are never opened.
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -66,9 +66,7 @@ class Trial:
         """The data dictionary that reads the sites' raw tables, and gives the task's schema; None without one."""
         if (schema := self.network.columns) is None or not schema.classes:
             return schema and dictionary_of(schema)
-        plain = dictionary_of(schema)
-        columns = (_outcome_column(schema) if one.name == schema.target else one for one in plain.columns)
-        return replace(plain, columns=tuple(columns))
+        return dictionary_of(schema, _outcome_column(schema))
 
     @property
     def ignored(self) -> list[str]:

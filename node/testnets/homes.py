@@ -57,6 +57,7 @@ from bflnode.fl.recipes.module_samples import pack_samples
 from bflnode.fl.recipes.validation import pack_arrays
 from bflnode.fl.simulation import population
 from bflnode.fl.support.progress import Progress, silent
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config._testnet_homes import making_testnet
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, HomeError, expanded, make_home, read_secret_key, write_seed
@@ -346,6 +347,9 @@ def _load_data(
         if start.intensity and not settings.intensity and rules_of(options.edition).has_manifests:
             settings = settings.model_copy(update={"intensity": start.intensity})
     whole = _read_dataset(options, _for_reading(options, settings), progress, start)
+    if whole.schema and not rules_of(options.edition).handles_bad_exports:
+        whole = replace(whole, schema=Schema.from_bytes(whole.schema).without_rare().to_bytes())
+        settings = settings.model_copy(update={"columns": settings.columns.without_rare()} if settings.columns else {})
     if options.dataset in OWN_DATA and settings.defines_inputs and not (settings.classes or whole.schema):
         log_drafted_classes([whole], whole.train.class_names)
     if whole.preprocessing.intensity is not None and options.dataset == "imagefolder":

@@ -105,7 +105,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress, 
     settings = checked_before_reading(options, folder, stated, sites)
     combining = other_warnings_combined(directory / NETWORK_FILE)
     with founding_in(directory), TemporaryDirectory(dir=directory) as scratch, combining:
-        agreed, sites = agreed_by(folder, sites, wish, progress)
+        agreed, sites = agreed_by(folder, sites, wish, progress, keeps_hints=True)
         agreed = {**agreed, **named, **drafted_intensity(site.read for site in sites if site.read is not None)}
         if settings.needs_code_approval:
             if not imports_images(settings, sites):

@@ -1,15 +1,16 @@
 """Detect shifted and swapped codes that are all valid under the schema.
 
-A draft records two coarse facts about its table, `codes` and `rises_with`, and other sites are compared with them.
-Class frequencies are no evidence of a swap, because label skew is normal; reversed associations are. A hint can only
-stop a table, and never changes how a row is encoded.
+A draft records coarse facts about its table, `codes`, `rises_with` and `rare`, and other sites are compared with them.
+Label skew is normal, so class frequencies count only if a rare value has become the usual one. A hint can only stop a
+table, and never changes how a row is encoded.
 
-With a target, `rises_with` names a class. In a data dictionary any column with two codes may become the outcome, so
-each names one end of another column, its anchor: "high age", "low albumin" or "ward = icu".
+Any column with two values may become the outcome, so its `rises_with` names one end of another column, its anchor:
+"high age", "low albumin" or "ward = icu". A schema with a target has the same hints, but a correlation with the target
+stands at the input, and names a class.
 """
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -17,14 +18,14 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import MAX_CLASS_NAME, Labels
 from bflnode.fl.support.bulk import FIRST_ROWS, first_rows
-from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, text_of
-from bflnode.fl.tables.schemas.findings import SHOWN_VALUES, Finding, mapping_line
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable, text_of
+from bflnode.fl.tables.schemas.findings import SHOWN_VALUES, Finding, mapping_line, share_text
 from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
 from bflnode.fl.tables.schemas.persons import likely_persons
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.fl.tables.schemas.translation import NOTHING, distinct, own_column, translated, translated_labels
+from bflnode.fl.tables.schemas.translation import NOTHING, OTHER, distinct, own_column, translated, translated_labels
 from bflnode.fl.tables.values.numerals import number_in
-from bflnode.fl.tables.values.table import MIN_PERSONS, Table
+from bflnode.fl.tables.values.table import MIN_PERSONS, Column, Kind, Table
 
 MAX_CODE = 12
 """Integers from 0 or 1 up to this may be codes, such as months or the points of a rating scale."""
@@ -41,31 +42,41 @@ DRAFT_Z, SITE_Z = 5.0, 3.0
 MAX_ANCHORS, SEARCH_ROWS = 200, 5000
 """The columns and rows among which a draft looks for an anchor. All rows then confirm it."""
 
+RARE_SHARE = 0.2
+"""A draft records a value of at most this proportion of persons. A site is asked if its other value is that rare."""
+
 _CONFIRM = "Check your codebook and map every code, even one that keeps its meaning."
+
+_DRAFTER = "The site that drafted the schema may be the one with the wrong codes: if yours are right, tell it."
 
 
 def with_hints(schema: Schema, table: Table) -> Schema:
     """Return the schema with the hints that one site's table supports."""
     rows = _first_rows(table)
-    labels = translated_labels(table, schema, NOTHING_ANSWERED)[0][rows]
-    is_target_coded = len(_target_codes(table, schema, NOTHING_ANSWERED)) == 2
-    columns, in_file_order = [], np.sort(rows)  # which is much faster to gather
-    for column in schema.columns:
-        whole = _numbers(table, column, NOTHING_ANSWERED)
-        numbers = whole[in_file_order]
-        is_useful = len(schema.classes) == 2 and (is_target_coded or len(_codes(numbers)) == 2)
-        sign = _direction(whole[rows], labels, DRAFT_Z) if is_useful else 0
-        rises_with = schema.class_names[sign > 0] if sign else ""
-        columns.append(replace(column, codes=_code_range(column, numbers), rises_with=rises_with))
-    hinted = replace(schema, columns=tuple(columns))
-    return _with_anchors(hinted, table, rows) if schema.is_dictionary else hinted
+    in_file_order = np.sort(rows)  # which is much faster to gather
+    columns = tuple(
+        replace(one, codes=_code_range(one, _numbers(table, one, NOTHING_ANSWERED)[in_file_order]))
+        for one in schema.columns
+    )
+    if len(schema.classes) != 2:
+        return replace(schema, columns=_with_swap_hints(columns, table, rows))
+    labels = translated_labels(table, schema, NOTHING_ANSWERED)[0]
+    own = Column(schema.target, Kind.NUMBER, np.where(labels == NOTHING, np.nan, labels))
+    table = replace(table, parsed={**table.parsed, schema.target: own})
+    outcome, *inputs = _with_swap_hints((CategoryColumn(name=schema.target, levels=("0", "1")), *columns), table, rows)
+    assert isinstance(outcome, CategoryColumn), "hints keep a column's type"
+    class_of = dict(zip(outcome.levels, schema.class_names, strict=True))
+    return _as_class_hints(replace(schema, columns=tuple(inputs)), outcome, class_of)
 
 
 def with_target_hints(schema: Schema, outcome: SchemaColumn) -> Schema:
     """Restate a dictionary's hints about the column `outcome` for the schema in which it is the target."""
     if not isinstance(outcome, CategoryColumn) or len(outcome.levels) != 2:
         return schema
-    class_of = {value: one.name for one in schema.classes for value in one.values}
+    return _as_class_hints(schema, outcome, {value: one.name for one in schema.classes for value in one.values})
+
+
+def _as_class_hints(schema: Schema, outcome: CategoryColumn, class_of: Mapping[str, str]) -> Schema:
     low, high = (class_of[level] for level in _ascending(outcome))
     classes, columns = dict(zip(_ends(outcome), (low, high), strict=True)), []
     for column in schema.columns:
@@ -73,49 +84,92 @@ def with_target_hints(schema: Schema, outcome: SchemaColumn) -> Schema:
         if outcome.rises_with in _ends(column):
             rises_with = high if outcome.rises_with == _ends(column)[1] else low
         columns.append(replace(column, rises_with=rises_with))
-    return replace(schema, columns=tuple(columns))
+    return replace(schema, columns=tuple(columns), rare=class_of.get(outcome.rare, ""))
 
 
-def _with_anchors(dictionary: Schema, table: Table, rows: NDArray[np.intp]) -> Schema:
-    """Give each column with two codes its strongest correlate, preferably one that has no codes to swap itself."""
-    anchors = [one for one in dictionary.columns if max(map(len, _ends(one))) <= MAX_CLASS_NAME][:MAX_ANCHORS]
-    if not anchors or not len(rows):
-        return dictionary
+def as_dictionary_hints(schema: Schema, outcome: SchemaColumn) -> tuple[SchemaColumn, ...]:
+    """The inverse of `with_target_hints`: the inputs, and then `outcome`, whose levels are in the order of the classes.
+
+    Only an outcome with two levels can take the hints that name a class. Otherwise they are dropped.
+    """
+    inputs = {
+        one: replace(one, rises_with="") if one.rises_with in schema.class_names else one for one in schema.columns
+    }
+    if not isinstance(outcome, CategoryColumn) or not len(outcome.levels) == len(schema.classes) == 2:
+        return (*inputs.values(), outcome)
+    level_of, anchors = dict(zip(schema.class_names, outcome.levels, strict=True)), []
+    for column in (one for one in schema.columns if one.rises_with in level_of):
+        is_rising = level_of[column.rises_with] == _ascending(outcome)[1]
+        is_binary = _has_two_levels(column) or column.codes in ((0, 1), (1, 2))
+        if is_binary and _is_nameable(outcome):
+            inputs[column] = replace(column, rises_with=_ends(outcome)[is_rising])
+        if _is_nameable(column):
+            anchors.append((is_binary, _ends(column)[is_rising]))
+    anchor = min(anchors, key=lambda one: one[0], default=(False, ""))[1]
+    return (*inputs.values(), replace(outcome, rises_with=anchor, rare=level_of.get(schema.rare, "")))
+
+
+def without_absent_anchors(dictionary: Schema) -> Schema:
+    """A dictionary without the hints that name a column that it no longer has."""
+    ends = {end for column in dictionary.columns for end in _ends(column)}
+    columns = (one if one.rises_with in ends else replace(one, rises_with="") for one in dictionary.columns)
+    return replace(dictionary, columns=tuple(columns))
+
+
+def _with_swap_hints(columns: Sequence[SchemaColumn], table: Table, rows: NDArray[np.intp]) -> tuple[SchemaColumn, ...]:
+    """Give each column with two values any rare level, and its strongest correlate, preferably one with more values."""
+    anchors = [one for one in columns if _is_nameable(one)][:MAX_ANCHORS]
+    if not len(rows):
+        return tuple(columns)
     step = math.ceil(len(rows) / SEARCH_ROWS)
     ranks = np.array([_unit_ranks(_ordered(table, one, NOTHING_ANSWERED)[rows[::step]]) for one in anchors])
-    is_coded = np.array([len(_codes(_numbers(table, one, NOTHING_ANSWERED))) == 2 for one in anchors])
+    is_binary = np.array([_two_sides(table, one, NOTHING_ANSWERED, rows) is not None for one in anchors])
 
-    def hint(column: SchemaColumn) -> str:
-        whole = _numbers(table, column, NOTHING_ANSWERED)
-        if (np.abs(whole[rows[:FIRST_ROWS]]) > MAX_CODE + 1).any() or len(_codes(numbers := whole[rows])) != 2:
-            return ""
-        strengths = np.abs(ranks @ _unit_ranks(numbers[::step])) * [one is not column for one in anchors]
-        for candidates in (strengths * ~is_coded, strengths * is_coded):
+    def anchor_of(column: SchemaColumn, sides: Labels) -> str:
+        own = _unit_ranks(np.where(sides == NOTHING, np.nan, sides)[::step])
+        strengths = np.abs(ranks @ own) * [one is not column for one in anchors]
+        for candidates in (strengths * ~is_binary, strengths * is_binary):
             anchor = anchors[candidates.argmax()]
             values = _ordered(table, anchor, NOTHING_ANSWERED)[rows]
-            if candidates.any() and (sign := _direction(values, _binary_labels(numbers), DRAFT_Z)):
+            if candidates.any() and (sign := _direction(values, sides, DRAFT_Z)):
                 return _ends(anchor)[sign > 0]
         return ""
 
-    return replace(dictionary, columns=tuple(replace(one, rises_with=hint(one)) for one in dictionary.columns))
+    def hinted(column: SchemaColumn) -> SchemaColumn:
+        if (sides := _two_sides(table, column, NOTHING_ANSWERED, rows)) is None:
+            return replace(column, rises_with="")
+        column = replace(column, rises_with=anchor_of(column, sides) if anchors else "")
+        if isinstance(column, CategoryColumn) and _has_two_levels(column):
+            return replace(column, rare=_rare_value(sides, _ascending(column)))
+        return column
+
+    return tuple(map(hinted, columns))
 
 
-def _check_anchors(table: Table, schema: Schema, answers: Answers, rows: NDArray[np.intp]) -> Iterator[Finding]:
-    ends = {end: (one, sign) for one in schema.columns for end, sign in zip(_ends(one), (-1, 1), strict=True)}
-    for column in schema.columns:
-        if column.rises_with not in ends or column.rises_with in schema.class_names:
-            continue
-        anchor, sign = ends[column.rises_with]
-        numbers, values = _numbers(table, column, answers)[rows], _ordered(table, anchor, answers)[rows]
-        if len(codes := _codes(numbers)) == 2 and _direction(values, _binary_labels(numbers), SITE_Z) == -sign:
-            is_ambiguous = len(_codes(_numbers(table, anchor, answers))) == 2
-            text = _swap_text(anchor.name, also=anchor.name if is_ambiguous else "")
-            yield from _question(table, column.name, text, dict(zip(codes, reversed(codes), strict=True)), answers)
+def _has_two_levels(column: SchemaColumn) -> bool:
+    """The level `other` stands for any number of values, which cannot be swapped with one."""
+    return isinstance(column, CategoryColumn) and len(column.levels) == 2 and OTHER not in column.levels
 
 
-def _swap_text(others: str, also: str) -> str:
-    text = f"correlates with {others} in the opposite direction to the schema's `rises_with`. {_CONFIRM}"
-    return f"{text}{f' Check {also} too.' if also else ''} Are its codes swapped?"
+def _is_nameable(column: SchemaColumn) -> bool:
+    return max(map(len, _ends(column))) <= MAX_CLASS_NAME
+
+
+def _two_sides(table: Table, column: SchemaColumn, answers: Answers, rows: NDArray[np.intp]) -> Labels | None:
+    """0 or 1 for each of the rows, in the order of `_ends`; None unless the column has two levels or two codes."""
+    if _has_two_levels(column):
+        return np.nan_to_num(_ordered(table, column, answers)[rows], nan=NOTHING).astype(np.int64)
+    whole = _numbers(table, column, answers)
+    if (np.abs(whole[rows[:FIRST_ROWS]]) > MAX_CODE + 1).any() or len(_codes(numbers := whole[rows])) != 2:
+        return None
+    return _binary_labels(numbers)
+
+
+def _rare_value(sides: Labels, names: Sequence[str]) -> str:
+    """The one of two values that at most `RARE_SHARE` of the persons have; empty if neither, or with few persons."""
+    counts = np.bincount(sides[sides != NOTHING], minlength=2)
+    is_rare = counts.sum() >= MIN_SITE_PERSONS and counts.min() <= RARE_SHARE * counts.sum()
+    return names[counts.argmin()] if is_rare else ""
 
 
 def _ascending(column: CategoryColumn) -> tuple[str, ...]:
@@ -153,52 +207,118 @@ def _unit_ranks(numbers: NDArray[np.float64]) -> NDArray[np.float64]:
 
 def check_hints(table: Table, schema: Schema, answers: Answers) -> Iterator[Finding]:
     """Compare a table with the hints. Rows to predict may be any selection of patients, so they only get warnings."""
-    hinted = [column for column in schema.columns if column.codes or column.rises_with]
-    if not hinted:
+    hinted = [column for column in schema.columns if column.codes or column.rises_with or _rare_level(column)]
+    if not (hinted or schema.rare):
         return
     rows, is_training = _first_rows(table), answers.column.get(schema.target) != ""
-    labels = translated_labels(table, schema, answers)[0][rows] if is_training and len(schema.classes) == 2 else None
-    if is_training:
-        yield from _check_anchors(table, schema, answers, rows)
-    opposed, agreeing = dict[str, list[int]](), 0
+    unshifted = []
     for column in hinted:
         numbers = _numbers(table, column, answers)[rows]
         if shift := _shift(column, numbers):
-            meant = {code: code - shift for code in _codes(numbers)}
-            text = (
-                f"has codes from {min(meant)} to {max(meant)} here, but they start at {column.codes[0]} in the schema."
-            )
+            codes = _codes(numbers)
+            text = f"has codes from {codes[0]} to {codes[-1]} here, but they start at {column.codes[0]} in the schema."
+            meant = {str(code): str(code - shift) for code in codes}
             for finding in _question(table, column.name, f"{text} {_CONFIRM} Are they shifted?", meant, answers):
                 yield replace(finding, is_serious=is_training)
-        elif labels is not None and column.rises_with in schema.class_names:
-            sign = _direction(_ordered(table, column, answers)[rows], labels, SITE_Z)
-            if sign and schema.class_names[sign > 0] != column.rises_with:
-                opposed[column.name] = _codes(numbers)
-            elif sign:
-                agreeing += 1
-    if not opposed:
-        return
-    # A single reversed binary input is as likely to be swapped itself.
-    is_one_binary = [len(codes) for codes in opposed.values()] == [2]
-    is_target_suspect = not (is_one_binary or agreeing) and schema.target not in answers.value
-    suspects = {name: (codes, schema.target) for name, codes in opposed.items()}
-    if is_target_suspect and len(codes := _target_codes(table, schema, answers)) == 2:
-        suspects = {schema.target: (codes, ", ".join(list(opposed)[:SHOWN_VALUES]))}
-    for name, (codes, others) in suspects.items():
-        if len(codes) == 2:
-            text = _swap_text(others, also=schema.target if is_one_binary and not agreeing else "")
-            meant = dict(zip(codes, reversed(codes), strict=True))
-            yield from _question(table, name, text, meant, answers)
+        else:
+            unshifted.append(column)
+    if is_training:
+        yield from _SwapCheck(table, schema, answers, rows).findings(unshifted)
 
 
-def _question(table: Table, name: str, text: str, meant: Mapping[int, int], answers: Answers) -> Iterator[Finding]:
+class _SwapCheck:
+    """Finds the columns whose two values may be swapped. A reversed correlation has two columns that may cause it."""
+
+    def __init__(self, table: Table, schema: Schema, answers: Answers, rows: NDArray[np.intp]) -> None:
+        self._table, self._schema, self._answers, self._rows = table, schema, answers, rows
+        self._columns = {column.name: column for column in schema.columns}
+        self._labels = translated_labels(table, schema, answers)[0][rows] if len(schema.classes) == 2 else None
+
+    def findings(self, hinted: Sequence[SchemaColumn]) -> Iterator[Finding]:
+        """At most one question for each of these inputs, their anchors and the target."""
+        correlations = list(self._correlations(hinted))
+        opposed = [(name, other) for name, other, sign in correlations if sign < 0]
+        agreeing = {one for name, other, sign in correlations if sign > 0 for one in (name, other)}
+        # A site that collects mostly cases is not asked if its correlation has the usual direction.
+        evidence = {name: text for name, text in self._frequent_rare_values(hinted) if name not in agreeing}
+        names = dict.fromkeys([*(one for pair in opposed for one in pair), *evidence])
+        swaps = {name: swap for name in names if any(self._question(name, "", swap := self._swapped(name)))}
+        evidence = {name: text for name, text in evidence.items() if name in swaps}
+        for name in swaps:
+            others = [*dict.fromkeys(one for pair in opposed if name in pair for one in pair if one != name)]
+            is_only_cause = any(one not in swaps for one in others)
+            if others and name not in agreeing and (is_only_cause or len(others) > 1):
+                evidence[name] = _opposition_text(others)
+        explained = set(evidence)
+        for name, other in (pair for pair in opposed if explained.isdisjoint(pair) and pair[0] in swaps):
+            is_other_suspect = other in swaps and other not in agreeing
+            if is_other_suspect and name in agreeing:
+                evidence.setdefault(other, _opposition_text([name]))
+            else:
+                evidence.setdefault(name, _opposition_text([other]) + f" Check {other} too." * is_other_suspect)
+        for name, text in evidence.items():
+            yield from self._question(name, f"{text} {_DRAFTER} {_CONFIRM} Are its codes swapped?", swaps[name])
+
+    def _correlations(self, hinted: Sequence[SchemaColumn]) -> Iterator[tuple[str, str, int]]:
+        """Each column with its anchor or the target; and 1 for the hint's direction, -1 for the opposite, or 0."""
+        schema = self._schema
+        ends = {end: (one, sign) for one in schema.columns for end, sign in zip(_ends(one), (-1, 1), strict=True)}
+        for column in hinted:
+            if column.rises_with in schema.class_names:
+                if self._labels is not None:
+                    expected = 1 if column.rises_with == schema.class_names[1] else -1
+                    yield column.name, schema.target, expected * self._direction(column, self._labels)
+            elif column.rises_with in ends and (sides := self._sides(column)) is not None:
+                anchor, expected = ends[column.rises_with]
+                yield column.name, anchor.name, expected * self._direction(anchor, sides)
+
+    def _frequent_rare_values(self, hinted: Sequence[SchemaColumn]) -> Iterator[tuple[str, str]]:
+        """The columns in which the value that should be frequent is the rare one, with the evidence."""
+        cases = [(self._schema.target, self._schema.rare, self._schema.class_names, self._labels)]
+        binary = [one for one in hinted if isinstance(one, CategoryColumn) and one.rare and _has_two_levels(one)]
+        cases += [(one.name, one.rare, _ascending(one), self._sides(one)) for one in binary]
+        for name, rare, values, sides in cases:
+            if sides is not None and rare in values and _rare_value(sides, values) not in ("", rare):
+                share = share_text(float(np.mean(sides[sides != NOTHING] == values.index(rare))))
+                yield name, f"is {rare!r} for {share} of the persons, but the schema calls that value `rare`."
+
+    def _sides(self, column: SchemaColumn) -> Labels | None:
+        return _two_sides(self._table, column, self._answers, self._rows)
+
+    def _direction(self, column: SchemaColumn, sides: Labels) -> int:
+        return _direction(_ordered(self._table, column, self._answers)[self._rows], sides, SITE_Z)
+
+    def _question(self, name: str, text: str, swap: Mapping[str, str]) -> Iterator[Finding]:
+        return _question(self._table, name, text, swap, self._answers)
+
+    def _swapped(self, name: str) -> dict[str, str]:
+        """Each of a column's two values with the other; empty if it has more values here."""
+        if (column := self._columns.get(name)) is None:
+            return _swapped_target(self._table, self._schema, self._answers)
+        if isinstance(column, CategoryColumn) and _has_two_levels(column):
+            values = _ascending(column)
+        else:
+            values = tuple(map(str, _codes(_numbers(self._table, column, self._answers)[self._rows])))
+        return dict(zip(values, reversed(values), strict=True)) if len(values) == 2 else {}
+
+
+def _opposition_text(others: Sequence[str]) -> str:
+    return f"correlates with {', '.join(others[:SHOWN_VALUES])} in the opposite direction to the schema's `rises_with`."
+
+
+def _rare_level(column: SchemaColumn) -> str:
+    return column.rare if isinstance(column, CategoryColumn) else ""
+
+
+def _question(table: Table, name: str, text: str, meant: Mapping[str, str], answers: Answers) -> Iterator[Finding]:
     """Ask about the codes that the site has in its file, unless it has mapped or converted them."""
     own = own_column(table, name, answers)
     if own is None or name in answers.factor or name in answers.offset:
         return
-    unmapped = set(distinct(own)[0]) - answers.value.get(name, {}).keys()
-    lines = [mapping_line("value", name, str(new), str(old)) for old, new in meant.items() if str(old) in unmapped]
-    if lines:
+    mapped = set(map(comparable, answers.value.get(name, {})))
+    unmapped = {comparable(value): value for value in distinct(own)[0] if comparable(value) not in mapped}
+    pairs = ((unmapped.get(comparable(old)), new) for old, new in meant.items())
+    if lines := [mapping_line("value", name, new, old) for old, new in pairs if old is not None]:
         yield Finding(name, text, tuple(lines), is_serious=True)
 
 
@@ -225,13 +345,18 @@ def _codes(numbers: NDArray[np.float64]) -> list[int]:
     return [] if (values % 1).any() else [int(code) for code in values]
 
 
-def _target_codes(table: Table, schema: Schema, answers: Answers) -> list[int]:
+def _swapped_target(table: Table, schema: Schema, answers: Answers) -> dict[str, str]:
+    """Each of the site's target values with a value of the other class; empty if a class has several here."""
     own = own_column(table, schema.target, answers)
-    if own is None or len(schema.classes) != 2:
-        return []
-    texts, places = distinct(own)
-    used = np.unique(places[translated_labels(table, schema, answers)[0] != NOTHING])
-    return _codes(np.array([number_in(texts[place]) for place in used]))
+    assert own is not None, "the labels have been read"
+    (texts, places), labels = distinct(own), translated_labels(table, schema, answers)[0]
+    swapped = {}
+    for label, other in enumerate(reversed(schema.classes)):
+        values = {comparable(texts[place]) for place in np.unique(places[labels == label])}
+        if len(values) > 1:
+            return {}
+        swapped |= dict.fromkeys(values, other.values[0] if other.values else other.name)
+    return swapped
 
 
 def _code_range(column: SchemaColumn, numbers: NDArray[np.float64]) -> tuple[int, ...]:

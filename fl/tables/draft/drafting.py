@@ -96,12 +96,13 @@ _TITLE = f"""\
 # - Add units where numbers have one, such as unit = "mg/dl": other sites are then warned if theirs differ.
 # - Extreme values are clipped. Add low and high only for impossible values, which then count as missing.
 # - Numbers under `suspect` count as real values. Rename the key to `missing` if they are missing value codes.
-# - `codes` and `rises_with` (the class that goes with higher values) only detect other codings. You may remove them.
+# - The hints `codes`, `rises_with` (what goes with higher values, or with the second level) and `rare` (a value of at
+#   most a fifth of the persons) only detect other codings. You may remove them; version 0.10 cannot read `rare`.
 
 """
 
 
-_DICTIONARY_TITLE = re.sub(r"(?m)^# - Each class.*\n| \(the class that goes with higher values\)", "", _TITLE).replace(
+_DICTIONARY_TITLE = re.sub(r"(?m)^# - Each class.*\n", "", _TITLE).replace(
     "The schema shared by all sites.", "The data dictionary shared by all sites; each task names its target."
 )
 

@@ -136,7 +136,8 @@ class CategoryColumn:
         missing: values that stand for a gap.
         has_indicator: whether "is missing" is an input of its own.
         codes: the lowest and highest numeric level, if every large site should have the lowest; see `code_hints`.
-        rises_with: the class or anchor that goes with higher numeric levels; see `code_hints`.
+        rises_with: the class or anchor that goes with higher numeric levels, or with the second of two words.
+        rare: the one of two levels that few persons have; see `code_hints`.
     """
 
     name: str
@@ -145,9 +146,11 @@ class CategoryColumn:
     has_indicator: bool = False
     codes: tuple[int, ...] = ()
     rises_with: str = ""
+    rare: str = ""
 
     def __post_init__(self) -> None:
         check_name(self.name)
+        check_name(self.rare or self.name)
         if not self.levels:
             raise SchemaError("has no levels: list the values of the category")
         for level in self.levels:
@@ -162,7 +165,8 @@ class CategoryColumn:
 
     def to_document(self) -> Document:
         """Its entry, without the name."""
-        return _without_defaults(levels=self.levels, missing=self.missing, indicator=self.has_indicator, **_hints(self))
+        hints = {**_hints(self), "rare": self.rare or None}
+        return _without_defaults(levels=self.levels, missing=self.missing, indicator=self.has_indicator, **hints)
 
 
 SchemaColumn = NumberColumn | CategoryColumn
@@ -218,13 +222,14 @@ def read_column(name: str, entry: object) -> SchemaColumn:
     """
     if not isinstance(entry, Mapping):
         raise SchemaError('needs an entry such as { unit = "mg/dl", centre = 240, scale = 50 } or { levels = [1, 2] }')
-    _refuse_unknown(entry, ("levels", *_COMMON) if "levels" in entry else (*_NUMERIC, *_COMMON))
+    _refuse_unknown(entry, ("levels", *_COMMON, "rare") if "levels" in entry else (*_NUMERIC, *_COMMON))
     has_indicator = entry.get("indicator", False)
     if not isinstance(has_indicator, bool):
         raise SchemaError(f"has the indicator {has_indicator!r}: write true or false")
     missing, hints = _list(entry, "missing"), _read_hints(entry)
     if "levels" in entry:
         levels, codes = (tuple(map(text_of, values)) for values in (_list(entry, "levels"), missing))
+        hints["rare"] = _text(entry, "rare")
         return CategoryColumn(name=name, levels=levels, missing=codes, has_indicator=has_indicator, **hints)
     return NumberColumn(
         name=name,

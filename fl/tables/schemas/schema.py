@@ -7,7 +7,7 @@ bytes; its entries are in `columns`, the text that people edit in `schema_text`,
 import json
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise
 from typing import TypeVar
 
@@ -16,6 +16,7 @@ from bflnode.fl.models.architectures import MAX_ROW
 
 from .columns import (
     DATE,
+    CategoryColumn,
     Document,
     NumberColumn,
     SchemaColumn,
@@ -57,6 +58,7 @@ class Schema:
             value, a workbook's 40% is 40, and a duration is in days.
         numeric_target: the target's unit, centre and scale, for regression; its name is `target`.
         time: the follow-up time of survival data, which is not an input. The second of two classes is the event.
+        rare: the one of two classes that few persons have; see `code_hints`.
     """
 
     target: str
@@ -66,9 +68,11 @@ class Schema:
     version: int = 1
     numeric_target: NumberColumn | None = None
     time: NumberColumn | None = None
+    rare: str = ""
 
     def __post_init__(self) -> None:
         _check_version(self.version)
+        check_name(self.rare or ROWS, MAX_CLASS_NAME)
         if not self.is_dictionary or self.classes or self.outcome_columns:
             check_name(self.target)
             self._check_outcome()
@@ -129,6 +133,16 @@ class Schema:
         newer = ("codes", "numeric_target", "rises_with", "source", "suspect", "time", "transform", "version")
         return tuple(key for key in newer if key in used)
 
+    def without_rare(self) -> "Schema":
+        """The schema without the hints `rare`, whose key the nodes of version 0.10 and earlier refuse."""
+        columns = (replace(one, rare="") if isinstance(one, CategoryColumn) else one for one in self.columns)
+        return replace(self, columns=tuple(columns), rare="")
+
+    def without_hints(self) -> "Schema":
+        """The schema without any hint on codes. It encodes rows in the same way."""
+        plain = self.without_rare()
+        return replace(plain, columns=tuple(replace(one, codes=(), rises_with="") for one in plain.columns))
+
     @property
     def feature_names(self) -> tuple[str, ...]:
         """Of the inputs after encoding: "age", "chol missing", "cp 4"."""
@@ -150,6 +164,7 @@ class Schema:
         return {
             **({"version": self.version} if self.version > 1 else {}),
             **({"target": self.target} if self.target else {}),
+            **({"rare": self.rare} if self.rare else {}),
             "clip": plain_number(self.clip),
             **({"numeric_target": self.numeric_target.to_document()} if self.numeric_target else {}),
             **({"time": {"column": self.time.name, **self.time.to_document()}} if self.time else {}),
@@ -164,7 +179,7 @@ class Schema:
         Raises:
             SchemaError: names the entry that is wrong.
         """
-        known = ("target", "clip", "classes", "columns", "version", "numeric_target", "time")
+        known = ("target", "clip", "classes", "columns", "version", "numeric_target", "time", "rare")
         if not isinstance(document, Mapping) or any(key not in known for key in document):
             raise SchemaError(f"schema: the only valid keys are {', '.join(known)}")
         target, clip = document.get("target", ""), document.get("clip", STANDARD_CLIP)
@@ -173,6 +188,8 @@ class Schema:
             raise SchemaError('schema.target: name the column that is to be predicted, such as target = "diagnosis"')
         if isinstance(clip, bool) or not isinstance(clip, int | float):
             raise SchemaError(f"schema.clip: give a number, such as {text_of(STANDARD_CLIP)}")
+        if not isinstance(rare := document.get("rare", ""), str) or (rare and "classes" not in document):
+            raise SchemaError('schema.rare: name one of two classes in quotes, such as rare = "yes", or remove it')
         return Schema(
             version=_check_version(document.get("version", 1)),
             target=target,
@@ -181,6 +198,7 @@ class Schema:
             clip=float(clip),
             numeric_target=_outcome("numeric_target", target, document.get("numeric_target")),
             time=_time(document.get("time")),
+            rare=rare,
         )
 
     def to_bytes(self) -> bytes:

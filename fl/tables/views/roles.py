@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, DatasetError, LabelledData, Shard, printable
-from bflnode.fl.tables.checks.code_hints import with_target_hints
+from bflnode.fl.tables.checks.code_hints import as_dictionary_hints, with_target_hints
 from bflnode.fl.tables.draft.events import NO_EVENT, spellings, with_evident_event
 from bflnode.fl.tables.schemas.columns import (
     CategoryColumn,
@@ -40,15 +40,17 @@ class Roles:
     columns: tuple[str, ...] = ()
 
 
-def dictionary_of(schema: Schema) -> Schema:
-    """A schema without its roles: the target and the survival time become the last columns. Classes become levels."""
+def dictionary_of(schema: Schema, outcome: SchemaColumn | None = None) -> Schema:
+    """A schema without its roles: the target and the survival time become the last columns.
+
+    The hints are kept. Classes become levels, unless `outcome` describes the target's column.
+    """
     if schema.is_dictionary:
         return schema
     target = schema.numeric_target or CategoryColumn(
         name=schema.target, levels=tuple(one.level for one in schema.classes)
     )
-    inputs = (replace(column, rises_with="") for column in schema.columns)
-    columns = (*inputs, target, *filter(None, [schema.time]))
+    columns = (*as_dictionary_hints(schema, outcome or target), *filter(None, [schema.time]))
     return Schema(target="", classes=(), columns=columns, clip=schema.clip, version=schema.version)
 
 

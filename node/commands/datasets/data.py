@@ -259,6 +259,7 @@ def data_add(
         "warnings": done.warnings,
         "text_warnings": stored_text_warnings(done.path),
         "note": done.note,
+        "changes": done.changes and done.changes.to_json(),
     }
     emit(answer, as_json, lambda _: _render_added(answer, home))
 
@@ -307,6 +308,7 @@ def _render_added(answer: dict[str, Any], home: "Home") -> None:
             ("samples", f"{answer['train']} for training, {answer['test']} for testing"),
             *split_facts(answer),
         ]
+    rows += [("changes", answer["changes"]["text"])] if answer.get("changes") else []
     inherited = [
         ("inherited", f"{', '.join(fields)} from dataset {other}, which has some of the same people")
         for other, fields in answer["inherited"].items()

@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from bflnode.fl.tables.checks.code_hints import without_absent_anchors
 from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import schema_text
@@ -22,6 +23,11 @@ from bflnode.node.founding.initialisation import NewHome
 from bflnode.node.testnets._trial_task import Trial, read_trial
 
 from .new_home import JoinRequest, describe_home
+
+_HINTS_NOTE = (
+    "The hints `codes`, `rises_with` and `rare` come from your rows: the range of a column's codes, the direction of a "
+    "correlation, and a value that at most a fifth of the persons have. Each import is compared with them."
+)
 
 
 def trial_home(home: Home, request: JoinRequest) -> NewHome | None:
@@ -43,7 +49,7 @@ def trial_home(home: Home, request: JoinRequest) -> NewHome | None:
         notify("The trial has no table, so the network needs no data dictionary.")
         return wanted
     # All members see the dictionary, so it must not describe a column that the founder withholds.
-    dictionary = offered(dictionary, wanted.columns, wanted.exclude)
+    dictionary = without_absent_anchors(offered(dictionary, wanted.columns, wanted.exclude))
     review_dictionary(dictionary, "from the trial", (), str(path or "TABLE"), yes=request.yes)
     return replace(wanted, table=replace(wanted.table, schema=dictionary, schema_file=None), columns=(), exclude=())
 
@@ -51,6 +57,8 @@ def trial_home(home: Home, request: JoinRequest) -> NewHome | None:
 def review_dictionary(dictionary: Schema, origin: str, notes: Iterable[str], table: str, *, yes: bool) -> None:
     """Show a dictionary that was made from the founder's rows, and ask at a terminal."""
     notify(f"The network's data dictionary, {origin}. Every invited member receives it:\n")
+    if dictionary != dictionary.without_hints():
+        notes = (*notes, _HINTS_NOTE)
     for line in (*schema_text(dictionary).splitlines(), "", *notes, f"Warning: {DRAFT_WARNING}."):
         notify(printable(line))
     notify(

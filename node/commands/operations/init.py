@@ -181,6 +181,7 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
         "own_names": list(done.own_names),
         "initial_model": done.agreement.initial_model,
         "member_file": str(done.file),
+        "changes": done.changes and done.changes.to_json(),
         "is_local": is_loopback(member.host),
         "others": [name for name in network.founders if name != member.name],
         **dataset_json(done.home, founding_context(done.agreement.task.body)),
@@ -204,6 +205,8 @@ def _render_founder(answer: dict[str, Any]) -> None:
     rows += dataset_facts(answer, data)
     if answer["class_names"]:
         rows.append(("classes", classes_text(answer)))
+    if answer.get("changes"):
+        rows.append(("changes", answer["changes"]["text"]))
     if answer["initial_model"]:
         rows.append(("starts from", f"model {short(answer['initial_model'])}, whose file all founders need"))
     facts(rows)

@@ -10,7 +10,7 @@ from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.loading import TableOptions, load_rows, read_site
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.sites import common_schema
-from bflnode.fl.tables.views.roles import Roles, with_roles
+from bflnode.fl.tables.views.roles import Roles, dictionary_of, with_roles
 from tests.fl.tables.tables import csv_of, table_of
 
 
@@ -86,3 +86,69 @@ def test_a_dictionary_stops_neither_label_skew_nor_small_sites_and_survives_an_a
         assert checked(table_of(**patients(seed, rate, rows)), dictionary).fits
     others = {name: values for name, values in SOUTH.items() if name != "age"}
     assert [one.column for one in checked(table_of(**others), dictionary).findings] == ["age"]
+
+
+def in_words(columns):
+    return columns | {"y": np.where(columns["y"], "yes", "no")}
+
+
+def rare_outcome(seed, rate=0.05, rows=400):
+    """No input predicts it."""
+    return patients(seed, rows=rows) | {"y": (np.random.default_rng(seed + 9).random(rows) < rate).astype(int)}
+
+
+@pytest.mark.parametrize("target", ["", "y"])
+@pytest.mark.parametrize("spell", [dict, in_words])
+@pytest.mark.parametrize("site", [patients, rare_outcome])
+def test_a_reversed_outcome_is_stopped_until_one_answer_swaps_or_confirms_it(tmp_path, target, spell, site):
+    schema = Schema.from_bytes(drafted(table_of(**spell(site(0, rows=600))), target).schema.to_bytes())
+    assert checked(table_of(**spell(site(1))), schema).fits
+    spoilt = spell(site(1) | {"y": 1 - site(1)["y"]})
+
+    (finding,) = checked(table_of(**spoilt), schema).findings
+
+    assert (finding.column, finding.is_serious) == ("y", True)
+    assert "The site that drafted the schema may be the one with the wrong codes" in finding.text
+    for lines in (finding.answers, [f'value.y.{value} = "{value}"' for value in set(spoilt["y"])]):
+        read = read_site(csv_of(tmp_path / "a.csv", "\n".join(lines), **spoilt), TableOptions(schema=schema))
+        assert read.check(schema).fits
+
+
+def test_words_are_swapped_as_the_site_spells_them():
+    schema = drafted(table_of(**in_words(patients(0, rows=600))), "").schema
+    (finding,) = checked(table_of(**SOUTH | {"y": np.where(SOUTH["y"], "NO", "Yes")}), schema).findings
+    assert set(finding.answers) == {'value.y.NO = "yes"', 'value.y.Yes = "no"'}
+
+
+def test_a_registry_of_cases_is_asked_only_if_no_correlation_confirms_its_codes():
+    schema, registry = drafted(table_of(**patients(0, 0.1, 900)), "y").schema, patients(1, 0.9, 400)
+    assert schema.rare == "1"
+    assert checked(table_of(**registry), schema).fits
+    (finding,) = checked(table_of(**rare_outcome(1, 0.9)), drafted(table_of(**rare_outcome(0)), "y").schema).findings
+    assert finding.text.startswith("is '1' for 9")
+
+
+@pytest.mark.parametrize(("rate", "rows"), [(0.7, 400), (1, 30)])
+def test_a_rare_value_may_be_the_majority_or_fill_a_small_site(rate, rows):
+    assert checked(table_of(**rare_outcome(1, rate, rows)), drafted(table_of(**rare_outcome(0)), "").schema).fits
+
+
+@pytest.mark.parametrize("spell", [dict, in_words])
+@pytest.mark.parametrize("columns", [patients(0, 0.15, 900), rare_outcome(0)], ids=["correlated", "rare"])
+def test_every_kind_of_draft_has_the_same_hints(spell, columns):
+    table = table_of(**spell(columns))
+    dictionary, schema = drafted(table, "").schema, drafted(table, "y").schema
+
+    assert dictionary.columns[-1].rare
+    assert dictionary_of(schema) == dictionary
+    assert with_roles(dictionary, Roles("y")) == schema
+    assert dictionary_of(common_schema([table, table], "y", keeps_hints=True)) == dictionary
+
+
+def test_a_correlation_with_two_valued_columns_only_survives_in_the_dictionary():
+    north, south = ({key: one[key] for key in ("smoker", "ecg", "y")} for one in (patients(0, rows=600), SOUTH))
+    dictionary = dictionary_of(drafted(table_of(**north), "y").schema)
+
+    assert dictionary == drafted(table_of(**north), "").schema
+    asked = checked(table_of(**south | {"y": 1 - south["y"]}), dictionary).findings
+    assert [(one.column, "Check y too" in one.text) for one in asked] == [("smoker", True), ("y", False)]

@@ -41,7 +41,7 @@ def test_a_draft_has_round_numbers_and_frequent_levels() -> None:
             NumberColumn(name="chol", centre=250, scale=50, suspect=(0,), has_indicator=True),
             CategoryColumn(name="pain", levels=("1", "2", "3", "4")),
             CategoryColumn(name="ward", levels=("A", "B", "other")),
-            CategoryColumn(name="sugar", levels=("0", "1"), has_indicator=True),
+            CategoryColumn(name="sugar", levels=("0", "1"), has_indicator=True, rises_with="low pain"),
         ),
     )
     assert draft.left_out.keys() == {"patient_id", "name", "empty", "same"}

@@ -1,0 +1,146 @@
+"""The commands that draft a dictionary give the same hints, and a later export says what has changed."""
+
+import json
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.fl.data.samples import load_shard
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import read_schema
+from bflnode.node.commands.training import tasks
+from bflnode.node.config.home import Home
+from bflnode.node.founding import first_member
+from tests.fl.tables.tables import csv_of
+from tests.node.command_line import complaint, read, run
+from tests.node.testnets.auto.trials import created
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def patients(rows, seed=0):
+    """About an eighth have the outcome, whose risk rises with age."""
+    random = np.random.default_rng(seed)
+    age, weight = random.uniform(20, 80, rows).round(), random.normal(80, 15, rows).round(1)
+    is_ill = random.random(rows) < 1 / (1 + np.exp(2.6 - (age - 50) / 12))
+    return {"patient_id": 10_000 * seed + np.arange(rows), "age": age, "weight": weight, "y": words(is_ill)}
+
+
+def words(is_ill):
+    return np.where(is_ill, "yes", "no")
+
+
+def reversed_outcome(columns):
+    return columns | {"y": words(columns["y"] == "no")}
+
+
+def write(name, columns, rows=slice(None)):
+    Path(name).parent.mkdir(exist_ok=True)
+    csv_of(Path(name), **{key: values[rows] for key, values in columns.items()}).with_suffix(".toml").unlink()
+    return name
+
+
+def found(home, *options):
+    done = run("found", "--name", "north", "--home", home, "--yes", *options)
+    assert done.exit_code == 0, done.output
+    return done
+
+
+def hints(path):
+    return {one.name: (one.rises_with, getattr(one, "rare", "")) for one in read_schema(Path(path)).columns}
+
+
+def test_every_command_gives_a_dictionary_that_shows_its_hints_and_stops_a_reversed_outcome(caplog):
+    own = ("--data", write("sites/north.csv", patients(700)), "--unit", "patient_id")
+    shutil.copy(write("south.csv", reversed_outcome(patients(400, 1))), "sites")
+    created("one", *own, "--outcome", "y", "-v", 2)
+    trial = run("testnet", "init", "-o", "several", "--sites", "sites", "--outcome", "y", "--unit", "patient_id")
+    assert trial.exit_code == 0, trial.output
+    assert caplog.text.count("y may have other codes than at the largest site") == 1
+    read("data", "schema", *own[1:], "-o", "drafted.toml")
+    expected = {"age": ("", ""), "weight": ("", ""), "y": ("high age", "yes")}
+    assert hints("drafted.toml") == expected
+
+    for home, options in {"a": (), "b": ("--schema", "one"), "c": ("--schema", "several")}.items():
+        shown = found(home, *own, *options).stderr
+        assert hints(Home(Path(home)).dictionary_file) == expected
+        assert 'rises_with = "high age", rare = "yes"' in shown
+        assert "The hints `codes`, `rises_with` and `rare` come from your rows" in " ".join(shown.split())
+        assert "Are its codes swapped?" in complaint(run("data", "add", "south", "south.csv", "--home", home), 1)
+
+    found("d", *own, "--schema", "one", "--exclude", "age")
+    assert "age" not in Home(Path("d")).dictionary_file.read_text()
+
+
+@pytest.mark.parametrize("edition", [11, 12])
+def test_the_rare_hint_is_published_only_from_edition_12_and_the_dataset_fits_either_way(edition, monkeypatch):
+    monkeypatch.setattr(first_member, "LATEST_EDITION", edition)
+    drafts, draft = [], tasks.draft_for_chain
+    monkeypatch.setattr(tasks, "draft_for_chain", lambda *given: drafts.append(draft(*given)) or drafts[-1])
+    found("north")
+    read("data", "schema", write("own.csv", patients(400)), "--outcome", "y", "-o", "y.toml")
+    added = read("data", "add", "shard", "own.csv", "--schema", "y.toml", "--home", "north")
+    Path("task.toml").write_text('name = "risk"\nschema = "y.toml"\nparticipants = 3\nreward = 1\n')
+
+    read("task", "publish", "task.toml", "--dry-run", "--home", "north")
+
+    is_kept = rules_of(edition).handles_bad_exports
+    assert Schema.from_bytes(drafts[0].schema) == replace(read_schema(Path("y.toml")), rare="yes" * is_kept)
+    assert load_shard(Home(Path("north")).shard).schema == drafts[0].schema
+    assert ["`rare` is left out" in str(one) for one in (added["warnings"], drafts[0].warnings)] == [not is_kept] * 2
+
+
+@pytest.mark.parametrize("outcome", [(), ("--outcome", "y")])
+def test_a_later_export_counts_the_known_persons_that_changed_in_each_column(outcome):
+    later = patients(700) | {"patient_id": np.arange(700) % 600}  # the last hundred rows are second visits
+    found("north")
+    read("data", "schema", write("first.csv", later, slice(650)), *outcome, "--unit", "patient_id", "-o", "all.toml")
+    add = ("data", "add", "shard", "--home", "north", "--force")
+    assert read(*add, "first.csv", "--schema", "all.toml", "--unit", "patient_id")["changes"] is None
+    later["patient_id"][:7] += 5000  # their second visits become their first
+    later["weight"][[20, 620, 30, 690]] += 1
+    later["y"][100:103] = words(later["y"][100:103] == "no")
+    write("later.csv", later, np.arange(700) != 300)
+
+    changes = read(*add, "later.csv")["changes"]
+
+    moved = {name: int(np.sum(later[name][:7] != later[name][600:607])) for name in ("age", "weight", "y")}
+    changed = {"age": moved["age"], "weight": moved["weight"] + 2, "y": moved["y"] + 3}
+    assert changes | {"text": ""} == {
+        "known": 599,
+        "new": 7,
+        "gone": 1,
+        "changed": changed,
+        "uncompared": [],
+        "text": "",
+    }
+    assert "606 known persons, 0 new, 0 gone; no value changed" in run(*add, "later.csv").stdout
+
+
+def test_a_later_export_without_a_person_column_says_that_rows_could_not_be_compared():
+    found("north", "--data", write("own.csv", {key: patients(200)[key] for key in ("age", "weight", "y")}))
+    changes = read("data", "add", "shard", "own.csv", "--home", "north", "--force")["changes"]
+
+    assert changes["text"].startswith("rows could not be compared with the earlier export: no column identifies")
+    assert changes["changed"] is None
+
+
+def test_a_founder_who_repeats_init_sees_the_changes_too():
+    own = patients(200)
+    read("data", "schema", write("own.csv", own), "--outcome", "y", "--unit", "patient_id", "-o", "y.toml")
+    Path("network.toml").write_text('name = "clinics"\nfounders = ["north"]\nschema = "y.toml"\n')
+    init = ("init", "--network", "network.toml", "--name", "north", "--home", "north")
+    assert read(*init, "--data", "own.csv", "--unit", "patient_id")["changes"] is None
+    write("own.csv", own | {"weight": own["weight"] + 0.5})
+
+    assert "200 known persons, 0 new, 0 gone; changed: weight in 200" in run(*init, "--data", "own.csv").stdout
+    assert json.loads(run(*init, "--json").stdout)["changes"] is None

@@ -24,7 +24,7 @@ MAX_SELECTED_COLUMNS = 256
 MAX_SUM_TERMS_BYTES = 1024
 """Three bytes for each selected column, and the other fields."""
 
-FIRST_VERSION, STAGED_VERSION, LATEST_VERSION = 1, 2, 3
+FIRST_VERSION, STAGED_VERSION, THIRD_VERSION, LATEST_VERSION = 1, 2, 3, 4
 """Versions of the statistics of analyses. A corrected statistic gets a new one, so that old tasks re-execute."""
 
 SECOND_TREE_VERSION = 2
@@ -90,8 +90,10 @@ class MethodRules:
 
 def analysis_version(rules: Rules) -> int:
     """The latest version of the statistics that a chain with these rules accepts."""
-    if rules.has_third_analysis_version:
+    if rules.handles_bad_exports:
         return LATEST_VERSION
+    if rules.has_third_analysis_version:
+        return THIRD_VERSION
     return STAGED_VERSION if rules.has_analysis_versions else FIRST_VERSION
 
 

@@ -36,6 +36,7 @@ class AnalysisKind:
         options: the `Analysis.options` of a plan that it implements; all others are refused.
         private_implementation: `module:Class` in `fl.sums.private`; empty if the analysis takes no epsilon.
         private_rounds: the exact number of rounds with an epsilon.
+        checks_sites: from version 4 on, it counts the sites whose outcome contradicts the pooled model.
     """
 
     label: str
@@ -57,6 +58,7 @@ class AnalysisKind:
     options: frozenset[str] = frozenset()
     private_implementation: str = ""
     private_rounds: int = 0
+    checks_sites: bool = False
 
     @property
     def is_regression(self) -> bool:
@@ -142,6 +144,7 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             min_rounds=3,
             uses_complete_cases=True,
             options=_GLM_OPTIONS,
+            checks_sites=True,
         ),
         "cox": AnalysisKind(
             label="Cox regression",

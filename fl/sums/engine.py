@@ -45,11 +45,13 @@ class Statistic:
             say, adding or removing a privacy unit changes `values / sensitivity` by a Euclidean length of at most 1.
             Where it is 0, the value is 0.
         objections: why the site replaced the sums of some analyses with random values. They stay at the site.
+        contradicted: the analyses whose pooled model the site's outcome contradicts. Others learn only a count.
     """
 
     values: Vector
     sensitivity: Vector | None = None
     objections: tuple[str, ...] = ()
+    contradicted: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,7 +30,8 @@ class SumTask:
         min_sites: the fewest sites whose rows a sum must contain to hide each of them.
         version: of an analysis' statistics. Version 2 corrects the survival curves, keeps the covariance matrix, and
             counts the values that the import changed. Version 3 corrects imputation, weights, quartiles and ties.
-            Boosted trees have their own versions, 1 and 2.
+            Version 4 counts the sites that contradict a logistic regression. Boosted trees have their
+            own versions, 1 and 2.
         report_times: when survival is reported, ascending; empty for an even grid.
         plan: the canonical bytes of a `Plan`, whose first analysis has the kind `method`; empty without one.
         planned: the plan's analysis that this task stands for; None for a whole task. See `analyses`.
@@ -57,6 +58,11 @@ class SumTask:
     def analysis(self) -> AnalysisKind:
         """The registry's entry for `method`, which must be one of `ANALYSES`."""
         return ANALYSIS_KINDS[self.method]
+
+    @property
+    def checks_sites(self) -> bool:
+        """Whether the analysis' kind and version count the sites whose outcome contradicts the pooled model."""
+        return self.version >= 4 and self.analysis.checks_sites
 
     @property
     def name(self) -> str:

@@ -129,6 +129,7 @@ def _exact_text(policy: dict[str, Any]) -> str:
     if policy.get("exact"):
         rule = (
             "allowed, without differential privacy, so members may compute this site's size, means and counts; "
+            "a logistic regression also counts the sites that contradict it; "
             "filters, formulas and people set apart by empty cells only with your consent"
         )
     elif _forbids_exact(policy):

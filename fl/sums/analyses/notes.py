@@ -44,6 +44,7 @@ NOTE_KINDS: dict[str, tuple[Severity, tuple[str, ...]]] = {
     "few-clusters": ("caution", _MODEL),
     "few-events": ("caution", _MODEL),
     "uninformative-sites": ("caution", _MODEL),
+    "contradicting-sites": ("caution", _MODEL),
     "estimated-weights": ("caution", _MODEL),
     "no-site-variance": ("caution", _MODEL),
     "model-based-hazards-test": ("caution", ("hazards-tests",)),
@@ -52,6 +53,7 @@ NOTE_KINDS: dict[str, tuple[Severity, tuple[str, ...]]] = {
     "unknown-balance": ("caution", (*_MODEL, "balance")),
     "unknown-persons": ("remark", ("summary",)),
     "empty-levels": ("remark", ("estimates",)),
+    "no-site-check": ("remark", ("estimates",)),
     "no-joint-test": ("remark", ("joint-tests",)),
     "no-hazards-test": ("remark", ("hazards-tests",)),
     # Multiple imputation

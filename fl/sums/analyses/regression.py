@@ -21,6 +21,7 @@ from .design import Design
 from .fitting import Fit, in_original_units
 from .layout import Layout, Parts, Sums
 from .limits import MAX_TERMS, ROWS_PER_TERM
+from .regressions import _site_check
 from .regressions.balance import MAX_WEIGHT_SHARE as MAX_WEIGHT_SHARE
 from .regressions.balance import Balance
 from .regressions.diagnostics import cox_diagnostics, term_groups
@@ -78,6 +79,7 @@ class Regression:
         own = self._solver.layout if rounds else self.disclosure.layout
         if rounds == 1 and self.family.needs_totals:
             own = {"underflows": 1, **dict.fromkeys(("observed", "exposure"), max(1, self.family.intervals))}
+        own = {**own, _site_check.CONTRADICTING: 1} if rounds and self.task.checks_sites else own
         own = {**own, **self.balance.layout(rounds)} if self.balance else own
         return {**own, **(self.survival.layout(rounds) if self.survival else {})}
 
@@ -102,6 +104,8 @@ class Regression:
         sample = self._sample(state, rows, self._propensity_weights(state, shard, rows) if self.depends_on else None)
         if state.rounds == 1 and self.family.needs_totals:
             return parts | within_range(self.family.totals(sample))
+        if _site_check.is_due(state):  # before the solver, which overwrites the design matrix
+            parts |= _site_check.site_verdict(self.family, state, sample)
         return parts | self._solver.statistic(state, sample)
 
     def advance(self, state: State, sums: Sums, *, is_last: bool) -> State:
@@ -115,7 +119,10 @@ class Regression:
             if sums["underflows"][0] or not ((sums["observed"] > 0) & (sums["exposure"] > 0)).all():
                 raise AnalysisError(Status.OVERFLOW)
             return state.updated({name: sums[name] for name in ("observed", "exposure")})
+        state = _site_check.with_count(state, sums)
         result = self._solver.advance(state, sums, fitted, is_last=is_last)
+        if self.task.checks_sites:
+            result = _site_check.scheduled(state, result, is_last=is_last)
         return result if isinstance(result, State) else state.ended(self._result(state, sums, result))
 
     def offset(self, state: State) -> float:
@@ -198,6 +205,7 @@ class Regression:
         names = ["counts", "informative_sites", *([] if self.family.is_least_squares else ["events"])]
         names += ["persons", "sites_without_unit"] if self.disclosure.allows_repeats else []
         names += ["observed", "exposure"] if self.family.needs_totals and self._has_intercept else []
+        names += [_site_check.CONTRADICTING] if _site_check.CONTRADICTING in state.arrays else []
         result: Parts = {**{name: state[name] for name in names}, **solution.reported, **curves_in(state)}
         if self.task.version == 1:
             return result | self._first_version_estimates(fitted, solution.fit)

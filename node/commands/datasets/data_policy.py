@@ -56,7 +56,8 @@ def policy_options(function: Function) -> Function:
         "--exact/--no-exact",
         default=None,
         help="Allow plain exact analyses, which are not differentially private, without separate consent to each. "
-        "Members may compute this site's size, means and counts.",
+        "Members may compute this site's size, means and counts. A logistic regression also counts the sites that "
+        "contradict it.",
     )
     ask_exact = click.option(
         "--ask-exact",

@@ -353,7 +353,8 @@ def _show_founders(founders: Sequence[dict[str, Any]]) -> None:
     "--exact",
     is_flag=True,
     help="Consent to exact analyses of your dataset, now and in later tasks. They have no differential privacy. "
-    "Members may compute this site's size, means and counts. "
+    "Members may compute this site's size, means and counts. A logistic regression also counts the sites that "
+    "contradict it. "
     "Required if the network's first task is an analysis without an epsilon.",
 )
 @approval_option

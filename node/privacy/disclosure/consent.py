@@ -32,6 +32,8 @@ UNSTAGED = (
     "the disclosure checks of analysis version 1, which come only after sums have left and ignore raised thresholds"
 )
 
+SITE_COUNT = "a logistic regression also publishes how many sites' outcomes contradict its model, and names no site"
+
 
 @dataclass(frozen=True, slots=True)
 class NamedConsent:
@@ -92,8 +94,9 @@ def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
     command = with_consents(approve_command(task), needed)
     if latest_approval(store, task, entry) is None:
         if not policy.exact:
+            outputs = SITE_FIGURES + f"; {SITE_COUNT}" * counts_contradicting_sites(store, task)
             raise PolicyError(
-                f"exact sums are not differentially private ({SITE_FIGURES}), and need your consent: run `{command}`"
+                f"exact sums are not differentially private ({outputs}), and need your consent: run `{command}`"
             )
         # `join --exact` is given for the founding task.
         if not task.is_founding and (beyond := beyond_blanket_consent(store, task, name)):
@@ -128,6 +131,11 @@ def check_training_filters(store: DatasetStore, task: TaskView, entry: Entry) ->
             f"it has the filter {filters[0]}, which needs your approval: run `bflnode task approve {task.key[:12]}`"
         )
     check_small_filters(store, task, entry)
+
+
+def counts_contradicting_sites(store: DatasetStore, task: TaskView) -> bool:
+    """Whether one of a task's analyses publishes the `SITE_COUNT`."""
+    return not task.profile.has_model and any(one.task.checks_sites for one in request_of(store, task).analyses)
 
 
 def needed_consents(store: DatasetStore, task: TaskView) -> list[str]:

@@ -351,7 +351,8 @@ ITEMS = (
 
 ANALYSIS_RESULT = Item(
     name="analysis-result",
-    text="the analysis' query and result, with any per-site estimates; readers can recover small counts from it",
+    text="the analysis' query and result, with any per-site estimates and the number of sites that contradict a "
+    "logistic regression; readers can recover small counts from it",
     is_kept=lambda _: False,
     tasks="analyses",
     fields={"AnalysisClaim": "files"},

@@ -7,7 +7,12 @@ from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.disclosure._task_consents import CODE, NO_PRIVACY, TASK_CONSENTS, TaskConsentError
 from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, newcomer_warning
 from bflnode.node.privacy.disclosure.cohorts import names_text
-from bflnode.node.privacy.disclosure.consent import NAMED_CONSENTS, needed_consents
+from bflnode.node.privacy.disclosure.consent import (
+    NAMED_CONSENTS,
+    SITE_COUNT,
+    counts_contradicting_sites,
+    needed_consents,
+)
 from bflnode.node.privacy.disclosure.differencing import warnings as row_set_warnings
 from bflnode.node.privacy.disclosure.exact import has_row_sets, other_analyses
 from bflnode.node.privacy.disclosure.filters import small_filters
@@ -76,7 +81,8 @@ def task_risks(gate: Gate, context: Context, task: TaskView, name: str, *, asks_
             risks[refusal.name] = Risk(refusal.name, refusal.text)
     for one, details in _optional_risks(gate, context, task, entry):
         risks.setdefault(one, Risk(one, RISKS[one], is_required=False, details=tuple(details)))
-    exact = Risk(EXACT, f"exact sums over dataset {name} are released without differential privacy, and {SITE_FIGURES}")
+    text = f"exact sums over dataset {name} are released without differential privacy, and {SITE_FIGURES}"
+    exact = Risk(EXACT, text, details=(SITE_COUNT,) if counts_contradicting_sites(gate.store, task) else ())
     return [exact] * task.profile.needs_exact_consent + sorted(risks.values(), key=lambda one: one.name != NO_PRIVACY)
 
 

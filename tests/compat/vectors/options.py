@@ -75,6 +75,21 @@ def play_untidy_tables() -> None:
     private.run(scored, "evaluate", model)
 
 
+def play_fourth_version() -> None:
+    """Run every analysis, and the count of contradicting sites with each solver."""
+    table = dict(read("generated"))
+    three = table | {"site": table["id"] % 3}
+    for name, model in MODELS.items():
+        PlannedStudy(three).fit({"analysis": name, **model})
+    for sites, options in ((three, {}), (three, {"errors": "robust"}), (table, {"site_effects": "random"})):
+        reversed_site = sites | {"ill": np.where(sites["site"] == sites["site"][0], 1 - sites["ill"], sites["ill"])}
+        PlannedStudy(reversed_site).fit({"analysis": "logistic", **MODELS["logistic"], **options})
+    play_evaluations(1)
+    private.run(private.clinic(), "describe")
+    scored, model = private.sample("binary")
+    private.run(scored, "evaluate", model)
+
+
 def play_class_means() -> None:
     """Run all three rounds with little and with much noise, also after a failed round."""
     shard = site(embeddings(300, 1))
@@ -92,10 +107,10 @@ def play_class_means() -> None:
             result = engine.advance(start, total([vector.tobytes()], engine.length))
 
 
-def play_evaluations() -> None:
+def play_evaluations(samples: int = 16) -> None:
     """Score a model on many samples. An evaluation has so few figures that two formulas often agree in all."""
     model = {"decision.weight": np.float32([[0], [0.04]]), "decision.bias": np.float32([0, -2.5])}
-    for seed in range(16):
+    for seed in range(samples):
         columns, died, sites, _ = patients(300 + 37 * seed, seed)
         Study({"age": columns["age"]}, died, sites).run("evaluate", model)
 

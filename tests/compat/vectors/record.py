@@ -72,6 +72,7 @@ def captured_runs(only: str) -> list[Run]:
         options.play_class_means()
         options.play_evaluations()
         options.play_gam()
+        options.play_fourth_version()
     capture.is_active = False
     engine_for.cache_clear()
     return capture.runs

@@ -89,6 +89,13 @@ def suspected_code():
     return fitted(study, LINEAR, version=3)
 
 
+def reversed_site():
+    age = patients()[0]["age"]
+    is_ill = (age > np.median(age)) != (ROW % 7 == 0)
+    study = trial(site=ROW % 4, ill=1.0 * (is_ill != (ROW % 4 == 0)))
+    return fitted(study, {"analysis": "logistic", "formula": "ill == 1 ~ age"}, version=4)
+
+
 def evaluation(kind):
     study, model = sample(kind, 600)
     units = np.arange(199, dtype=np.uint64) // 2
@@ -134,6 +141,7 @@ CASES = {
     ),
     "suspected code": suspected_code,
     "balance": unbalanced,
+    "reversed site": reversed_site,
     "imputation": lambda: fitted(trial(age=np.where(ROW < 70, np.sin(ROW), np.nan)), LINEAR | {"imputations": 5}),
     "table 1": lambda: fitted(
         trial(group=np.repeat(list("ABCD"), [130, 124, 40, 6])),
@@ -161,5 +169,5 @@ def parts(found):
 
 
 if __name__ == "__main__":
-    released = [case for case in CASES if case not in ("balance", "suspected code")]
+    released = [case for case in CASES if case not in ("balance", "suspected code", "reversed site")]
     print(json.dumps({case: [one["notes"] for one in parts(result(case))] for case in released}, indent=1))

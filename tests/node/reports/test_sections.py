@@ -36,6 +36,7 @@ CAUTIONS = {
     "propensity": "estimated-weights model-based-hazards-test version-2-weights version-2-hazards-test",
     "suspected code": "suspected-codes",
     "balance": "estimated-weights one-arm-sites imbalance unknown-balance",
+    "reversed site": "contradicting-sites",
     "imputation": "imputation-assumptions few-imputations imputation-convergence version-2-imputation",
     "table 1": "withheld-groups approximate-quartiles version-2-quartiles",
     "two classes": "metrics-per-row",

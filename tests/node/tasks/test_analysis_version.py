@@ -68,6 +68,14 @@ def test_edition_5_gets_version_2_with_a_warning_and_refuses_version_3(tmp_path,
     assert unsupported_term(order.body.terms, rules_of(5)) == ("sums.version" if version == 3 else "")
 
 
+@pytest.mark.parametrize(("edition", "version"), [(11, 3), (12, 4)])
+def test_only_edition_12_gets_and_accepts_version_4(tmp_path, edition, version):
+    terms = drafted(tmp_path, edition, formula="age + arm").body.terms
+
+    assert terms.sums.version == version
+    assert unsupported_term(terms, rules_of(11)) == ("sums.version" if version == 4 else "")
+
+
 def test_random_intercepts_on_few_sites_are_refused_at_publication(tmp_path):
     model = {"analysis": "logistic", "formula": "age", "site_effects": "random"}
 

@@ -21,6 +21,7 @@ from bflnode.fl.sums.analyses.results import (
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.sums.linalg import symmetric
 
+from ._site_check import site_check_notes
 from .diagnostics import term_groups
 from .families import Family
 from .imputation_report import imputation, pooling_notes
@@ -69,6 +70,8 @@ def add_estimates(found: Findings, design: Design, family: Family, state: State)
         found["metrics"]["persons"] = state.number("persons")
     _add_coefficients(found, design, family, state)
     _add_tests(found, design, state)
+    if family.task.checks_sites:
+        add_notes(found, site_check_notes(state))
     add_notes(found, _data_notes(found, design, family, state))
     add_notes(found, _method_notes(found, family, state))
     if "imputation" in found:

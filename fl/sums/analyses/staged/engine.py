@@ -13,7 +13,8 @@ from itertools import accumulate
 import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, Shard
-from bflnode.fl.sums.analyses.layout import pack, packed_length, unpack
+from bflnode.fl.sums.analyses.layout import Parts, pack, packed_length, unpack
+from bflnode.fl.sums.analyses.regressions._site_check import CONTRADICTING
 from bflnode.fl.sums.analyses.state import AnalysisError, Finished, ObjectionError, State, Status
 from bflnode.fl.sums.engine import RoundResult, RoundStart, Statistic, UnsupportedTaskError
 from bflnode.fl.sums.ring import LIMIT, SpoiltSumError, Total, Vector
@@ -149,18 +150,19 @@ class StagedEngine:
             reasons = dict(rules.overlap_reasons or ()) | reasons
         if done in self._checks:
             values[self._offsets[-1] :] = self._check_slot(state, shard, rules, refused=reasons)
-        objections = []
+        objections, contradicted = [], []
         for index in running:
             member, first, end = self.members[index], self._offsets[index], self._offsets[index + 1]
             try:
                 if index in reasons:
                     raise ObjectionError(reasons[index])
-                values[first : end - 1] = self._site_slot(index, state, start, shard, rules)
+                values[first : end - 1], parts = self._site_slot(index, state, start, shard, rules)
+                contradicted += [member.source.label] if parts.get(CONTRADICTING) else []
             except ObjectionError as error:
                 context = hashlib.sha256(start.state).digest() + index.to_bytes(4, "big")
                 values[first:end] = random_slot(rules.secret, context, member.length)
                 objections.append(f"{member.source.label}: {error}")
-        return Statistic(values, objections=tuple(objections))
+        return Statistic(values, objections=tuple(objections), contradicted=tuple(contradicted))
 
     def _check_slot(self, state: TaskState, shard: Shard, rules: SiteRules, *, refused: Collection[int]) -> Vector:
         """The site's part of a task-wide check. An objection in the first round also hides the analysis' size here."""
@@ -173,10 +175,12 @@ class StagedEngine:
             words[whole_words] = random_slot(rules.secret, CHECKED.encode(), length)[whole_words]
         return words
 
-    def _site_slot(self, index: int, state: TaskState, start: RoundStart, shard: Shard, rules: SiteRules) -> Vector:
+    def _site_slot(
+        self, index: int, state: TaskState, start: RoundStart, shard: Shard, rules: SiteRules
+    ) -> tuple[Vector, Parts]:
         member, own = self.members[index], self._with_inputs(index, state)
         if own is None:
-            return np.zeros(member.length)
+            return np.zeros(member.length), {}
         stage = member.stage(state.shared.rounds)
         try:
             parts = member.site_parts(stage, own, start.model, shard, rules)
@@ -189,7 +193,7 @@ class StagedEngine:
         values = pack(member.layout(stage, own.rounds), parts, member.length)
         if not np.abs(values).max() < LIMIT:
             raise ObjectionError(_OUT_OF_RANGE)
-        return values
+        return values, parts
 
     def _advanced(self, index: int, state: TaskState, total: Total, *, is_last: bool) -> State:
         member, before = self.members[index], replace(state.analyses[index], sites=total.sites)

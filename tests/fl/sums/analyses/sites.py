@@ -79,7 +79,7 @@ class Study:
         """
         engine, state = analysis_engine(task), b""
         self.starts, self.totals, self.task_states = [], [], []
-        self.objections = [[] for _ in self.shards]
+        self.objections, self.contradicted = [[] for _ in self.shards], [[] for _ in self.shards]
         for number in range(1, task.rounds + stages_of(task) + 1):
             start = RoundStart(number, model or {}, state)
             summed = total((self._vector(engine, start, site) for site in range(len(self.shards))), engine.length)
@@ -104,6 +104,7 @@ class Study:
         rules = replace(dict(self.rules).get(site, SiteRules()), secret=f"site {site}".encode(), position=site)
         statistic = engine.statistic(start, self.shards[site], *([rules] if engine.task.version > 1 else []))
         self.objections[site] += statistic.objections
+        self.contradicted[site] += getattr(statistic, "contradicted", ())  # releases run this file too
         return encode(statistic.values).tobytes()
 
 

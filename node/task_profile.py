@@ -159,6 +159,10 @@ class TaskProfile:
     """A site may publish which group's model has the lowest exact loss on its data. No epsilon covers that choice."""
     scales_sums: bool = False
     """A testnet's `--faulty` works without local training, because `training.update_scale` multiplies the sums."""
+    compared_round: int = 0
+    """Which successful round has the gradients by which a site is compared with the others; 0 if none has."""
+    is_cancelled_early: bool = False
+    """That comparison is reliable enough for the requester's node to cancel the task. Needs the terms in force."""
 
     @property
     def omits_class_rates(self) -> bool:
@@ -238,6 +242,8 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         has_error_feedback=compresses(terms) and not is_second_version,
         chooses_group=has_group_models(terms) and not (is_private or is_masked),
         scales_sums=sums is not None and can_scale_sums(method, is_private=is_private, shares_noise=sums.shares_noise),
+        compared_round={Method.GAM: 2, Method.NEWTON: 1}.get(method, 0),
+        is_cancelled_early=method is Method.GAM and terms is not None and terms.bounds_updates,
     )
 
 

@@ -114,6 +114,17 @@ class NewtonEngine:
                 models.append(self._model(step.coefficients + change, step.state.centre))
         return models
 
+    def first_gradients(self, start: RoundStart, vectors: Sequence[Total]) -> tuple[Array, float]:
+        """The first round's gradients, moved to the base rate and to the pooled centre as in `first_step`."""
+        size, sums = self.design.inputs + 1, np.array([one.values for one in vectors])
+        total = Total(sums.sum(axis=0), len(vectors), sum(one.noise_variance for one in vectors))
+        with _checked_arithmetic():
+            before = self._state(start)
+            moved = self._step(start, total).state.centre - before.centre
+        shift, bounds = total.values[0] / max(total.values[size], 1.0), sensitivity(self.design, before)
+        gradients = sums[:, :size] - shift * sums[:, size : 2 * size]
+        return gradients[:, 1:] - gradients[:, :1] * moved, float(bounds[1] ** 2 + (shift * bounds[size + 1]) ** 2)
+
     def _state(self, start: RoundStart) -> State:
         return State.from_bytes(start.state, self.design) if start.state else initial_state(self.design)
 

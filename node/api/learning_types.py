@@ -246,9 +246,9 @@ class SiteFinding(TypedDict):
     """A finding about a site's update in one round. A reader should expect further kinds."""
 
     kind: str
-    """Such as `oversized`, `clipped`, `opposed`, `labels`, `sums-norm`, `sums-noise` or `sums-counts`."""
+    """Such as `oversized`, `clipped`, `opposed`, `labels`, `sums-norm`, `sums-disagree` or `comparison`."""
     site: str | None
-    """The site's account; None for the total of masked sums."""
+    """The site's account; None for the total of masked sums, and for a finding about no site."""
     round: int
     measurement: float | None
     limit: float | None
@@ -259,7 +259,7 @@ class SiteFinding(TypedDict):
     """One of `routine`, `remark` and `warning`."""
     is_left_out: bool
     is_private: bool
-    """Only the node's owner gets such a finding, and no other key of the answer repeats it."""
+    """Only the node's owner gets such a finding."""
     text: str
     """The finding as a sentence, without its remedy."""
 
@@ -809,6 +809,8 @@ class Model(Consequences):
     origin: str
     cautions: NotRequired[list[str]]
     """Sentences to read before using the model, such as that its task was cancelled."""
+    private_cautions: NotRequired[list[str]]
+    """Those of the `cautions` that state a private finding, which only the node's owner gets."""
     download: NotRequired[FileDownload]
     """Added by commands that have waited for the file, if it is still arriving."""
     personalisation: str

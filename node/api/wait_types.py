@@ -49,6 +49,7 @@ _JOBS = {
     "CompressJob": "compressing its update",
     "StatisticJob": "computing statistics",
     "ScreenJob": "screening updates",
+    "AgreementJob": "comparing the sites",
     "MatrixJob": "comparing updates",
     "UpdateMatrixJob": "comparing updates",
     "UnsettledJob": "comparing updates",

@@ -156,6 +156,7 @@ class DutyRunner:
         gate: releases everything that is derived from a dataset.
         failures: the duties that are failing.
         is_far_behind: whether the state is that of long ago: nothing is begun then, since it has been done.
+        is_current: whether the state is known to be the network's present one.
     """
 
     def __init__(
@@ -185,7 +186,7 @@ class DutyRunner:
         self._trainer = tools.trainer
         self._blobs = tools.blobs
         self.delta = delta
-        self._is_current = is_current
+        self.is_current = is_current
         self._has_caught_up = False
         self.gate = tools.open_gate()
         self._settings = tasks or Tasks()
@@ -281,7 +282,7 @@ class DutyRunner:
                 self._update_origin()
                 for duty in owed:
                     if duty not in self._running:
-                        self._running[duty] = _Progress(trio.current_time() + (0 if self._is_current() else REPLAY_S))
+                        self._running[duty] = _Progress(trio.current_time() + (0 if self.is_current() else REPLAY_S))
                         nursery.start_soon(self._fulfil, duty, self._running[duty])
                     self._running[duty].deadline_ms = getattr(duty, "deadline_ms", math.inf)
                 # Approvals arrive without a block.
@@ -446,7 +447,7 @@ class DutyRunner:
         """Wait while a duty may be that of an old block: a restored home lacks the files of rounds that are over."""
         is_current = False
         while not is_current and trio.current_time() < progress.live_from_s:
-            is_current = self._is_current()
+            is_current = self.is_current()
             await trio.sleep(LOOK_AGAIN_S)  # in which a duty that the last block has ended is cancelled
 
     async def _wait_out(self, duty: Duty, reason: CannotFulfilError) -> None:
@@ -483,7 +484,7 @@ class DutyRunner:
     async def _catch_up(self) -> None:
         """Wait until the chain has been current once: before that, a restored home does not know what it has spent."""
         while not self._has_caught_up:
-            self._has_caught_up = self._is_current()
+            self._has_caught_up = self.is_current()
             await trio.sleep(LOOK_AGAIN_S)  # in which a duty that the last block has ended is cancelled
 
     async def _do(self, duty: Duty) -> Body:

@@ -22,7 +22,7 @@ from bflnode.node.config.home import KEY_MODE
 from bflnode.node.runtime.health import Cause, Finding
 from bflnode.node.runtime.node import Node
 from bflnode.node.state._round_findings import private_findings, task_warnings
-from bflnode.node.state._site_findings import Severity
+from bflnode.node.state._site_findings import Severity, recorded_ms
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.stewardship.waiting import waiting
 from bflnode.storage.durable import write_durably
@@ -139,6 +139,7 @@ class _Observer:
         self._node, self._call, self._detector = node, call, detector
         self._height = -1
         self._followed: set[Hash] = {task.id for task in open_tasks(node.chain.tree)}
+        self._recorded_ms: dict[Hash, int] = {}
         self._fault = ""
 
     async def observe(self) -> None:
@@ -164,6 +165,11 @@ class _Observer:
             for task in recent_tasks(chain.tree):
                 self._observe_findings(task)
             self._height = chain.height
+        for task in recent_tasks(chain.tree):  # a node may record a finding without a block, and after the task's end
+            if (time_ms := recorded_ms(node.home, task.id)) > self._recorded_ms.get(task.id, node.started_ms):
+                self._recorded_ms[task.id] = time_ms
+                self._followed.add(task.id)
+                self._observe_findings(task)
         if not open_tasks(chain.tree) and not node.home.decisions.exists():
             self._detector.observe_waiting([])
             return
@@ -182,13 +188,13 @@ class _Observer:
         else:
             return
         last, sites = last_settled(state, task), (account_text(own), None)
-        is_requester = task.requester == own
+        is_requester, found = task.requester == own, []
         if is_requester or PARTICIPANTS.get(state, participant_key(task.id, own)) is not None:
             public = task_warnings(state, task, OBSERVED_ROUNDS)
             found = [one for one in public if one.site in sites or (is_requester and one.is_left_out)]
-            private = (one for one in private_findings(state, task, node.home) if one.round <= last)
-            found += [one for one in private if one.severity is Severity.WARNING]
-            self._detector.observe_findings(task.id.hex(), task.specification.name, found, account_text(own))
+        private = (one for one in private_findings(state, task, node.home) if one.round <= last)
+        found += [one for one in private if one.severity is Severity.WARNING]
+        self._detector.observe_findings(task.id.hex(), task.specification.name, found, account_text(own))
 
     def warnings(self, _is_owner: bool) -> Iterator[Finding]:
         """For `health`."""

@@ -49,10 +49,12 @@ from bflnode.consensus.store.tables import (
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.validators.staking import standing
 from bflnode.node.api import chain_types, learning_types
+from bflnode.node.api._private_findings import private_finding_texts
 from bflnode.node.api.errors import NO_TASKS, InspectionError
 from bflnode.node.api.selection_types import BEST
 from bflnode.node.audit._refund_check import with_refund_check
 from bflnode.node.audit.statement import StatementCache
+from bflnode.node.config.account_labels import with_names
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import SHORT_ID
 from bflnode.node.founding.continuation import previous_homes
@@ -67,6 +69,7 @@ from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state._newer_task import newer_task_caution
 from bflnode.node.state._round_findings import private_findings
+from bflnode.node.state._site_findings import Severity
 from bflnode.node.state.journal import Journal, RoundEntry, thinned
 from bflnode.node.state.next_step import finished_task, with_next_step
 from bflnode.node.state.participation import task_notes
@@ -428,6 +431,15 @@ class Inspector:
         found = private_findings(self._state, task, self._sources.home)
         return [one.to_json() for one in found if number in (None, one.round)]
 
+    def _with_private_cautions(self, answer: learning_types.Model, task: Task) -> learning_types.Model:
+        """A model with its task's private warnings, which the RPC removes from its answers to others."""
+        warnings = [one for one in self._private_findings(task) if one["severity"] == Severity.WARNING]
+        if not (texts := [with_names(text, self.names()) for text in private_finding_texts({"findings": warnings})]):
+            return answer
+        if "site" in answer:
+            answer["site"]["cautions"] = [*answer["site"]["cautions"], *texts]
+        return {**answer, "cautions": [*answer["cautions"], *texts], "private_cautions": texts}
+
     def _roster(self) -> Roster:
         return Roster.of(self._sources.state, self._store.genesis, self._sources.home)
 
@@ -467,6 +479,7 @@ class Inspector:
         if cluster is None and found.cluster is None:
             notes += round_group_cautions(self._state, found, groups)
         answer["cautions"] += notes
+        answer = self._with_private_cautions(answer, found.task)
         if selection_of(found.task.terms) is not None:  # otherwise the result has no metrics
             answer["cautions"] += split_cautions(self._state, found.task, self._sources.home)
         if number == BEST:
@@ -817,7 +830,7 @@ class Inspector:
         answer["cautions"] += left_out_cautions(self._state, owner, self.names())
         if home is None:
             return answer
-        answer = self._with_site_models(answer, owner, home)
+        answer = self._with_private_cautions(self._with_site_models(answer, owner, home), owner)
         if not task and (lost := self._lost_approval(owner)):
             return inspection_models.with_site_caution(answer, f"This is an earlier task's model: {lost}.")
         if not task and (newer := self._newer_task(owner, home)):

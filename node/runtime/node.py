@@ -33,6 +33,7 @@ from bflnode.node.bft.transaction_relay import LEADERS, TransactionRelay
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Configuration, shard_path
+from bflnode.node.duties._comparison import SiteComparison
 from bflnode.node.duties.context import Tools
 from bflnode.node.duties.final_scoring import FinalScorer
 from bflnode.node.duties.local_baseline import Controls
@@ -108,7 +109,7 @@ from bflnode.storage.snapshot_store import SnapshotStore
 
 from .health_monitor import Watch
 from .member_addresses import keep_member_addresses
-from .member_names import chain_names, founder_names, keep_names
+from .member_names import MemberNames, chain_names, founder_names, keep_names
 from .pending_work import PendingWorkList
 from .resting import rest_between_tasks
 from .router import FollowerRouter
@@ -397,7 +398,7 @@ class Node:
         migrate_site_models(tools.open_gate().store, self.journal)
         discard_drafted_samples(self.home)
         link_previous_homes(self.home)
-        return DutyRunner(
+        runner = DutyRunner(
             self.chain,
             self.relay,
             tools,
@@ -412,6 +413,11 @@ class Node:
             is_current=self._is_current,
             founders=founder_names(self.home),
         )
+        names = MemberNames(self.home)
+        self._comparison = SiteComparison(
+            self.chain, tools, runner, self.relay, lambda: names.accounts(self.chain.tree)
+        )
+        return runner
 
     def _privacy_context(self) -> Context:
         """The duty runner's, for the parts that are made before it."""
@@ -472,6 +478,7 @@ class Node:
             nursery.start_soon(accept_stake_offers, self.chain, self.key.account, self.participant.send, self._is_ready)
             nursery.start_soon(self.relay.run)
             nursery.start_soon(self.participant.run)
+            nursery.start_soon(self._comparison.run)
             nursery.start_soon(self.scorer.run)
             nursery.start_soon(self.final_scorer.run)
             nursery.start_soon(keep_manifests, self.chain, self.exchange, self.key.account)

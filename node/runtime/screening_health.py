@@ -16,7 +16,15 @@ from bflnode.node.config.home import Home
 from bflnode.node.formatting import short
 from bflnode.node.state import _round_findings
 from bflnode.node.state._round_findings import LABELS, STATISTICS, private_findings, round_findings
-from bflnode.node.state._site_findings import Severity, SiteFinding, by_site, of_last_round, predicate, stored_findings
+from bflnode.node.state._site_findings import (
+    Severity,
+    SiteFinding,
+    by_site,
+    of_last_round,
+    predicate,
+    recorded_ms,
+    stored_findings,
+)
 from bflnode.node.state.participation import expulsion_text, has_expelled, task_label
 from bflnode.node.state.task_history import recent_tasks
 
@@ -56,11 +64,12 @@ def screening_findings(state: StateReader, task: Task, account: AccountId, *, si
 def owner_findings(
     state: StateReader, task: Task, account: AccountId, home: Home, *, since_ms: int
 ) -> Iterator[Finding]:
-    """Each site's latest private warning, unless `screening_findings` has its kind or the task ended by `since_ms`."""
+    """Each site's latest private warning, unless `screening_findings` has its kind or it is older than `since_ms`."""
     if not (private := private_findings(state, task, home)):
         return
     last = SETTLED.get(state, settled_key(task.id, last_settled(state, task)))
-    if task.status in ENDED and (task.header_ms if last is None else last.settled_header_ms) <= since_ms:
+    ended_ms = task.header_ms if last is None else last.settled_header_ms
+    if task.status in ENDED and max(ended_ms, recorded_ms(home, task.id)) <= since_ms:
         return
     shown = set() if last is None else {(one.site, one.kind) for one in round_findings(state, last)}
     for findings in by_site(one for one in private if (one.site, one.kind) not in shown):

@@ -28,7 +28,7 @@ MAX_STORED = 200
 """Findings per task in the owner's file; the oldest give way."""
 
 TOTAL = "the total of the masked sums"
-"""The subject of a finding that names no site."""
+"""The usual subject of a finding that names no site."""
 
 
 class Severity(StrEnum):
@@ -48,7 +48,8 @@ class SiteFinding:
 
     Attributes:
         kind: a stable word for programs.
-        site: the account, as text; None if masks hide which site it is.
+        site: the account, as text; None if masks hide which site it is, or if the finding is about no site.
+        topic: the subject of the sentence if `site` is None.
         summary: continues "the update of the site", and has no figure, so that a notification can carry it.
         evidence: the measurement and the limit in words, with their unit.
         consequence: a clause on the effect; empty if `summary` says it.
@@ -59,6 +60,7 @@ class SiteFinding:
 
     kind: str
     site: str | None
+    topic: str = TOTAL
     round: int
     summary: str
     measurement: float | None = None
@@ -78,7 +80,7 @@ class SiteFinding:
     def subject(self, name: Callable[[str], str] = short, own: str = "") -> str:
         """The beginning of a sentence on the finding, at the node with the account `own`."""
         if self.site is None:
-            return TOTAL
+            return self.topic
         return "this node's update" if self.site == own else f"the update of {name(self.site)}"
 
     def to_json(self) -> learning_types.SiteFinding:
@@ -157,17 +159,37 @@ def stored_findings(home: Home | None, task: Hash) -> tuple[SiteFinding, ...]:
     return tuple(replace(one, is_private=True) for one in stored)
 
 
-def record_finding(home: Home, task: Hash, task_name: str, finding: SiteFinding, own: str) -> None:
-    """Log a finding at the node with the account `own`, and keep it for the owner. A full disk stops no duty."""
-    text = f"in learning round {finding.round} of task {task_name!r}, {finding.subject(own=own)} {predicate([finding])}"
-    _log.warning("%s", text + f": {finding.remedy}" * bool(finding.remedy))
-    kept = (*(one for one in stored_findings(home, task) if one.key != finding.key), finding)
+def recorded_ms(home: Home, task: Hash) -> int:
+    """When the node last recorded a finding of a task, which may be long after its round; 0 if it has none."""
     try:
-        make_private_folder(home.own_models)
+        return _path(home, task).stat().st_mtime_ns // 10**6
+    except OSError:
+        return 0
+
+
+def record_finding(
+    home: Home, task: Hash, task_name: str, finding: SiteFinding, own: str, *, replaces: str = ""
+) -> None:
+    """Log a finding at the node with the account `own`, and keep it for the owner. A full disk stops no duty.
+
+    It takes the place of the stored findings with its key, or of the kind `replaces`.
+    """
+    text = f"in learning round {finding.round} of task {task_name!r}, {finding.subject(own=own)} {predicate([finding])}"
+    level = logging.WARNING if finding.severity is Severity.WARNING else logging.INFO
+    _log.log(level, "%s", text + f": {finding.remedy}" * bool(finding.remedy))
+    kept = (*(one for one in stored_findings(home, task) if one.key != finding.key and one.kind != replaces), finding)
+    try:
+        for folder in (home.own_models, findings_folder(home)):
+            make_private_folder(folder)
         write_durably(_path(home, task), _FILE.dump_json(kept[-MAX_STORED:]), mode=KEY_MODE)
     except (OSError, StorageError) as error:
         _log.warning("that finding cannot be stored, so only this log has it: %s", error)
 
 
+def findings_folder(home: Home) -> Path:
+    """Apart from the models: a file among them would count as a model that was trained on the site's data."""
+    return home.own_models / "findings"
+
+
 def _path(home: Home, task: Hash) -> Path:
-    return home.own_models / f"{task.hex()}.findings"
+    return findings_folder(home) / f"{task.hex()}.json"

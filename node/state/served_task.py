@@ -63,7 +63,8 @@ def trusted_tasks(genesis: Genesis, tasks: Sequence[Task], account: AccountId, h
 def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: Home | None) -> Task | None:
     """The chosen task, else the newest trusted task with a trained model, else the first that may still get one.
 
-    A task that has finished comes before any that runs, and that before any that was cancelled.
+    A task that has finished comes before any that runs, and that before any that was cancelled. A task
+    that its requester's node may have cancelled for a site's wrong data replaces no earlier model.
 
     Returns:
         None if no task is chosen or trusted.
@@ -82,9 +83,14 @@ def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: 
         return chosen
     own = {task.id for key in lineage(state, account) for task in trusted_tasks(genesis, tasks, key, home)}
     trusted = [task for task in tasks if task.id in own and profile_of(task).has_model]
-    preferred = sorted(trusted, key=lambda task: (was_cancelled(task), not has_stopped_training(task), -task.number))
+    preferred = sorted(trusted, key=_serving_order)
     trained = next((task for task in preferred if last_successful_round(state, task)), None)
     return trained or min(trusted, key=lambda task: task.status is TaskStatus.CANCELLED, default=None)
+
+
+def _serving_order(task: Task) -> tuple[bool, bool, bool, int]:
+    is_suspect = was_cancelled(task) and profile_of(task).is_cancelled_early
+    return is_suspect, was_cancelled(task), not has_stopped_training(task), task.number if is_suspect else -task.number
 
 
 def has_stopped_training(task: Task) -> bool:

@@ -14,6 +14,7 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.forest import TREES
 from bflnode.fl.models.task_model import task_model
+from bflnode.fl.sums._disagreement import ComparedEngine, agreements
 from bflnode.fl.sums._screen import measure
 from bflnode.fl.sums.engine import BoundedEngine, RoundStart, Statistic
 from bflnode.fl.sums.mean import MeanOfUpdates
@@ -28,6 +29,8 @@ from bflnode.fl.tensors.weights import parse, serialize
 from .job_files import mapped_models, read_samples, write_models, write_pieces, write_result
 from .optimiser_jobs import take_step
 from .worker_protocol import (
+    AgreementJob,
+    AgreementResult,
     CoalitionsJob,
     CoalitionsResult,
     Noise,
@@ -144,6 +147,16 @@ def run_sum_screen(job: ScreenJob, current: SumRound) -> ScreenResult:
         return ScreenResult((), (), sums=tuple(measure(engine, start, one) for one in totals))
     except SpoiltSumError:
         return ScreenResult((), ())
+
+
+def run_agreement(job: AgreementJob) -> AgreementResult:
+    """Do an `AgreementJob`. Both methods keep their coefficients in the solver state, so it needs no model."""
+    engine = cast("ComparedEngine", engine_for(job.task))
+    if not job.input_paths:
+        return AgreementResult(())
+    start = RoundStart(job.number, {}, Path(job.state_path).read_bytes() if job.state_path else b"")
+    vectors = [total([Path(path).read_bytes()], engine.length) for path in job.input_paths]
+    return AgreementResult(tuple(agreements(engine, start, vectors, job.counts).tolist()))
 
 
 def run_sum(job: SumJob) -> SumResult:

@@ -34,6 +34,8 @@ from .worker_protocol import (
     WORKER_MESSAGES,
     AggregateJob,
     AggregateResult,
+    AgreementJob,
+    AgreementResult,
     CoalitionsJob,
     CoalitionsResult,
     CompareJob,
@@ -211,6 +213,8 @@ class JobRunner(ABC):
     async def run(self, job: StatisticJob, on_progress: OnProgress | None = None) -> StatisticResult: ...
     @overload
     async def run(self, job: AggregateJob, on_progress: OnProgress | None = None) -> AggregateResult: ...
+    @overload
+    async def run(self, job: AgreementJob, on_progress: OnProgress | None = None) -> AgreementResult: ...
     @overload
     async def run(self, job: SumJob, on_progress: OnProgress | None = None) -> SumResult: ...
     @overload

@@ -41,12 +41,13 @@ from .job_files import (
 from .learners import Report, learner_for, run_personalisation, run_score
 from .optimiser_jobs import take_step
 from .scoring_jobs import run_comparison, run_label_check, run_site_scores
-from .sum_jobs import run_statistic, run_sum, run_sum_coalitions, run_sum_screen
+from .sum_jobs import run_agreement, run_statistic, run_sum, run_sum_coalitions, run_sum_screen
 from .valuation_jobs import run_coalitions
 from .worker_protocol import (
     MAX_PREDICTIONS,
     AggregateJob,
     AggregateResult,
+    AgreementJob,
     CoalitionsJob,
     CompareJob,
     CompressJob,
@@ -119,6 +120,8 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
             return _screen(job, report)
         case AggregateJob():
             return _aggregate(job, report)
+        case AgreementJob():
+            return run_agreement(job)
         case SumJob():
             return run_sum(job)
         case MatrixJob():

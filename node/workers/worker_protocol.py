@@ -452,6 +452,24 @@ class SumResult:
 
 
 @dataclass(frozen=True, slots=True)
+class AgreementJob:
+    """Compare the sites' vectors of round `number`, given their registered counts. With none, only load the method."""
+
+    task: SumTask
+    number: int = 0
+    state_path: str = ""
+    input_paths: tuple[str, ...] = ()
+    counts: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class AgreementResult:
+    """Each site's agreement with the others; see `bflnode.fl.sums._disagreement`."""
+
+    agreements: tuple[float, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class PublicProbe:
     """Samples that the chain's seed draws from a task's probe set; psi is their number."""
 
@@ -817,6 +835,7 @@ Job = (
     | CompressJob
     | PersonalJob
     | ScreenJob
+    | AgreementJob
 )
 Result = (
     TrainResult
@@ -837,6 +856,7 @@ Result = (
     | SumResult
     | CompressResult
     | ScreenResult
+    | AgreementResult
 )
 
 
@@ -928,6 +948,6 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation, Sandbox),
     *(SiteRules, DeviceUse, PersonalFiles, PersonalJob, StopRecipe),
     *(LabelJob, JointModel, OwnContribution, Influence, LabelCheck),
-    *(Start, ScreenJob, ScreenResult, Clip),
+    *(Start, ScreenJob, ScreenResult, Clip, AgreementJob, AgreementResult),
     *(SumTask, SumRound, SumJob, SumResult, StatisticJob, StatisticResult, CompressJob, CompressResult),
 )

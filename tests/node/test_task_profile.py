@@ -30,6 +30,8 @@ GRADIENT = {
     "colluders": None,
     "offers_shared_noise": False,
     "scales_sums": False,
+    "compared_round": 0,
+    "is_cancelled_early": False,
     "pins_cohort": False,
     "pins_data": False,
     "needs_current_chain": False,
@@ -68,6 +70,7 @@ PINNED = {"pins_cohort": True, "pins_data": True}
 NO_NETWORK = {"trains_baseline": False, "shows_job_errors": True, "needs_torch": False}
 NEWTON = NO_NETWORK | {
     "method": "newton",
+    "compared_round": 1,
     "trains_locally": False,
     "personalisation": "newton-steps",
     "scores_after_round": True,

@@ -24,7 +24,7 @@ from bflnode.fl.tables.values.table import Reading
 
 @dataclass(frozen=True, slots=True)
 class TableSource:
-    """A table's natural sites, and the share of their persons that a task samples to save CPU time."""
+    """A table's natural sites, or () for all, and the share of their persons that a task samples to save CPU time."""
 
     sites: tuple[str, ...]
     share: float
@@ -40,6 +40,9 @@ TABLES = {
     "flights": TableSource(("UA", "AA", "WN", "VX", "FL", "F9"), 0.6),
 }
 """They were named before the first run, and the bound on sums was designed without them."""
+
+EXPORTS = dict.fromkeys(("chemistry", "poverty", "happiness", "searches", "earnings"), TableSource((), 1.0))
+"""Whole tables with two classes, named before the first run. The comparison of sites was designed without them."""
 
 EMBEDDINGS = {"banking77": "minilm", "fashion": "resnet18"}
 """The encoder of each file that `benchmarks.private_heads --save` writes."""
@@ -58,7 +61,7 @@ class Consortium:
 
 
 def source_path(folder: Path, data: str) -> Path:
-    return folder / "faults" / f"{data}.{'npz' if data in EMBEDDINGS else 'csv'}"
+    return folder / ("exports" if data in EXPORTS else "faults") / f"{data}.{'npz' if data in EMBEDDINGS else 'csv'}"
 
 
 def draw(folder: Path, data: str, seed: int) -> Consortium:
@@ -68,9 +71,10 @@ def draw(folder: Path, data: str, seed: int) -> Consortium:
         parts = dirichlet(whole, HEAD_ALPHA, Spread(clients=HEAD_SITES, seed=seed))
         shards = [Shard(whole.train.take(part.train), whole.test.take(part.test)) for part in parts]
         return Consortium(_largest_first(shards), whole.test, encoder=EMBEDDINGS[data])
-    schema, sites = _table(source_path(folder, data), TABLES[data])
+    source = (TABLES | EXPORTS)[data]
+    schema, sites = _table(source_path(folder, data), source)
     generator = np.random.default_rng(seed)
-    shards = tabular_data.split([sampled(site, TABLES[data].share, generator) for site in sites], seed)
+    shards = tabular_data.split([sampled(site, source.share, generator) for site in sites], seed)
     shards = [replace(shard, schema=schema.to_bytes()) for shard in shards]
     return Consortium(_largest_first(shards), concatenated([shard.test for shard in shards]), schema)
 
@@ -127,9 +131,10 @@ def _table(path: Path, source: TableSource) -> tuple[Schema, list[LabelledData]]
         persons = np.unique(table.column("person").numbers, return_inverse=True)[1]
         table = replace(table, units=persons.astype(np.uint64))
     parts = parted(table, "site")
+    names = source.sites or sorted(parts)
     options = DraftOptions(regression=source.is_numeric, exclude=("person",) * source.has_persons)
-    schema = drafted(parts[source.sites[0]], "outcome", (), options=options).schema
-    return schema, [encoded(parts[name], schema) for name in source.sites]
+    schema = drafted(parts[names[0]], "outcome", (), options=options).schema
+    return schema, [encoded(parts[name], schema) for name in names]
 
 
 @cache

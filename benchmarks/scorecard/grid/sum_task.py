@@ -21,6 +21,7 @@ from bflnode.fl.encoders import resolve_encoder
 from bflnode.fl.models.forest import DEFAULT_DEPTH
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.sums import ring
+from bflnode.fl.sums._disagreement import agreements
 from bflnode.fl.sums._screen import measure
 from bflnode.fl.sums._table_outputs import OUTPUTS
 from bflnode.fl.sums.analyses.report import findings
@@ -31,6 +32,7 @@ from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.noise import noisy_words, variance_share
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from bflnode.node.experiments.chain import ChainSetup, Offer, Registration
+from bflnode.node.state._disagreement import registered_counts
 from bflnode.node.tasks.assembly import resolve_settings, task_inputs
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import PUBLISHED
@@ -118,7 +120,7 @@ def task_settings(setup: Setup, consortium: Consortium, participants: int) -> Ta
 
 
 class SumRun:
-    """One task. `play` fills `settled`."""
+    """One task. `play` fills `settled`, and `summed` with each round's start and accepted vectors."""
 
     def __init__(self, setup: Setup, consortium: Consortium, sites: Mapping[int, Site], memo: Memo) -> None:
         self._setup, self._consortium, self._sites, self._memo = setup, consortium, sites, memo
@@ -133,10 +135,11 @@ class SumRun:
         self._task = sum_task(self.chain.task.specification, self.chain.terms_in_force, dict(inputs.files).__getitem__)
         self._engine, self._result, self._history = engine_for(self._task), RoundResult({}), b""
         self.settled: list[SettledRound] = []
+        self.summed: dict[int, tuple[RoundStart, list[bytes]]] = {}
 
-    def play(self) -> "SumRun":
+    def play(self, rounds: int = 255) -> "SumRun":
         self.chain.open(self._founders)
-        while self.chain.is_running:
+        while self.chain.is_running and len(self.settled) < rounds:
             number, sites = self.chain.stored_task.round, self._sites.items()
             senders = [at for at, site in sites if site.rounds is None or number in site.rounds]
             joining = [at for at, site in sites if site.is_late and min(site.rounds) == number + 1]
@@ -153,6 +156,14 @@ class SumRun:
         """The ledger's verdicts on all vectors, or under masks on their totals."""
         aggregations = [one.aggregation for one in self.settled if one.aggregation]
         return [verdict for one in aggregations for verdict in (one.screened if one.total is None else (one.total,))]
+
+    def agreements(self) -> dict[int, float]:
+        """Each accepted site's agreement with the others in the last round played, as `run_agreement` computes it."""
+        settled = self.settled[-1]
+        start, vectors = self.summed[settled.slot.number]
+        totals = [ring.total([vector], self._engine.length) for vector in vectors]
+        sites = (self.chain.number_of(settled.clients[position].account) for position in settled.included)
+        return dict(zip(sites, agreements(self._engine, start, totals, registered_counts(settled)), strict=True))
 
     def _outputs(self) -> Array | None:
         test, kind = self._consortium.test, self._task.architecture_id.partition("/")[0]
@@ -189,6 +200,7 @@ class SumRun:
             measurements = tuple(SumMeasurement(*measure(self._engine, start, total)) for total in totals)
             is_accepted = [verdict.is_accepted for verdict in judge_sums(offer.screen, measurements)]
             vectors = [vector for group in compress(groups, is_accepted) for vector in group]
+        self.summed[start.number] = start, vectors
         history = sha256(b"".join([self._history, start.number.to_bytes(2), *vectors])).digest()
         if not vectors:
             return Claim(SumOutcome.SPOILT, measurements)

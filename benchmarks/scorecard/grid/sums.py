@@ -9,6 +9,7 @@ Parts:
     faults   each fault in all rounds and in one, with and without masks, in editions 11 and 12
     negated  negated sums at each site with at least 500 training rows
     honest   tasks without a fault, in situations that strain the bound
+    naming   the comparison of the sites, without a fault and with a reversed outcome
 
 The runs of a kind, dataset and seed are stored together, and the same command resumes. Delete the output after a change
 of the code. benchmarks/README.md describes the data and the columns.
@@ -25,7 +26,8 @@ from benchmarks.scorecard.__main__ import cpu_s, current_commit, use_one_thread
 from bflnode.storage.durable import atomic_file
 
 from .sum_cells import DATA, Row, fault_rows, honest_rows, negated_rows
-from .sum_sites import source_path
+from .sum_naming import naming_rows
+from .sum_sites import EXPORTS, source_path
 from .sum_task import BOUNDED
 
 
@@ -34,12 +36,15 @@ class Part:
     rows: Callable[[Path, str, str, int], Iterator[Row]]
     kinds: tuple[str, ...]
     seeds: range
+    data: tuple[str, ...] = ()
+    """By default those of each kind."""
 
 
 PARTS: Mapping[str, Part] = {
     "faults": Part(fault_rows, tuple(DATA), range(3)),
     "negated": Part(negated_rows, BOUNDED, range(10, 15)),
     "honest": Part(honest_rows, BOUNDED, range(100, 111)),
+    "naming": Part(naming_rows, ("gam", "linear"), range(200, 240), tuple(EXPORTS)),
 }
 
 FIRST_COLUMNS = "kind sites fault rounds edition data seed loss faulty_pay honest_left_out honest_updates commit"
@@ -51,7 +56,7 @@ def finished_runs(rows: pd.DataFrame) -> set[tuple[str, str, int]]:
 
 
 def write(output: Path, rows: pd.DataFrame) -> None:
-    shared = FIRST_COLUMNS.split() if "fault" in rows else []
+    shared = FIRST_COLUMNS.split() if "loss" in rows else []
     ordered = rows[list(dict.fromkeys([*shared, *rows]))].round(3)
     with atomic_file(output) as file:
         file.write(ordered.to_csv(index=False, lineterminator="\n").encode())
@@ -70,7 +75,10 @@ def main(folder: Path, part: str, kinds: tuple[str, ...], seeds: tuple[int, ...]
     rows = pd.read_csv(output, dtype={"commit": str}) if output.exists() else pd.DataFrame()
     finished = finished_runs(rows)
     runs = [
-        (kind, data, seed) for seed in seeds or chosen.seeds for kind in kinds or chosen.kinds for data in DATA[kind]
+        (kind, data, seed)
+        for seed in seeds or chosen.seeds
+        for kind in kinds or chosen.kinds
+        for data in chosen.data or DATA[kind]
     ]
     runs = [run for run in dict.fromkeys(runs) if run not in finished]
     if missing := sorted({str(path) for _, data, _ in runs if not (path := source_path(folder, data)).exists()}):

@@ -105,6 +105,12 @@ class GamEngine:
                 models.append(self._model(replace(step.state, point=point)))
         return models
 
+    def first_gradients(self, start: RoundStart, vectors: Sequence[Total]) -> tuple[Array, float]:
+        """The round after the counts starts from the constant model, and its sums have sensitivity 1."""
+        with _checked_arithmetic():
+            state = State.from_bytes(start.state, self.design)
+        return np.array([gradient_values(self.design, state, one.values)[1:].ravel() for one in vectors]), 1.0
+
     def _is_last(self, start: RoundStart) -> bool:
         return start.number >= self.rounds
 

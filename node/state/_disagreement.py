@@ -1,0 +1,122 @@
+"""The comparison of the sites' noisy sums: which round it reads, which site it names, and its findings.
+
+The measure is `fl.sums._disagreement`. `duties._comparison` runs it, and `duties._auto_cancel` may cancel the task.
+"""
+
+import shlex
+from collections.abc import Sequence
+
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.chain.terms import Terms, is_masked
+from bflnode.consensus.rounds.duties import last_settled
+from bflnode.consensus.rounds.sums import has_failed
+from bflnode.consensus.store.tables import SETTLED, settled_key
+from bflnode.consensus.store.tree import StateReader
+from bflnode.node.task_profile import task_profile
+
+from ._site_findings import Severity, SiteFinding
+
+NAMED, COMPARISON = "sums-disagree", "comparison"
+"""The kinds of finding: a named site, and a comparison that names no site to this node or did not run."""
+
+LIMIT = -3.0
+"""The agreement below which the lowest site is named. Noise alone takes a site below it in 0.1 % of the tasks."""
+
+MIN_SITES = 3
+"""Of two sites that disagree, either may be wrong."""
+
+BLIND_SPOTS = "it misses small sites, and mistakes other than a reversed outcome"
+
+_SUBJECT = "the comparison of the sites"
+
+
+def comparison_obstacle(specification: TaskSpecification, terms: Terms | None) -> str:
+    """Why the sites of a task are never compared; empty if they may be."""
+    if terms is None or not task_profile(specification, terms).compared_round:
+        return "only gam and the private linear model have it"
+    if is_masked(terms):
+        return "secure aggregation hides each site's sums"
+    if not terms.epsilon_milli:
+        return "it needs a task with an epsilon"
+    if specification.classes == 1:
+        return "it needs an outcome with two classes, not a number"
+    return f"it needs an outcome with two classes, not {specification.classes}" * (specification.classes > 2)
+
+
+def compared_round(state: StateReader, task: Task) -> SettledRound | None:
+    """The round with the first gradients, once it is settled. The round after a failed one repeats its work."""
+    remaining = task_profile(task.specification, task.terms).compared_round
+    for number in range(1, min(last_settled(state, task) + 1, task.specification.rounds)):  # the last may calibrate
+        settled = SETTLED.get(state, settled_key(task.id, number))
+        if settled is not None and not has_failed(settled) and not (remaining := remaining - 1):
+            return settled
+    return None
+
+
+def registered_counts(settled: SettledRound) -> tuple[int, ...]:
+    """Those of the included sites. A round without screening has only the capped counts."""
+    uncapped = {} if settled.screen is None else {site.position: site.samples for site in settled.screen.sites}
+    return tuple(uncapped.get(position, settled.clients[position].samples) for position in settled.included)
+
+
+def named_index(agreements: Sequence[float]) -> int | None:
+    """The index of the site that disagrees with the others, if one does."""
+    lowest = min(agreements)
+    return agreements.index(lowest) if lowest < LIMIT else None
+
+
+def named_finding(site: str, number: int, agreement: float, consequence: str, remedy: str) -> SiteFinding:
+    """The warning about a site."""
+    return SiteFinding(
+        kind=NAMED,
+        site=site,
+        round=number,
+        summary="disagrees with the other sites",
+        measurement=agreement,
+        limit=LIMIT,
+        evidence=f"its gradient points against theirs by {-agreement:.1f} standard deviations of the privacy noise "
+        f"(limit {-LIMIT:g}), as when a site's outcome is reversed",
+        consequence=consequence,
+        remedy=remedy,
+    )
+
+
+def retraining_command(task: Task, sites: Sequence[str]) -> str:
+    """The command that trains a task again with these members, by name or account."""
+    return f"bflnode task publish {task.number} --set {shlex.quote('sites=' + ','.join(sites))}"
+
+
+def unnamed_remark(number: int, sites: int, *, is_requester: bool) -> SiteFinding:
+    """Other sites get the same remark whether or not a third site was named."""
+    summary = f"named none of the {sites} sites" if is_requester else "did not name this site"
+    return _remark(number, summary, f"that does not show that the data is right, since {BLIND_SPOTS}")
+
+
+def skipped_remark(number: int, reason: str) -> SiteFinding:
+    """The remark on a comparison that cannot run."""
+    return _remark(number, f"did not run, because {reason}", "a site with a reversed outcome would not be named")
+
+
+def failed_remark(number: int, reason: str) -> SiteFinding:
+    """The remark on a comparison that the node tries again. Only this one has a remedy."""
+    remedy = "keep the node running and connected, so that it can try again"
+    return _remark(number, f"could not run yet, because {reason}", "", remedy)
+
+
+def is_conclusion(finding: SiteFinding) -> bool:
+    """Whether a stored finding shows that the node has finished the task's comparison."""
+    return finding.kind == NAMED or (finding.kind == COMPARISON and not finding.remedy)
+
+
+def _remark(number: int, summary: str, consequence: str, remedy: str = "") -> SiteFinding:
+    return SiteFinding(
+        kind=COMPARISON,
+        site=None,
+        topic=_SUBJECT,
+        round=number,
+        summary=summary,
+        consequence=consequence,
+        remedy=remedy,
+        severity=Severity.REMARK,
+    )

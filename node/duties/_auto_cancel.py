@@ -73,7 +73,7 @@ def comparison_text(home: Home, specification: TaskSpecification, terms: Terms |
         action = f"can only warn, because {obstacle}"
     else:
         share = spent_share(specification, terms, number + 1)
-        action = f"cancels the task, if it is running, for {share:.0%} of the privacy budget (auto_cancel = false only warns)"
+        action = f"cancels the task, for {share:.0%} of its privacy budget (unless auto_cancel = false)"
     return (
         f"if one of at least {MIN_SITES} sites disagrees with the others in round {number}, this node names it and "
         f"{action}; {BLIND_SPOTS}"
@@ -134,8 +134,7 @@ def _previous_task(state: StateReader, task: Task) -> Task | None:
 def _write(home: Home, task: Hash, content: str) -> None:
     path = _path(home, task)
     with disk_errors(path, "recording the task's automatic cancellation"):
-        for folder in (home.own_models, path.parent):
-            make_private_folder(folder)
+        make_private_folder(path.parent)
         write_durably(path, content.encode("ascii"), mode=KEY_MODE)
 
 

@@ -315,7 +315,8 @@ def privacy_text(terms: Terms | None, clients: int = 0, *, expected: int = 0) ->
     Empty where nobody has promised anything, and data are no tables. `clients` is the largest cohort that the task
     admits, and `expected` the number of sites that it waits for, if these are known.
     """
-    texts = _noise_text(terms), _masking_text(terms, clients or MAX_COHORT, expected), metrics_text(terms)
+    masking = _masking_text(terms, clients or MAX_COHORT, expected)
+    texts = _noise_text(terms), masking or _site_sums_text(terms), metrics_text(terms)
     return ". ".join(filter(None, texts))
 
 
@@ -331,6 +332,12 @@ def metrics_text(terms: Terms | None) -> str:
     if selection.min_test_samples:
         text += f". The minimum size of a site's test set is only {selection.min_test_samples}"
     return text
+
+
+def _site_sums_text(terms: Terms | None) -> str:
+    """For a task without masks. Exact sums have a stronger warning."""
+    is_shown = sends_statistics(terms) and epsilon_asked(terms) > 0
+    return "Members can read each site's approximate outcome rate (or mean) from its noisy sums" * is_shown
 
 
 def _masking_text(terms: Terms | None, clients: int, expected: int) -> str:

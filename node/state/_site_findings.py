@@ -179,8 +179,7 @@ def record_finding(
     _log.log(level, "%s", text + f": {finding.remedy}" * bool(finding.remedy))
     kept = (*(one for one in stored_findings(home, task) if one.key != finding.key and one.kind != replaces), finding)
     try:
-        for folder in (home.own_models, findings_folder(home)):
-            make_private_folder(folder)
+        make_private_folder(findings_folder(home))
         write_durably(_path(home, task), _FILE.dump_json(kept[-MAX_STORED:]), mode=KEY_MODE)
     except (OSError, StorageError) as error:
         _log.warning("that finding cannot be stored, so only this log has it: %s", error)
@@ -188,7 +187,7 @@ def record_finding(
 
 def findings_folder(home: Home) -> Path:
     """Apart from the models: a file among them would count as a model that was trained on the site's data."""
-    return home.own_models / "findings"
+    return home.own_models.parent / "findings"
 
 
 def _path(home: Home, task: Hash) -> Path:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from bflnode.fl.data.class_rates import GivenRates
 from bflnode.fl.models.model_file import digest_without_status
+from bflnode.node.api._private_findings import private_finding_texts
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import JournalEntry, Task, TaskLine
 from bflnode.node.api.named_metrics import format_metric
@@ -100,7 +101,8 @@ class TrainingTask(PublishedTask):
                     self._report(printable(f"Warning: the last metrics of {name} are incomplete: {problem}."))
                 for caution in recipe_cautions(home, task, self.id):
                     self._report(printable(f"Warning from {name}: {caution}"))
-        for remark in task.get("remarks", ()):
+        warnings = {"findings": [one for one in task.get("findings", ()) if one["severity"] == "warning"]}
+        for remark in (*task.get("remarks", ()), *private_finding_texts(warnings)):
             self._report(printable(with_names(remark, known_names(self._home))))
         sites = self._reconnecting(partial(final_scores, self._sites, self.id), deadline)
         for warning in filter(

@@ -15,6 +15,7 @@ LISTED = Path(__file__).with_name("public_fields.txt")
 
 OWNER_ONLY = {("Model", "site"), ("Result", "site"), ("Health", "duties"), ("JournalEntry", "comparison")}
 OWNER_ONLY |= {("Verdict", "task_steps"), ("Verdict", "baseline_steps"), ("PendingTask", "dataset_choice")}
+OWNER_ONLY |= {("Model", "private_cautions"), ("Result", "private_cautions")}
 
 ANSWERS = {
     name: get_type_hints(method)["return"]

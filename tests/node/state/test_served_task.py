@@ -5,15 +5,18 @@ from pathlib import Path
 
 import pytest
 
+from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.references import find_task
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event, Ledger
-from bflnode.node.state.served_task import write_choice
+from bflnode.node.state.served_task import last_successful_round, served_task, write_choice
 from tests.consensus.economy.contract_harness import REQUESTER, accept, cancel, network, ordered, publish
 from tests.consensus.harness import Harness
+from tests.consensus.rounds import test_sum_bounds as bounds
+from tests.consensus.rounds import test_sums as sums
 from tests.node.command_line import complaint, read, run
 from tests.node.stored_homes import home_of
 
@@ -155,3 +158,21 @@ def test_a_running_or_cancelled_task_replaces_no_finished_model(tmp_path: Path) 
         assert (reader.model()["task_name"], reader.model()["cautions"]) == ("order", [])
         expected = ["Task 2 was cancelled in round 2 of 5, so its result is unfinished."]
         assert reader.result("remnant")["cautions"] == reader.model(task="remnant")["cautions"] == expected
+
+
+def test_a_cancelled_gam_task_does_not_even_replace_an_unfinished_model() -> None:
+    """Its requester's node may have cancelled it for a site's wrong data."""
+    terms, harness = sums.terms(Method.GAM, is_masked=False), None
+    shape = sums.SHAPE | {"architecture": "gam/1x1x2/2", "rounds": 10}
+    for _ in range(2):
+        if harness is None:
+            harness = ordered(terms, sums.ALL, **shape)
+        else:
+            publish(harness, terms, **shape)
+            accept(harness)
+            harness.block(*(harness.register(actor, task=harness.task_id) for actor in sums.ALL))
+        cancel(harness)
+        bounds.play(harness, [bounds.POSSIBLE] * len(sums.ALL))
+
+    assert [last_successful_round(harness.tree, task) for task in all_tasks(harness.tree)] == [0, 1, 1]
+    assert served_task(harness.genesis, harness.tree, harness.account(REQUESTER), None).number == 1

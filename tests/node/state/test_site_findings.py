@@ -70,7 +70,7 @@ def test_a_task_names_the_rounds_that_left_a_repaired_site_out():
 def test_the_owners_file_survives_damage_and_keeps_one_finding_per_round_and_kind(tmp_path):
     home, task, finding = Home(tmp_path), bytes(32), SiteFinding(kind="odd", site="ab", round=1, summary="is odd")
     record_finding(home, task, "name", finding, "ab")
-    (path,) = (home.own_models / "findings").iterdir()
+    (path,) = (tmp_path / "data" / "findings").iterdir()
     path.write_text("[{")
     assert stored_findings(home, task) == ()
     for _ in range(2):

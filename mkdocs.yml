@@ -50,6 +50,7 @@ nav:
       - how-to/nvflare.md
   - Tasks:
       - Publishing and taking part: how-to/tasks.md
+      - how-to/wrong-data.md
       - how-to/steward.md
       - how-to/analyses.md
       - how-to/models.md

@@ -227,8 +227,8 @@ class SiteComparison:
         may_cancel = not (task.is_cancelled or has_stopped_training(task) or self._is_founding(task))
         first = f"if the task is still running, `bflnode task cancel {task.number}` saves its remaining budget; "
         return (
-            f"{first * may_cancel}{check}; after a correction, retrain with `bflnode task publish {task.number}`, or "
-            f"now without the site: `{command}`"
+            f"{first * may_cancel}{check}; if they are not, every site should check, since the wrong one can be named; "
+            f"then retrain with `bflnode task publish {task.number}`, or without the site: `{command}`"
         )
 
     async def _cancel(self, task: Task, site: AccountId) -> str:

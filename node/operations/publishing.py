@@ -13,6 +13,7 @@ from bflnode.node.api.chain_types import Sent
 from bflnode.node.api.learning_types import ENDED, Task
 from bflnode.node.config.account_names import known_names, named_account
 from bflnode.node.config.home import Home
+from bflnode.node.duties._auto_cancel import allow_cancellation
 from bflnode.node.duties.requester import SealKeys
 from bflnode.node.formatting import size_text
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -25,7 +26,7 @@ from bflnode.storage.blob_store import BlobStore
 
 from .errors import OperationError
 from .quote import Plan
-from .review import earlier_attempt_text, file_refusal, is_resumed, publishes_draft
+from .review import cancellation_obstacle, earlier_attempt_text, file_refusal, is_resumed, publishes_draft
 from .sending import require_running, send
 from .site_files import review_files
 from .waiting import LARGE_MODEL_BYTES, POLL_S, WAIT_S, Notify, PhaseLines, ignore
@@ -68,10 +69,14 @@ def publish_draft(
     if (size_bytes := sum(map(len, order.files))) >= LARGE_MODEL_BYTES:
         notify(f"storing the task's files ({size_text(size_bytes)}), and sending the task")
 
+    may_cancel = not cancellation_obstacle(home, order, reader.edition()["edition"])
+
     def serve_files(transaction: Transaction) -> None:
         files.release(Hash(transaction.id))
         SampleSets(DatasetStore.of(home), order.supplied).record(order.body)
         _keep_files(home, order)
+        if may_cancel:
+            allow_cancellation(home, Hash(transaction.id))
         if record is not None:
             record(transaction.id.hex())
 

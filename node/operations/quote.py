@@ -21,6 +21,8 @@ IN_EQUAL_SHARES = "participants, in equal shares; each pays a fee to the aggrega
 
 SHOWN_CANDIDATES = 10
 
+_METHOD_KEYS = ("method", "training", "screening", "comparison", "visibility")
+
 
 class Plan(learning_types.Publishing):
     """The current cost and consequences of publishing a task."""
@@ -50,6 +52,8 @@ class Plan(learning_types.Publishing):
     """The resolved training settings; empty if sites take no gradient steps."""
     screening: NotRequired[str]
     """For a task that trains a model on sums: whether they are bounded. Otherwise empty."""
+    comparison: NotRequired[str]
+    """For a task that trains a model on sums: whether a site that disagrees is named, and the task then cancelled."""
     visibility: NotRequired[str]
     """The visibility of a participant's updates to other members."""
     on_chain: NotRequired[learning_types.Disclosure]
@@ -105,7 +109,7 @@ def plan_text(plan: Plan) -> str:
                 (f"  {_name(plan, account)}", f"has committed epsilon {spent['agreed_epsilon']:.3g} to other tasks")
                 for account, spent in list(plan.get("spent", {}).items())[:SHOWN_CANDIDATES]
             ),
-            *((name, plan.get(name)) for name in ("method", "training", "screening", "visibility") if plan.get(name)),
+            *((name, plan.get(name)) for name in _METHOD_KEYS if plan.get(name)),
             ("privacy", plan["privacy"] or "none: datasets that require differential privacy will not take part"),
             *([("own budget", plan["own_budget"])] if "own_budget" in plan else []),
             *chain_facts(plan.get("on_chain")),

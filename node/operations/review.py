@@ -24,6 +24,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Storage, load_configuration
 from bflnode.node.config.settings import Training as TrainingSettings
 from bflnode.node.config.testnet_file import has_seeded_division
+from bflnode.node.duties._auto_cancel import comparison_text, publishing_obstacle
 from bflnode.node.formatting import printable, short, tokens_text
 from bflnode.node.privacy.accounting.budget import TOLERANCE
 from bflnode.node.privacy.disclosure.cohorts import names_text
@@ -63,6 +64,7 @@ def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt
         plan["start"] += f" {sites_text(home, named, left_out)}"
         plan["notes"] += consent_notes(reader, home, order, left_out)
     plan["notes"] += _budget_notes(reader, home, order, named)
+    _add_comparison(plan, home, order)
     files = review_files(reader, home, order)
     files.amend(plan)
     if order.body.terms.epsilon_milli and has_seeded_division(home):
@@ -76,6 +78,25 @@ def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt
     if equal := equal_open_task(reader, order.body):
         plan["notes"].append(duplicate_warning(equal))
     return plan
+
+
+def cancellation_obstacle(home: Home, order: Draft, edition: int) -> str:
+    """Why this home's node would not cancel the task for a site that disagrees; empty if it would."""
+    in_force = terms_in_force(order.body.terms, rules_of(edition))
+    return publishing_obstacle(home, order.body.specification, in_force, is_wanted=_auto_cancel(order) is not False)
+
+
+def _auto_cancel(order: Draft) -> bool | None:
+    return None if order.settings is None else order.settings.auto_cancel
+
+
+def _add_comparison(plan: Plan, home: Home, order: Draft) -> None:
+    profile, in_force = profile_of(order.body), terms_in_force(order.body.terms, rules_of(plan["edition"]))
+    if profile.has_model and not profile.trains_locally:
+        is_wanted = _auto_cancel(order) is not False
+        plan["comparison"] = comparison_text(home, order.body.specification, in_force, is_wanted=is_wanted)
+    if _auto_cancel(order) and not plan["obstacle"] and (reason := cancellation_obstacle(home, order, plan["edition"])):
+        plan["obstacle"] = f"this node could not cancel the task, because {reason}: leave out auto_cancel"
 
 
 def _budget_notes(reader: Reader, home: Home, order: Draft, named: list[str]) -> list[str]:

@@ -3,6 +3,7 @@
 The measure is `fl.sums._disagreement`. `duties._comparison` runs it, and `duties._auto_cancel` may cancel the task.
 """
 
+import json
 import shlex
 from collections.abc import Sequence
 
@@ -26,7 +27,7 @@ LIMIT = -3.0
 MIN_SITES = 3
 """Of two sites that disagree, either may be wrong."""
 
-BLIND_SPOTS = "it misses small sites, and mistakes other than a reversed outcome"
+BLIND_SPOTS = "it misses small sites, weak predictors, and mistakes other than a reversed outcome"
 
 _SUBJECT = "the comparison of the sites"
 
@@ -34,7 +35,7 @@ _SUBJECT = "the comparison of the sites"
 def comparison_obstacle(specification: TaskSpecification, terms: Terms | None) -> str:
     """Why the sites of a task are never compared; empty if they may be."""
     if terms is None or not task_profile(specification, terms).compared_round:
-        return "only gam and the private linear model have it"
+        return "only the sites of gam and the private linear model are compared"
     if is_masked(terms):
         return "secure aggregation hides each site's sums"
     if not terms.epsilon_milli:
@@ -84,7 +85,8 @@ def named_finding(site: str, number: int, agreement: float, consequence: str, re
 
 def retraining_command(task: Task, sites: Sequence[str]) -> str:
     """The command that trains a task again with these members, by name or account."""
-    return f"bflnode task publish {task.number} --set {shlex.quote('sites=' + ','.join(sites))}"
+    setting = "sites=" + json.dumps(list(sites), ensure_ascii=False, separators=(",", ":"))
+    return f"bflnode task publish {task.number} --set {shlex.quote(setting)}"
 
 
 def unnamed_remark(number: int, sites: int, *, is_requester: bool) -> SiteFinding:

@@ -211,6 +211,12 @@ _ROLES = ("outcome", "event", "columns")
 _ONLY_GRADIENTS = "experiments simulate only unmasked gradient steps"
 _SITES = Condition("<sites>", lambda s: s.sites)
 _NO_SITES = Conflict((_SITES,), (ALWAYS,), "all its sites take part", f"{{setting}}: {SITES_NEED_NETWORK}")
+_NO_AUTO_CANCEL = Conflict(
+    (Condition("<auto_cancel>", lambda s: s.auto_cancel),),
+    (ALWAYS,),
+    "it only warns of a site that disagrees",
+    "{setting}: only a task that is published on a running network is cancelled automatically: leave it out",
+)
 _WITHHELD = "an aggregator could cancel a round by withholding its probe"
 
 CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
@@ -698,6 +704,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
     ),
     Scope.FOUNDING: (
         _NO_SITES,
+        _NO_AUTO_CANCEL,
         Conflict(
             (_SHAPLEY, *used("validation")),
             (ALWAYS,),
@@ -743,6 +750,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
     ),
     Scope.ONE_MACHINE: (
         _NO_SITES,
+        _NO_AUTO_CANCEL,
         Conflict(
             (_OWN_PROBE,),
             (_EPSILON,),

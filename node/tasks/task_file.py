@@ -364,6 +364,8 @@ class TaskSettings(Section):
     bounded unless it is `off`."""
     label_check: bool | None = None
     """Each site of a screened classifier checks its labels against the other sites' joint model. On by default."""
+    auto_cancel: bool | None = None
+    """The requester's node cancels a `gam` task in which a site disagrees with the others. On where possible."""
     solver: Annotated[Literal["newton", "gradient", "class-means"] | None, _ANY_CASE] = None
     """Newton's method or class means on sums, or local gradient steps; `sums.resolve_method` chooses the default."""
     depth: Annotated[int, Field(ge=1, le=MAX_DEPTH)] | None = None

@@ -87,6 +87,7 @@ def _later_settings(testnet: Testnet, number: int, barred: int) -> TaskSettings:
         "architecture": first.architecture,
         "seed": settings.seed + number,
         "participants": participants,
+        "auto_cancel": False,  # a trial shows the whole task
         "min_participants": min(first.clients_min, participants),
     }
     if needs_probe_set(settings):

@@ -86,7 +86,7 @@ def test_the_remedy_keeps_a_members_name_one_word():
     task = replace(played("gam", 0).chain.stored_task, number=7)
     words = shlex.split(retraining_command(task, ["St Mary's", "$(north)"]))
 
-    assert words == ["bflnode", "task", "publish", "7", "--set", "sites=St Mary's,$(north)"]
+    assert words == ["bflnode", "task", "publish", "7", "--set", """sites=["St Mary's","$(north)"]"""]
 
 
 def in_force(folder, settings, edition=12):

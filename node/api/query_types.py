@@ -78,6 +78,8 @@ class Query(TypedDict):
     """The risks that need `task approve --allow NAME`, by name."""
     model_origin: NotRequired[str]
     """Where the weights come from, if the open task scores a model that its requester supplied."""
+    visibility: NotRequired[str]
+    """What members can read in this site's noisy sums, if the task does not mask them."""
     risks: NotRequired[list[QueryRisk]]
     """All risks for this dataset, as on the steward's page; empty if no consent allows the task."""
     warnings: list[str]

@@ -32,10 +32,11 @@ from bflnode.node.sync.scheduling import DOWNLOAD_TASK
 from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.sum_jobs import max_state_bytes
 from bflnode.node.workers.worker_protocol import AgreementJob
-from bflnode.storage.errors import MissingError, StorageError
+from bflnode.storage.errors import StorageError
 
 from . import _auto_cancel
 from .context import Tools
+from .errors import CannotFulfilError
 from .failures import error_line, is_disk_failure
 from .models import fetch_sum_task
 from .runner import LOOK_AGAIN_S, RESUBMIT_S, DutyRunner
@@ -190,7 +191,7 @@ class SiteComparison:
         with trio.move_on_after(FETCH_S):
             method = await fetch_sum_task(self._tools, task.specification, terms)
         if method is None:
-            raise MissingError("no peer has served the task's schema")
+            raise CannotFulfilError("no peer has served the task's schema")
         job = AgreementJob(method)
         if settled is not None:
             vectors = (settled.clients[position].revealed for position in settled.included)
@@ -203,7 +204,7 @@ class SiteComparison:
 
     async def _path(self, blob: BlobId, max_bytes: int) -> str:
         if not await self._tools.exchange.attempt(blob, max_bytes=max_bytes):
-            raise MissingError("no peer has served the round's sums")
+            raise CannotFulfilError("no peer has served the round's sums")
         return str(await trio.to_thread.run_sync(self._tools.blobs.path, blob))
 
     async def _warning(self, task: Task, named: _Named) -> SiteFinding:

@@ -315,8 +315,7 @@ def privacy_text(terms: Terms | None, clients: int = 0, *, expected: int = 0) ->
     Empty where nobody has promised anything, and data are no tables. `clients` is the largest cohort that the task
     admits, and `expected` the number of sites that it waits for, if these are known.
     """
-    masking = _masking_text(terms, clients or MAX_COHORT, expected)
-    texts = _noise_text(terms), masking or _site_sums_text(terms), metrics_text(terms)
+    texts = _noise_text(terms), _masking_text(terms, clients or MAX_COHORT, expected), metrics_text(terms)
     return ". ".join(filter(None, texts))
 
 
@@ -334,10 +333,10 @@ def metrics_text(terms: Terms | None) -> str:
     return text
 
 
-def _site_sums_text(terms: Terms | None) -> str:
-    """For a task without masks. Exact sums have a stronger warning."""
-    is_shown = sends_statistics(terms) and epsilon_asked(terms) > 0
-    return "Members can read each site's approximate outcome rate (or mean) from its noisy sums" * is_shown
+def site_sums_text(terms: Terms | None) -> str:
+    """What a site's noisy sums show; empty under masks, and for exact sums, which have their own warning."""
+    is_shown = sends_statistics(terms) and epsilon_asked(terms) > 0 and not is_masked(terms)
+    return "members can read each site's approximate outcome rate (or mean) from its sums" * is_shown
 
 
 def _masking_text(terms: Terms | None, clients: int, expected: int) -> str:

@@ -78,6 +78,8 @@ def _facts(query: Query) -> Iterator[tuple[str, str]]:
     for one in query["filters"]:
         text = f"{one['text']}: keeps {one['kept']:,} and excludes {one['excluded']:,} of this site's people"
         yield "filter", f"{text}; {one['both']:,} have rows on both sides" if "both" in one else text
+    if "visibility" in query:
+        yield "visibility", query["visibility"]
     cohort = query["cohort"]
     if cohort["colluders"] is not None:
         size = " to ".join(map(str, dict.fromkeys((cohort["minimum"], cohort["maximum"]))))

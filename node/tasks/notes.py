@@ -16,7 +16,7 @@ from bflnode.consensus.chain.terms import (
 from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
 from bflnode.node.config.settings import Tasks
 from bflnode.node.formatting import duration
-from bflnode.node.privacy.guarantee import MODEL_RISK, SITE_FIGURES, epsilon_asked, has_exact_sums
+from bflnode.node.privacy.guarantee import MODEL_RISK, SITE_FIGURES, epsilon_asked, has_exact_sums, site_sums_text
 from bflnode.node.task_profile import method_label
 
 from ._input_records import record_notes
@@ -41,7 +41,8 @@ def visibility_text(terms: Terms | None) -> str:
     if sums is None:
         return f"all members see each model that a site trains, {noise}; the data stays at the site"
     if not sums.is_masked:
-        return f"all members see each site's sums over its rows, {noise}; the data stays at the site"
+        seen = f"all members see each site's sums over its rows, {noise}"
+        return "; ".join(filter(None, (seen, site_sums_text(terms), "the data stays at the site")))
     if has_exact_sums(terms):
         return f"members see the sums over all sites, {noise}; the data stays at the site"
     return f"members see only the sum over all sites, {noise}; the data stays at the site"

@@ -30,7 +30,7 @@ from bflnode.node.privacy.disclosure.requests import Request, RequestedAnalysis,
 from bflnode.node.privacy.disclosure.risks import OVERLAPPING_GROUPS, is_accepted
 from bflnode.node.privacy.disclosure.site_intercepts import site_intercept_warnings
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.guarantee import is_of_table
+from bflnode.node.privacy.guarantee import is_of_table, site_sums_text
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Entry
 from bflnode.node.workers.sum_jobs import sum_task
@@ -78,6 +78,8 @@ def task_query(
         "warnings": [],
         "refusal": "",
     }
+    if visibility := site_sums_text(task.terms):
+        query["visibility"] = visibility
     if origin := context.model_origins.get(task.key):
         query["model_origin"] = origin
     try:

@@ -18,8 +18,8 @@ from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import Home
 from bflnode.node.duties._auto_cancel import comparison_text, is_in_time, task_share
-from bflnode.node.privacy.guarantee import privacy_text
 from bflnode.node.state._disagreement import compared_round, named_index, retraining_command
+from bflnode.node.tasks.notes import visibility_text
 from tests.node.tasks.test_sums import NUMERIC, SCHEMA, drafted
 
 NUMBERS = SCHEMA | {"columns": {name: {"centre": 0, "scale": 1} for name in ("age", "dose")}}
@@ -134,4 +134,4 @@ def test_the_plan_says_that_a_node_with_a_remote_signer_can_only_warn(tmp_path):
 def test_consent_names_the_outcome_rate_unless_masks_hide_it(tmp_path, kind, is_masked):
     _, terms = in_force(tmp_path, {"architecture": kind, "secure_aggregation": is_masked})
 
-    assert ("each site's approximate outcome rate" in privacy_text(terms)) != is_masked
+    assert ("each site's approximate outcome rate" in visibility_text(terms)) != is_masked

@@ -132,7 +132,7 @@ async def found_with_a_late_site(homes, monkeypatch):
     lost.unlink()
     async with running(homes[3:]) as (west,):
         await eventually(lambda: stored_findings(west.home, task(west).id))
-        assert "could not run yet, because no peer has served" in await said(west, "task", "show")
+        assert "could not run yet, because no peer has served" in (text := await said(west, "task", "show")), text
 
 
 async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_manual(monkeypatch):
@@ -153,6 +153,10 @@ async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_m
             "round 2: a finding for this node's owner"
         ]
         assert "cancels the task, for 29%" in await said(north, "task", "publish", 0, "--dry-run")
+        refused = await said(north, "task", "publish", 0, "--yes", "--set", "auto_cancel=true", "--set", "rounds=7")
+        assert "could not cancel the task, because with these rounds" in refused
+        plan = await said(north, "task", "publish", 0, "--dry-run", "--set", "auto_cancel=false")
+        assert "can only warn, because automatic cancellation is turned off" in plan
 
         await manual.run(north, "bflnode task publish 1", 0)
         await ended(nodes, 1)
@@ -189,6 +193,7 @@ async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_m
         await manual.run(west, "bflnode data add patients corrected.csv --force", dataset=dataset)
         await manual.run(north, "bflnode task publish 1")
         assert "named none of the 4 sites" in await concluded(north, 5)
+        assert "approximate outcome rate" in await said(east, "task", "approve", 5)
     assert manual.unused == set()
 
 

@@ -173,6 +173,7 @@ async def test_under_masks_only_the_owner_learns_which_site_has_cancelled_the_ta
                 text = await said(nodes[0], *command)
                 assert (reason in text, "own check" in text) == (True, False), text
             assert "nobody can be named" in await said(nodes[0], "reward", "explain", 3)
+            assert "did not run, because secure aggregation hides" in await said(nodes[0], "task", "show")
             await eventually(lambda: f"was cancelled because {reason}" in caplog.text)
 
             task, own = all_tasks(nodes[0].chain.tree)[0], account_text(nodes[2].key.account)

@@ -250,6 +250,7 @@ def test_the_cases_cover_the_model() -> None:
     in_test_models |= {"settings"}  # in test_recipe_sweeps
     in_test_models |= {"links.client_mbit", "links.validator_mbit", "times.valuation"}  # in test_sizing
     in_test_models |= {"sites"}  # below, and in test_named_sites
+    in_test_models |= {"auto_cancel"}  # below, and in test_comparison
     in_test_sums = {"solver", "secure_aggregation", "colluders", "shared_noise"}
     in_test_sums |= {"analysis", "columns", "site_effects", "report_times", "evaluate"}
     in_test_sums |= {*PLAN_KEYS, "analyses"}  # in test_plans
@@ -276,6 +277,12 @@ def test_settings_reach_the_task_or_are_refused(folder: Path, case: str, entry: 
 def test_only_a_running_network_takes_sites(folder: Path, entry: Callable[..., Any]) -> None:
     with pytest.raises(HomeError, match="only a task that is published on a running network can name its sites"):
         entry(folder, {"sites": list(SITES)})
+
+
+@pytest.mark.parametrize("entry", ENTRY_POINTS[1:])
+def test_only_a_published_task_takes_auto_cancel(folder: Path, entry: Callable[..., Any]) -> None:
+    with pytest.raises(HomeError, match="only a task that is published on a running network is cancelled"):
+        entry(folder, {"auto_cancel": True})
 
 
 def test_an_experiment_simulates_a_private_task_on_tables(folder: Path) -> None:

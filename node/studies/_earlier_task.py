@@ -37,6 +37,7 @@ from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import listed, printable
 from bflnode.node.operations.errors import OperationError
 from bflnode.node.operations.local_models import task_records
+from bflnode.node.operations.task_defaults import DEFAULT_REWARD
 from bflnode.node.queries.reader import Reader
 from bflnode.node.task_profile import TaskProfile, task_profile
 from bflnode.node.tasks.analysis_version import with_analysis_version
@@ -85,6 +86,7 @@ class EarlierTask:
         rules: the chain's present rules.
         validators: their present number.
         spell: writes a setting in advice.
+        is_founding: the genesis paid its reward, which is usually more than a member owns.
     """
 
     number: int
@@ -94,6 +96,7 @@ class EarlierTask:
     rules: Rules
     validators: int
     spell: Spelling
+    is_founding: bool = False
 
     def settings(self, assigned: Mapping[str, Any]) -> dict[str, Any]:
         """The task as a task file. `assigned` has the settings that will override it, by dotted key.
@@ -109,6 +112,8 @@ class EarlierTask:
             raise OrderError(
                 printable(f"task {self.number} cannot be copied ({error}): write a task file instead")
             ) from error
+        if self.is_founding:
+            flat["reward"] = min(flat["reward"], DEFAULT_REWARD)
         omitted = {*files, "recipe", *_COUNT_KEYS}
         if self._evaluates:  # the model's file describes its inputs
             omitted |= inputs.keys() - {"schema"}
@@ -301,7 +306,8 @@ def read_earlier_task(reader: Reader, home: Home, reference: str, spell: Spellin
             remedy = "try again, or publish it at a member that took part" if reader.is_running else "start the node"
             raise OperationError(f"this node does not have the {name} of task {task['number']}: {remedy}") from error
     rules, validators = rules_of(reader.edition()["edition"]), reader.publishing(architecture="")["validators"]
-    return EarlierTask(task["number"], specification, terms, files, rules, validators, spell)
+    is_founding = task.get("is_founding", False)
+    return EarlierTask(task["number"], specification, terms, files, rules, validators, spell, is_founding)
 
 
 def _values(specification: TaskSpecification, terms: Terms) -> dict[str, object]:

@@ -104,7 +104,7 @@ def standing_obstacle(state: StateReader, task: Task, site: AccountId, home: Hom
     if cancelled_for(home, task.id) is None:
         return "the task was published without automatic cancellation"
     before = _previous_task(state, task)
-    keys = map(account_text, lineage(state, site))
+    keys = [account_text(key) for key in lineage(state, site)]
     if before is not None and before.is_cancelled and cancelled_for(home, before.id) in keys:
         return f"it has already cancelled task {before.number} for this site"
     return ""

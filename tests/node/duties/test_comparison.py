@@ -16,15 +16,28 @@ from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.config.notification_settings import Notifications
 from bflnode.node.config.settings import change_settings
+from bflnode.node.duties._auto_cancel import cancelled_for
 from bflnode.node.notifications.events import EventDetector
 from bflnode.node.notifications.outbox import Outbox
 from bflnode.node.notifications.service import _Observer
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.state._site_findings import stored_findings
+from bflnode.node.testnets.task_series import _later_settings
 from bflnode.node.workers.worker_protocol import StatisticJob
+from bflnode.studies import connect
 from tests.node.duties.test_sum_findings import OUTSIDER, in_empty_folder, said  # noqa: F401 (a fixture)
 from tests.node.networks import eventually
-from tests.node.nodes import by_command, going, opened, running, settled_rounds, until, until_done
+from tests.node.nodes import (
+    by_command,
+    by_program,
+    going,
+    opened,
+    running,
+    settled_rounds,
+    small_network,
+    until,
+    until_done,
+)
 from tests.node.testnets.auto.trials import created
 from tests.reliability.alerts import get
 
@@ -171,6 +184,9 @@ async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_m
             assert WARNING in await said(node, "health")
             assert WARNING in await get(node, "/tasks/1")
             await assert_private(node, 1)
+        lines = []
+        await by_program(north, lambda: connect(north.home.root, report=lines.append).training(1).wait())
+        assert WARNING in " ".join(lines)
         assert (await RpcMethods(north, "").call("model", {}))["task"] == task(north, 0).id.hex()
 
         for number, command, reason in (
@@ -191,8 +207,9 @@ async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_m
         assert WARNING in await manual.run(west, "bflnode data labels")
         write_export("corrected.csv", "west")
         await manual.run(west, "bflnode data add patients corrected.csv --force", dataset=dataset)
-        await manual.run(north, "bflnode task publish 1")
+        await by_program(north, lambda: connect(north.home.root).retrain(1, name="python", auto_cancel=False))
         assert "named none of the 4 sites" in await concluded(north, 5)
+        assert (cancelled_for(north.home, task(north, 4).id), cancelled_for(north.home, task(north).id)) == ("", None)
         assert "approximate outcome rate" in await said(east, "task", "approve", 5)
     assert manual.unused == set()
 
@@ -200,3 +217,7 @@ async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_m
 async def test_with_two_sites_the_requester_learns_that_nothing_was_compared():
     async with running(network("--rounds", 2, sites=SITES[2:])) as nodes:
         assert "did not run, because it needs the accepted sums of 3 sites" in await concluded(nodes[0], 0)
+
+
+def test_a_testnets_own_later_tasks_only_warn(short_path):
+    assert _later_settings(small_network(short_path / "net"), 1, 0).auto_cancel is False

@@ -51,6 +51,7 @@ from bflnode.node.privacy.held import ensure_folder, own_model_path
 from bflnode.node.privacy.outputs.personal_models import discard_averages, discard_averages_before, latest_average
 from bflnode.node.privacy.outputs.step_counts import record_steps
 from bflnode.node.privacy.owner._node_registration import register_by_node, registered_dataset
+from bflnode.node.state._analysis_findings import contradiction_finding
 from bflnode.node.state._dataset_choices import recorded_choice
 from bflnode.node.state._round_findings import own_sums_finding
 from bflnode.node.state._site_findings import record_finding
@@ -347,6 +348,10 @@ class ClientWork(Work):
                 measurement = SumMeasurement(*result.measurement)
                 await trio.to_thread.run_sync(self._screen_own_sums, duty, measurement, noise.count)
             await trio.to_thread.run_sync(record_objections, store.home, slot.task, result.objections)
+            if result.contradicted:
+                own, name = account_text(tools.key.account), duty.specification.name
+                finding = contradiction_finding(own, slot.number, result.contradicted)
+                await trio.to_thread.run_sync(record_finding, store.home, slot.task, name, finding, own)
             measured = {"training_s": result.seconds}
             _log.info("learning round %d: computed the site's sums in %.1f s", slot.number, result.seconds)
         await look_at_data(duty.specification, plan.require_unchanged)

@@ -102,6 +102,7 @@ def run_statistic(job: StatisticJob) -> StatisticResult:
     """Do a `StatisticJob`."""
     task, start, started_s = job.round.task, round_start(job.round), monotonic()
     objections: tuple[str, ...] = ()
+    contradicted: tuple[str, ...] = ()
     measurement: tuple[int, ...] = ()
     if task.method == MEAN:
         model = task_model(task.architecture_id, task.manifest)
@@ -122,10 +123,10 @@ def run_statistic(job: StatisticJob) -> StatisticResult:
         if job.update_scale != 1 and statistic.sensitivity is not None:  # the noise grows alike, so privacy holds
             statistic = Statistic(job.update_scale * statistic.values, abs(job.update_scale) * statistic.sensitivity)
         write_result(Path(job.output_path), content := serialize_statistic(statistic))
-        objections = statistic.objections
+        objections, contradicted = statistic.objections, statistic.contradicted
         if job.noise is not None:
             measurement = _measure_own(task, start, parse_statistic(content), job.noise)
-    return StatisticResult(monotonic() - started_s, objections, measurement)
+    return StatisticResult(monotonic() - started_s, objections, measurement, contradicted)
 
 
 def _measure_own(task: SumTask, start: RoundStart, statistic: Statistic, noise: Noise) -> tuple[int, ...]:

@@ -425,11 +425,12 @@ class StatisticJob:
 
 @dataclass(frozen=True, slots=True)
 class StatisticResult:
-    """How long the computation took, why the site objected to analyses, and any fields of its `SumMeasurement`."""
+    """How long the computation took, any fields of its `SumMeasurement`, and the `Statistic`'s notes for the owner."""
 
     seconds: float
     objections: tuple[str, ...] = ()
     measurement: tuple[int, ...] = ()
+    contradicted: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -169,7 +169,7 @@ def _rare_value(sides: Labels, names: Sequence[str]) -> str:
     """The one of two values that at most `RARE_SHARE` of the persons have; empty if neither, or with few persons."""
     counts = np.bincount(sides[sides != NOTHING], minlength=2)
     is_rare = counts.sum() >= MIN_SITE_PERSONS and counts.min() <= RARE_SHARE * counts.sum()
-    return names[counts.argmin()] if is_rare else ""
+    return names[int(counts.argmin())] if is_rare else ""
 
 
 def _ascending(column: CategoryColumn) -> tuple[str, ...]:
@@ -350,7 +350,7 @@ def _swapped_target(table: Table, schema: Schema, answers: Answers) -> dict[str,
     own = own_column(table, schema.target, answers)
     assert own is not None, "the labels have been read"
     (texts, places), labels = distinct(own), translated_labels(table, schema, answers)[0]
-    swapped = {}
+    swapped = dict[str, str]()
     for label, other in enumerate(reversed(schema.classes)):
         values = {comparable(texts[place]) for place in np.unique(places[labels == label])}
         if len(values) > 1:

@@ -120,7 +120,7 @@ class _Export:
 
     def rows(self, persons: NDArray[np.intp], offsets: NDArray[np.intp]) -> NDArray[np.intp]:
         """For each index into `persons`, the person's row with that number."""
-        return self._order[self._starts[persons] + offsets]
+        return self._order.take(self._starts[persons] + offsets)
 
     def values(self, name: str) -> NDArray[np.float64]:
         """A column's numbers or level indices."""

@@ -215,6 +215,8 @@ class ChainStatus(RoundProgress):
     account: str
     balance: int
     is_admitted: bool
+    is_removed: NotRequired[bool]
+    """Whether a decision has removed this account, or replaced its key."""
     stake: int
     standing: str
     advice: str

@@ -75,6 +75,12 @@ class Plan(learning_types.Publishing):
     spent: NotRequired[dict[str, chain_types.PrivacyTold]]
     """The candidates' privacy loss by the chain. Their limits and policies are not public."""
     has_schema: NotRequired[bool]
+    outcome: NotRequired[str]
+    """The column that the task's schema predicts; empty if it has none."""
+    sites: NotRequired[list[str]]
+    """The accounts that the task names, if it names any."""
+    left_out: NotRequired[list[str]]
+    """The other members of such a task's network."""
     unprotected_files: NotRequired[list[str]]
     """Files that are published as they are, outside the privacy guarantee."""
     obstacle: str
@@ -93,6 +99,7 @@ def plan_text(plan: Plan) -> str:
     lines = fact_lines(
         [
             ("task", f"{plan['name']}: {model}, {plan['rounds']} learning rounds"),
+            *([("outcome", f"column {printable(plan['outcome'])}")] if plan.get("outcome") else []),
             *([("classes", classes)] if plan.get("defines_inputs", True) else []),
             ("cost", tokens_text(plan["cost"])),
             ("  escrow", f"{plain_tokens(plan['escrow'])}, {plain_tokens(plan['reward'])} per learning round"),

@@ -15,6 +15,7 @@ from bflnode.fl.dp.accounting import DELTA, cost_at
 from bflnode.fl.formulas.plan import Plan as AnalysisPlan
 from bflnode.fl.formulas.text import plan_lines
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.attendance_types import SiteCounts, start_text
 from bflnode.node.api.errors import RpcError
 from bflnode.node.api.learning_types import OPEN, Publishing, Task
@@ -61,6 +62,7 @@ def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt
     plan["candidate_names"] = {account: name for name, account in known_names(home).items() if account in candidates}
     named, left_out = site_lists(reader, order)
     if named:
+        plan["sites"], plan["left_out"] = named, left_out
         plan["start"] += f" {sites_text(home, named, left_out)}"
         plan["notes"] += consent_notes(reader, home, order, left_out)
     plan["notes"] += _budget_notes(reader, home, order, named)
@@ -261,6 +263,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         "architecture": specification.architecture,
         "class_names": list(manifest.class_names or terms.class_names),
         "has_schema": any(terms.schema),
+        "outcome": Schema.from_bytes(order.schema).target if order.schema and not order.plan else "",
         "model_label": order.model.label,
         "notes": list(_notes(reader, order)),
         "method": profile.label,

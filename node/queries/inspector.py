@@ -196,6 +196,7 @@ class Inspector:
             "account": account_text(self.account_id),
             "balance": 0 if record is None else record.balance,
             "is_admitted": record is not None,
+            "is_removed": REMOVED.get(self._state, self.account_id) is not None,
             "stake": stake_of(self._state, self.account_id).bonded,
             "standing": standing(self._state, self.account_id).value,
             "advice": advice(self._store.genesis, self._state, self.account_id),
@@ -527,7 +528,7 @@ class Inspector:
             raise InspectionError(NO_TASKS)
         if not reference:
             return min(tasks, key=lambda task: (MOST_WANTED.index(task.status), -task.number))
-        return find_task(reference, tasks, self.account_id)
+        return find_task(reference, tasks, self.account_id, self.names())
 
     def task_with_rounds(self, reference: str = "") -> Task:
         """As `resolve_task`. Until a repeating task has settled a round, its name means its predecessor."""

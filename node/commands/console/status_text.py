@@ -73,16 +73,14 @@ class StatusText:
         state = f"running, process {answer['pid']}, up {duration(answer['uptime_ms'])}"
         standing = {"active": "yes", "none": "no"}.get(answer["standing"], f"no, {answer['standing']}")
         stake = f", with a stake of {plain_tokens(answer['stake'])} tokens" if answer["stake"] else ""
+        absence = ", account closed" if answer.get("is_removed") else ", not admitted yet"
         vote: Facts = [("vote", f"one of {members}" if answer["has_vote"] else "none")] if members else []
         return [
             ("node", f"{answer['name']} ({state if answer['running'] else 'stopped'})"),
             *([("CHAIN HALTED", self.advice)] if is_halted else []),
             ("home", answer["home"]),
             *self._details(("node id", answer["node_id"]), ("account", answer["account"])),
-            (
-                "balance",
-                f"{plain_tokens(answer['balance'])} tokens{', not admitted yet' * (not answer['is_admitted'])}",
-            ),
+            ("balance", f"{plain_tokens(answer['balance'])} tokens{absence * (not answer['is_admitted'])}"),
             ("validator", standing + stake),
             *(self._details(*vote) if answer.get("has_vote") else vote),
             *([("next step", self.advice)] if self.advice and not is_halted else []),

@@ -83,6 +83,7 @@ def test_a_study_of_four_is_repeated_by_three_once_the_fourth_has_consented(net)
         until_seen(net, name, number, "registration")
     assert "the task leaves out west" in complaint(run("task", "approve", number, "--exact", *at(net, "north")), 1)
     assert "names its sites" in complaint(run("task", "register", number, *at(net, "west")), 1)
+    assert "does not take part" in run("task", "leave", first.name, *at(net, "east")).stderr, "the open one is meant"
     asked = " ".join(run("task", "pending", *at(net, "west")).output.split())
     assert "it leaves out this site" in asked
     assert "--allow-differencing" in asked

@@ -223,6 +223,8 @@ def test_the_plan_and_the_task_list_the_sites_and_whom_they_leave_out(consortium
     plan = run(*consortium.dry_run("1")).output
     shown = " ".join(run("task", "show", "1", "--home", consortium.home()).output.split())
 
+    assert re.search(r"^outcome +column state$", plan, re.MULTILINE)
+    assert read(*consortium.dry_run("1"))["left_out"] == [consortium.names["west"]]
     assert "It is only for east, north, south, and leaves out west." in plan
     assert "sites east, north, south leaves out west" in shown
     assert "not registered yet east, north, south " in shown
@@ -247,6 +249,8 @@ def test_a_removed_site_is_not_dropped_silently(consortium):
     refusal = complaint(run(*consortium.dry_run("1")), 1)
 
     assert "sites: east has been removed from the network: choose from north, south, west" in refusal
+    status = run("status", "--home", consortium.home(2)).output
+    assert ("account closed" in status, "not admitted yet" in status) == (True, False)
 
 
 @pytest.mark.parametrize(
@@ -297,7 +301,9 @@ def test_an_ambiguous_name_lists_tasks_to_choose_from(consortium):
     refusal = complaint(run(*consortium.dry_run("patients")), 1)
 
     day = r"\d{4}-\d\d-\d\d [\d:]+ UTC"
-    assert re.search(rf"instead: 2 \(from .+, {day}, proposed\); 1 \(from .+, {day}, cancelled\)$", refusal.strip())
+    assert re.search(
+        rf"instead: 2 \(from east .+, {day}, proposed\); 1 \(from west .+, {day}, cancelled\)$", refusal.strip()
+    )
 
 
 def test_a_person_may_choose_another_members_open_namesake_and_a_script_may_not(consortium, monkeypatch):

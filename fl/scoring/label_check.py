@@ -108,9 +108,11 @@ def reversal_text(found: LabelCheck, names: Sequence[str]) -> str:
     if not found.confused:
         return ""
     confusion = f"the task's result confuses this site's {_pairs_text(found.confused, names)}"
+    # A site with most of the rows decides the model's direction, and then only the correct sites get this finding.
+    other_cause = "or another site's data has spoilt the model"
     if len(names) == 2:
-        return f"{confusion} (AUC {found.auc:.2f}), so the outcome may be reversed here"
-    return f"{confusion}, so these classes may be swapped here"
+        return f"{confusion} (AUC {found.auc:.2f}), so the outcome may be reversed here, {other_cause}"
+    return f"{confusion}, so these classes may be swapped here, {other_cause}"
 
 
 def _pairs_text(confused: Sequence[tuple[int, int]], names: Sequence[str]) -> str:

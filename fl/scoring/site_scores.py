@@ -8,7 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.class_rates import ClassRates
-from bflnode.fl.data.samples import Labels, Shard
+from bflnode.fl.data.samples import LabelledData, Labels, Shard
 
 from .comparison import Outputs
 from .evaluation import evaluate_outputs, evaluation_of, log_losses
@@ -108,6 +108,20 @@ class SiteScores:
     """The local-only model is gradient boosting."""
     global_verdict: Verdict | None = None
     """The same test of the global model, if `verdict` is about another one. None in releases before 0.10."""
+    has_informative_own_model: bool | None = None
+    """Whether the local-only or the personalised model beats a constant prediction; None if that is unknown."""
+    previous_task: int | None = None
+    """The number of the last comparable task, if there is one."""
+    previous_verdict: Verdict | None = None
+    """The global model against that task's, which takes the place of the local-only model."""
+    previous_obstacle: str = ""
+    """Why that task's model has no `previous_verdict`, as a clause."""
+
+
+def have_same_outcomes(first: LabelledData, second: LabelledData) -> bool:
+    """Whether two views of a dataset have the same rows and outcomes in the same order, as a paired test needs."""
+    pairs = (first.labels, second.labels), (first.targets, second.targets), (first.row_keys, second.row_keys)
+    return all(one is other if one is None or other is None else np.array_equal(one, other) for one, other in pairs)
 
 
 def absent_labels(counts: Sequence[int]) -> tuple[int, ...]:

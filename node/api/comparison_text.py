@@ -136,6 +136,19 @@ def verdict_text(found: Verdict, site: str = "This site", *, has_headline: bool 
     return f"{text} {steps_text(found)}".rstrip()
 
 
+def change_text(found: Verdict, task_number: int) -> str:
+    """A global model against that of an earlier task, which `found` has in the place of the local-only model."""
+    new, old = _values(found)
+    samples = f"{found['samples']} test samples" if found["samples"] else "test data"
+    text = f"The global model has {new}, and that of task {task_number} has {old}, on the same {samples}"
+    if found["margin"] is None or found["obstacle"]:
+        return f"{text}. {_OBSTACLES[found['obstacle']]}"
+    outcome = (
+        "no clear difference" if found["outcome"] == "cannot tell" else f"the new model is clearly {found['outcome']}"
+    )
+    return f"{text}: {outcome} ({lead_text(found, as_change=True)})."
+
+
 def steps_text(found: Verdict, baseline_name: str = "The baseline") -> str:
     """The caution for a verdict of `worse` against a baseline that has trained longer; otherwise empty."""
     task, alone = found.get("task_steps", 0), found.get("baseline_steps", 0)

@@ -1,11 +1,12 @@
 """A site's models and final scores in words, for the commands and the dashboard."""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from bflnode.node.formatting import short
 
 from . import _dataset_choice
-from .comparison_text import verdict_text
+from .comparison_text import change_text, verdict_text
 from .named_metrics import format_metric
 from .site_model_types import GLOBAL, LOCAL_ONLY, AppliedModel, NextStep, SiteModels
 
@@ -169,6 +170,58 @@ def against_alone_text(site: SiteModels, *, has_headline: bool = True) -> str:
     if result["outcome"] != "better" and (untested := site.get("untested_classes")):
         text += f" But the test data lacks {classes_text(untested)}, which training alone cannot learn."
     return text
+
+
+class PoorFit(NamedTuple):
+    """The likely cause of a useless global model, as a sentence, and the next step as a clause; each may be empty."""
+
+    cause: str
+    step: str
+
+
+def poor_fit(site: SiteModels) -> PoorFit:
+    """Explain a global model that is no better than a constant. The labels are doubted only if nothing learns them."""
+    if site.get("has_group_model"):
+        return PoorFit("This site's group has its own model, which `bflnode model predict --no-prior` applies.", "")
+    if "label_warning" in site:  # it has the cause: reversed labels are learnt at the site as well as correct ones
+        return PoorFit("", "")
+    if (has_own_model := site.get("has_informative_own_model")) is None:
+        return PoorFit(
+            "No score of a local-only model shows whether the cause is this site's data or the task's training.",
+            "ask the requester whether the model fits the other sites; if it does, check this site's data",
+        )
+    if has_own_model:
+        return PoorFit(
+            "This site's own model does better: another site's data may be the cause.",
+            "tell the requester that the global model does not fit this site, and do not use that model here",
+        )
+    return PoorFit(
+        "The local-only model is no better, so the labels may not belong to their samples, or the inputs "
+        "may not predict them.",
+        "check that this site's labels belong to their samples, and that the inputs can predict them",
+    )
+
+
+def previous_text(site: SiteModels) -> str:
+    """The global model beside that of the last comparable task; empty if there is none, or if a warning says it."""
+    if (previous := site.get("previous")) is None or previous_warning(site):
+        return ""
+    if previous["verdict"] is None:
+        return f"No comparison with task {previous['task_number']}: {previous['reason']}."
+    return change_text(previous["verdict"], previous["task_number"])
+
+
+def previous_warning(site: SiteModels) -> str:
+    """The warning if the global model is clearly worse than that task's; otherwise empty."""
+    previous = site.get("previous")
+    if previous is None or (found := previous["verdict"]) is None or found["outcome"] != "worse":
+        return ""
+    number = previous["task_number"]
+    return (
+        f"{change_text(found, number)} A site's data may be wrong, or the task may have more noise or other settings. "
+        f"`bflnode model use {number}` selects the earlier task, and `bflnode model export --task {number} --which "
+        "global` writes its model again, even if its file was overwritten."
+    )
 
 
 def shown_step(site: SiteModels) -> NextStep | None:

@@ -17,6 +17,9 @@ SHARED: Final = "shared"
 BEST_ROUND: Final = "best-round"
 """The model that the task's `select` chose."""
 
+PREVIOUS: Final = "previous"
+"""The global model of the last comparable task. It is only scored, and never chosen."""
+
 BEST_MODEL: Final = "best"
 
 CHOICES: Final = (BEST_MODEL, GLOBAL, PERSONALISED, LOCAL_ONLY)
@@ -97,6 +100,16 @@ class AgainstAlone(TypedDict):
     """Whether the outcome is `better` or `worse`; None if no test was possible."""
 
 
+class PreviousScore(TypedDict):
+    """The global model of the last comparable task, on the same test samples as this task's global model."""
+
+    task_number: int
+    verdict: Verdict | None
+    """This task's global model (`federated`) against the earlier one (`alone`); None if that was not scored."""
+    reason: str
+    """Without a `verdict`: why not, as a clause."""
+
+
 class NextStep(TypedDict):
     """The one change to try after the verdict `worse`, a tie of trees, or a finding of the label check."""
 
@@ -127,6 +140,10 @@ class SiteModels(TypedDict):
     """`best` for a task from edition 7 on, otherwise `default`."""
     is_uninformative: bool
     """The global model is no better than a constant prediction at this site."""
+    has_informative_own_model: NotRequired[bool]
+    """With `is_uninformative`: whether the local-only or personalised model beats that constant. Absent if unknown."""
+    previous: NotRequired[PreviousScore]
+    """Absent if this site has finished no earlier task with the same outcome. `warnings` repeats a `worse`."""
     cautions: list[str]
     """Those of the model's `cautions` that say that the personalised model is old or missing."""
     warnings: list[str]

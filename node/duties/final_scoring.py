@@ -7,6 +7,7 @@ If the baseline takes long, the federated models are scored first, and all model
 
 import logging
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -57,6 +58,7 @@ from bflnode.node.workers.worker_protocol import Candidate, Memory, SiteScoreJob
 from bflnode.storage.task_archives import MissingArchiveError
 
 from ._failure_policy import SiteJob, with_retries
+from ._previous_task import previous_task
 from .context import Tools
 from .errors import DatasetUnusableError
 from .failures import error_line, is_disk_failure
@@ -290,7 +292,7 @@ class FinalScorer:
         task = files.part.task
         try:
             job = await trio.to_thread.run_sync(self._job, files, best, fitted)
-            scores, view = await self._score(files, job), Path(job.data_path)
+            scores, view = await self._score_with_previous(files, job), Path(job.data_path)
             if job.is_table and await trio.to_thread.run_sync(has_repeated_rows, self._store, files.dataset, view):
                 scores = scores_without_verdict(scores, files.default)
         except (DatasetError, DatasetUnusableError) as error:
@@ -300,6 +302,18 @@ class FinalScorer:
             self._note_failure(task, error)
             return "failed", SiteScores()
         return "scored" if scores.models else "none", scores
+
+    async def _score_with_previous(self, files: SiteFiles, job: SiteScoreJob) -> SiteScores:
+        tasks, account = tuple(self._tasks.values.values()), self._tools.key.account
+        search = partial(
+            previous_task, self._history, tasks, account, files, store=self._store, blobs=self._tools.blobs
+        )
+        if (previous := await trio.to_thread.run_sync(search)) is None:
+            return await self._score(files, job)
+        scores = await self._score(files, replace(job, previous=previous.job))
+        return replace(
+            scores, previous_task=previous.number, previous_obstacle=previous.obstacle or scores.previous_obstacle
+        )
 
     async def _score(self, files: SiteFiles, job: SiteScoreJob) -> SiteScores:
         """A recipe runs where it has trained: a second copy of its model may not fit in memory."""
@@ -322,7 +336,7 @@ class FinalScorer:
         *federated, local = job.candidates  # an own loop may keep local layers in its state
         scores = await self._run(replace(job, candidates=tuple(federated)), in_background=False)
         run = replace(run, installation=baseline_installation(run.installation))
-        alone = await self._run(replace(job, candidates=(local,), recipe=run), in_background=True)
+        alone = await self._run(replace(job, candidates=(local,), recipe=run, previous=None), in_background=True)
         return _with_baseline(scores, alone)
 
     async def _run(self, job: SiteScoreJob, *, in_background: bool) -> SiteScores:

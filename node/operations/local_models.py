@@ -23,6 +23,7 @@ from bflnode.node.api.site_model_text import (
     UNSCORED_WARNING,
     baseline_text,
     choice_text,
+    previous_warning,
     status_text,
 )
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, PERSONALISED
@@ -135,7 +136,8 @@ def chosen_kind(found: Model, which: str, notify: Notify) -> str:
         if which in (BEST_MODEL, LOCAL_ONLY):
             raise OperationError(f"the node does not report its {which} model: restart it with this version")
         return which
-    of_all_models = [*site["warnings"][: site["is_uninformative"]], *filter(None, [site.get("label_warning")])]
+    findings = previous_warning(site), site.get("label_warning")
+    of_all_models = [*site["warnings"][: site["is_uninformative"]], *filter(None, findings)]
     for warning in of_all_models if which else site["warnings"]:
         if warning != NEW_SPLIT_WARNING:  # it belongs beside a score
             notify(warning)

@@ -31,6 +31,8 @@ from bflnode.node.api.site_model_text import (
     POSTPONED_PERSONALISATION,
     choice_text,
     class_labels,
+    poor_fit,
+    previous_warning,
 )
 from bflnode.node.api.site_model_types import (
     BEST_ROUND,
@@ -60,7 +62,7 @@ from bflnode.node.state._dataset_choices import recorded_choice
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.results import result_cautions
 from bflnode.node.state.served_task import has_stopped_training, was_cancelled
-from bflnode.node.state.verdicts import final_verdict
+from bflnode.node.state.verdicts import final_verdict, previous_score
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.blob_store import BlobStore
 
@@ -331,6 +333,10 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         site["global_verdict"] = of_global
     if task.terms is not None and has_group_models(task.terms) and part.has_trained and any(part.result):
         site["has_group_model"] = part.received != part.result
+    if scores.is_uninformative and scores.has_informative_own_model is not None:
+        site["has_informative_own_model"] = scores.has_informative_own_model
+    if scores.models and not has_new_split and (previous := previous_score(scores)):
+        site["previous"] = previous
     if scores.absent_classes:
         site["absent_classes"] = class_labels(scores.absent_classes, found["class_names"])
         site["untested_classes"] = class_labels(scores.untested_classes, found["class_names"])
@@ -349,7 +355,6 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         site["unscored_reason"] = unscored_reason(task)
     if site["status"] == "scored" and files.local is None and profile_of(task).has_baseline:
         site["no_baseline_reason"] = _no_baseline_reason(store.home, used, task)
-    site["warnings"] = _warnings(site, task)
     if finding := _label_finding(store, files, scores):
         ways_out = "correct the data, or confirm the labels: `bflnode data labels` explains both"
         is_unpaid = part.last is not None and part.last.exclusion is Exclusion.LABELS
@@ -360,7 +365,7 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         site["label_warning"] = f"Check {subject}: {finding}{effect}. Then {ways_out}."
         if site.get("has_group_model"):
             site["label_warning"] += " This site's group has its own model, so the other groups may just differ."
-        site["warnings"].append(site["label_warning"])
+    site["warnings"] = [*_warnings(site, task), *filter(None, [site.get("label_warning")])]
     if has_new_split and scores.models:
         site["warnings"].append(NEW_SPLIT_WARNING)
     if files.dataset and (choice := recorded_choice(store.ledger, task.id.hex(), files.dataset)):
@@ -455,8 +460,8 @@ def _warnings(site: SiteModels, task: Task) -> list[str]:
     warnings, best = [], site["best"]
     if site["is_uninformative"]:
         warnings.append("The task's result is no better than a constant prediction on this site's test data.")
-        if site.get("has_group_model"):
-            warnings[0] += " This site's group has its own model, which `bflnode model predict --no-prior` applies."
+        warnings[0] += f" {poor_fit(site).cause}".rstrip()
+    warnings += filter(None, [previous_warning(site)])
     if task.status is TaskStatus.CANCELLED and "baseline_rounds_left" in site:
         warnings.append(
             "The task was cancelled, so a deferred baseline trains only if you ask for it within an hour: "

@@ -49,6 +49,8 @@ _GAM_EPSILON = 2
 
 _BOOSTING_LEADS = "At this site, local gradient boosting is significantly better than the task's model"
 
+_OTHER_SITE = " If they are right, tell the requester: another site's data may be wrong."
+
 TREES_COST = (
     "Trees have no differential privacy: members can read single rows in their histograms. Each site must agree with "
     "`bflnode task approve TASK --exact --allow no-privacy --allow histograms`."
@@ -109,7 +111,9 @@ def with_next_step(site: SiteModels, finished: FinishedTask) -> SiteModels:
     result, step = site.get("verdict"), None
     if "label_warning" in site:
         images = f" If they are right, {site['image_advice']}." if "image_advice" in site else ""
-        step = NextStep(kind="labels", settings={}, reason=f"These scores rely on them.{images}", caution="")
+        step = NextStep(
+            kind="labels", settings={}, reason=f"These scores rely on them.{images or _OTHER_SITE}", caution=""
+        )
     elif is_withheld(result) or site["cautions"]:  # each names its own remedy
         step = None
     elif result is not None and result["outcome"] != "better":

@@ -10,7 +10,7 @@ from typing import cast
 from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.fl.scoring.verdict import Measured, Verdict, compare_with_alone
 from bflnode.node.api import site_model_types
-from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED, AgainstAlone
+from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED, AgainstAlone, PreviousScore
 
 from .journal import RoundEntry
 
@@ -33,6 +33,18 @@ def final_verdict(scores: SiteScores, default: str, *, is_table: bool) -> site_m
         )
         found = compare_with_alone(federated, alone, model=kind, round_number=rows[kind].round, is_table=is_table)
     return None if found is None else _to_json(found, found.round, is_final=True)
+
+
+def previous_score(scores: SiteScores) -> PreviousScore | None:
+    """The stored comparison with the last comparable task; None if there is no such task."""
+    if scores.previous_task is None:
+        return None
+    found = scores.previous_verdict
+    return {
+        "task_number": scores.previous_task,
+        "verdict": None if found is None else _to_json(found, found.round, is_final=True),
+        "reason": "" if found else scores.previous_obstacle or "the models have no loss or accuracy in common",
+    }
 
 
 def running_verdict(entries: Sequence[RoundEntry], *, is_table: bool) -> site_model_types.Verdict | None:

@@ -10,7 +10,7 @@ from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE
 from bflnode.node.api.comparison_text import verdict_text
 from bflnode.node.api.learning_types import JournalEntry, Timeline
 from bflnode.node.api.named_metrics import format_metric
-from bflnode.node.api.site_model_text import baseline_text
+from bflnode.node.api.site_model_text import baseline_text, previous_text
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
 from bflnode.node.api.site_scores import (
     common_next_step,
@@ -101,6 +101,7 @@ def final_table(
     unfinished = [f"{name}: {text}" for name, site in sites.items() if (text := baseline_text(site))]
     advice = filter(None, [common_next_step(sites, in_python=True)])
     verdicts = [f"{name}: {verdict_text(found)}" for name, site in sites.items() if (found := site.get("verdict"))]
+    verdicts += [f"{name}: {text}" for name, site in sites.items() if (text := previous_text(site))]
     notes = [*calls.values(), *verdicts, *unfinished, *site_warnings(sites), *advice]
     return ResultTable(f"Test {metric} on each site's own data", headings, rows, "metrics", records, notes, hidden)
 

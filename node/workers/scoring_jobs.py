@@ -20,7 +20,7 @@ from bflnode.fl.scoring.evaluation import evaluation_of
 from bflnode.fl.scoring.label_check import LabelCheck, checked_classes, reversal_text
 from bflnode.fl.scoring.label_significance import check_final_model
 from bflnode.fl.scoring.model_choice import choose_between
-from bflnode.fl.scoring.site_scores import Assessment, ModelMetrics, SiteScores, absent_labels
+from bflnode.fl.scoring.site_scores import Assessment, ModelMetrics, SiteScores, absent_labels, have_same_outcomes
 from bflnode.fl.scoring.verdict import Measured, Verdict, compare_with_alone
 from bflnode.fl.serving.baseline import Baseline, ScoredBaseline, baseline_network, fit_baseline, on_all_rows
 from bflnode.fl.serving.own_model import OwnModel, RecipeRun
@@ -29,7 +29,7 @@ from bflnode.fl.sums.trees.histograms import MAX_REMEMBERED
 from bflnode.fl.sums.trees.incremental import IncrementalOutputs
 from bflnode.fl.sums.trees.local import with_site_intercept
 from bflnode.fl.tensors.weights import Tensors, parse
-from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY
+from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, PERSONALISED, PREVIOUS
 from bflnode.node.task_profile import Personalisation, defines_inputs
 
 from .job_files import combined_model, read_models, write_result
@@ -49,7 +49,11 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
     tested = _test_built_in(job, model) if defines_inputs(model.id) else _test_recipe(job, model, threads)
     absent: tuple[int, ...] = ()
     untested: tuple[int, ...] = ()
+    previous: Assessment | str = ""
     for one, identifier, found, counts in tested:
+        if one.kind == PREVIOUS:
+            previous = found
+            continue
         if found.test_classes:
             absent = absent_labels(counts)
             untested = tuple(label for label in absent if label not in found.test_classes)
@@ -67,7 +71,7 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
             verdict = _verdict(job, model, best, (measured[best], measured[LOCAL_ONLY]))
             if best != GLOBAL and GLOBAL in measured:
                 global_verdict = _verdict(job, model, GLOBAL, (measured[GLOBAL], measured[LOCAL_ONLY]))
-    return SiteScores(
+    scores = SiteScores(
         tuple(rows),
         LOCAL_ONLY if verdict is not None and verdict.favours_local else best,
         is_uninformative=GLOBAL in servable and servable[GLOBAL].is_uninformative,
@@ -77,7 +81,37 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
         verdict=verdict,
         is_boosted=LOCAL_ONLY in measured and bool(job.baseline_path) and _fitted_baseline(job).name == "boosting",
         global_verdict=global_verdict,
+        has_informative_own_model=_has_informative_own_model(servable),
     )
+    if job.previous is None or GLOBAL not in measured:
+        return scores
+    if defines_inputs(model.id):
+        previous = _test_previous(job, job.previous)
+    if isinstance(previous, str):
+        return replace(scores, previous_obstacle=previous)
+    number = _candidate(job, GLOBAL).round
+    against = compare_with_alone(
+        measured[GLOBAL], previous.measured, model=GLOBAL, round_number=number, is_table=job.is_table
+    )
+    return replace(scores, previous_verdict=against)
+
+
+def _has_informative_own_model(tested: dict[str, Assessment]) -> bool | None:
+    """A personalised model starts from the global one, so only the local-only model can show that nothing is learnt."""
+    if any(not tested[kind].is_uninformative for kind in (LOCAL_ONLY, PERSONALISED) if kind in tested):
+        return True
+    return False if LOCAL_ONLY in tested else None
+
+
+def _test_previous(job: SiteScoreJob, previous: SiteScoreJob) -> Assessment | str:
+    """An earlier built-in model on its own view of the job's test rows; or the obstacle, which fails no other score."""
+    try:
+        rows = (load_shard(Path(one.data_path), exact=False).test for one in (job, previous))
+        if not have_same_outcomes(*rows):
+            return "it uses other rows of the dataset"
+        return next(_test_built_in(previous, task_model(previous.architecture_id, previous.manifest)))[2]
+    except (ImportError, OSError, ValueError) as error:
+        return f"its model cannot be applied here ({error})"
 
 
 def _verdict(job: SiteScoreJob, model: TaskModel, kind: str, tested: tuple[Measured, Measured]) -> Verdict | None:
@@ -156,7 +190,7 @@ def _test_recipe(job: SiteScoreJob, model: TaskModel, threads: int) -> Iterator[
     try:
         counts = run.class_counts()
         identifiers: dict[tuple[str, Memory | None], str] = {}  # a model is tested with several class rates
-        for one in job.candidates:
+        for one in (*job.candidates, *(job.previous.candidates if job.previous else ())):
             with combined_model(one.path, one.memory, model) as weights:
                 tensors = parse(weights, model.table)
             if (one.path, one.memory) not in identifiers:

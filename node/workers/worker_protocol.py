@@ -703,6 +703,7 @@ class SiteScoreJob:
         boosts_small_sites: as in `TaskProfile`.
         checks_labels: whether the site's labels are tested against the global model of a built-in classifier.
         is_table: the data is a table, whose models are compared by their loss instead of their accuracy.
+        previous: has the global model of an earlier task as its one candidate, and that task's view of the data.
     """
 
     architecture_id: str
@@ -716,6 +717,7 @@ class SiteScoreJob:
     boosts_small_sites: bool = False
     checks_labels: bool = False
     is_table: bool = False
+    previous: "SiteScoreJob | None" = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ import click
 
 from bflnode.node.api import site_model_text
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED
+from bflnode.node.api.site_scores import is_scoring
 from bflnode.node.commands.console.options import (
     CommandError,
     OwnPath,
@@ -51,6 +52,11 @@ FORMAT_HELP = (
     "Export format: safetensors holds the exchanged weights; state-dict adds an own model's frozen ones, for "
     "`load_state_dict`; torch and onnx are standalone models that take images, "
     "table values or tokenized text, contain the encoder, and run without bflnode."
+)
+
+_NOT_COMPARED = (
+    "The file is replaced by a model that this site has not scored yet, and so has not compared with an earlier "
+    "task's: --wait waits for the scores, and --task writes an earlier task's model again."
 )
 
 
@@ -245,6 +251,9 @@ def model_export(
     options += ["--no-code"] * no_code + ["--raw-images"] * raw_images
     kind = _kind_to_export(found, which, options)
     require_free(output, force)
+    site = found.get("site")
+    if output.exists() and site is not None and is_scoring(site) and not site["scores"]:
+        warn(_NOT_COMPARED)
     is_adapted = found["has_prior"] or kind == LOCAL_ONLY or bool(class_rates) or form != "safetensors"
     try:
         predictor, has_mapping = None, False
@@ -281,6 +290,8 @@ def model_export(
     emit(answer, as_json, lambda _: _print_written(output, found, predictor, is_personal=is_personal))
     if not as_json:
         paragraph(f"Differential privacy: {answer['differential_privacy']}.")
+        if site is not None and (comparison := site_model_text.previous_text(site)):
+            paragraph(comparison)
     if answer["unfinished"] and home.is_in_testnet():
         warn(f"`bflnode testnet resume {shlex.quote(str(home.root.parent))}` finishes an interrupted trial.")
     if not is_personal:

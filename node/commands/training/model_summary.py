@@ -76,7 +76,7 @@ def _print_scores(site: SiteModels) -> None:
 
 def _print_outcome(site: SiteModels) -> None:
     paragraph(site_model_text.status_text(site))
-    if text := site_model_text.against_alone_text(site):
+    for text in filter(None, (site_model_text.against_alone_text(site), site_model_text.previous_text(site))):
         paragraph(text)
     print_next_step(site)
 
@@ -91,8 +91,10 @@ def _unscored_model(found: "Model") -> str:
 
 
 def _scored_step(site: SiteModels) -> str:
-    if site["is_uninformative"] and not site.get("has_group_model"):
-        return "check that this site's labels belong to their samples, and that the inputs can predict them"
+    if site["is_uninformative"] and (step := site_model_text.poor_fit(site).step):
+        return step
+    if site_model_text.previous_warning(site):
+        return "tell the requester that the model has become worse, and keep the earlier one until the cause is known"
     command = next(score["command"] for score in site["scores"] if score["kind"] == site["served"])
     return f"use it with `{command}`"
 

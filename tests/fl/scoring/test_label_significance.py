@@ -73,8 +73,18 @@ def test_a_single_class_gives_no_result():
     assert judge_labels(LOGITS[:20], LABELS[:20], not_needed) == LabelCheck()
 
 
+OTHER_CAUSE = "another site's data has spoilt the model"
+
+
 @pytest.mark.parametrize(
-    ("sign", "expected"), [(1, ""), (-1, "'no' with 'yes' (AUC 0.00), so the outcome may be reversed here")]
+    ("sign", "expected"),
+    [
+        (1, ""),
+        (
+            -1,
+            "'no' with 'yes' (AUC 0.00), so the outcome may be reversed here, or " + OTHER_CAUSE,
+        ),
+    ],
 )
 def test_a_final_model_is_tested_on_both_splits(sign, expected):
     labels = np.arange(60) % 2

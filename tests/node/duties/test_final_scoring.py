@@ -153,6 +153,7 @@ def test_the_best_model_is_served_and_named_but_exported_only_by_name(home):
         assert "in a paired test at the 20 % level" in " ".join(text.split())
         assert "no better than a constant prediction" in text
         assert "may be wrong" not in text
+        assert "own model does better" in " ".join(text.split())
     assert "give --which local-only" in refusal("get", "--which", "best", "-o", "model")
     assert read("model", "get", "--prior", "-o", "model")["applied"]["kind"] == "personalised"
     assert "not the model in service" in run("model", "get", "-o", "shared").stderr

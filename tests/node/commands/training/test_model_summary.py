@@ -6,12 +6,18 @@ from bflnode.node.commands.training.model_summary import print_summary
 
 
 @pytest.mark.parametrize(
-    ("is_uninformative", "has_group_model", "step"),
-    [(False, False, "use it"), (True, False, "check that this site's labels"), (True, True, "use it")],
+    ("facts", "step"),
+    [
+        ({"is_uninformative": False}, "use it"),
+        ({"has_informative_own_model": False}, "check that this site's labels"),
+        ({"has_informative_own_model": True}, "tell the requester that the global model does not fit"),
+        ({}, "ask the requester whether the model fits"),
+        ({"has_informative_own_model": False, "has_group_model": True}, "use it"),
+    ],
 )
-def test_a_model_at_chance_is_not_recommended(capsys, is_uninformative, has_group_model, step):
+def test_a_model_at_chance_is_not_recommended(capsys, facts, step):
     score = {"kind": "shared", "id": "ab", "round": 1, "class_rates": None, "metrics": {}, "samples": 9, "command": ""}
     site = {"status": "scored", "scores": [score], "served": "shared", "default": "shared", "warnings": []}
-    print_summary({"site": site | {"is_uninformative": is_uninformative, "has_group_model": has_group_model}}, [])
+    print_summary({"site": site | {"is_uninformative": True} | facts}, [])
 
     assert f"Next step: {step}" in capsys.readouterr().out

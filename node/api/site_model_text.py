@@ -14,7 +14,8 @@ _STATUS_TEXTS = {
     "training": "This site scores its models after the task's last round.",
     "pending": "This site's models are not scored yet: the running node does that once it has them all.",
     "failed": "This site's models could not be scored: `bflnode health` has the cause, and a restart tries again.",
-    "none": "There are no final scores: this site lacks the task's models, test data or an approved evaluation.",
+    "none": "There are no final scores: this site did not take part, or lacks the task's models, test data or an "
+    "approved evaluation. `bflnode model eval` scores the model on a dataset that fits.",
 }
 
 _POSTPONED = "is postponed: `bflnode health` on the running node has the cause, and a restart tries again at once"

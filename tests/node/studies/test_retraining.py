@@ -1,6 +1,7 @@
 """Named sites and retraining on one network of four real nodes."""
 
 import random
+import re
 
 import pytest
 
@@ -61,6 +62,10 @@ def test_three_named_sites_train_and_retrain_while_the_fourth_spends_nothing(net
     assert (second.id != first.id, net.retrain("patients").id) == (True, second.id)
     assert (later["clients"], len(later["attendance"]["left_out"]), later["attendance"]["absent"]) == (3, 1, [])
     assert [one for one in Ledger(west.privacy_ledger).entries() if one.task in (first.id, second.id)] == []
+    read("model", "use", first.number, *at(net, "west"))
+    summary = " ".join(run("model", *at(net, "west")).output.split())
+    assert re.search(r"did not take part.*`bflnode model eval", summary), summary
+    read("model", "eval", *at(net, "west"))
     assert "no task is open" in complaint(run("task", "leave", *at(net, "south")), 1)
     with pytest.raises(SettingsError, match="sites: 'nowhere' names no account"):
         net.retrain(first.number, sites=["nowhere"])

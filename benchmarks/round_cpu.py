@@ -64,7 +64,7 @@ def round_cpu_s(program: Path, model: str, table: Path, scratch: Path) -> float:
         write_sites(table, scratch / "sites")
         options += ["--sites", scratch / "sites", "--outcome", "outcome", "--rounds", 30]
     else:
-        options += ["-v", 4, "--samples", 500, "--rounds", 6, "--set", "epochs=1", "--set", "min_steps=0"]
+        options += ["-v", 4, "--samples", 500, "--rounds", 6, "--set", "training.epochs=1", "--set", "min_steps=0"]
     home = scratch / "net" / ("site0" if model == "gam" else "node0")
     with subprocess.Popen([program, "testnet", "run", *map(str, options)], stdout=sys.stderr) as trial:
         try:

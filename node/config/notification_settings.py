@@ -56,8 +56,8 @@ class Notifications(Table):
 
     model_config = ConfigDict(extra="forbid", frozen=True, hide_input_in_errors=True)
 
-    events: tuple[EventKind, ...] = tuple(EventKind)
-    """The events that are sent."""
+    events: tuple[EventKind, ...] = tuple(kind for kind in EventKind if kind is not EventKind.SITE_FINDING)
+    """The events that are sent. Receivers that predate findings get them only on request."""
     health_delay: Annotated[int, Field(ge=0, le=86_400)] = 120
     """Seconds that a problem must last to be reported. Its end is reported after five times as long."""
     webhook_url: Annotated[str, AfterValidator(_checked_url), Field(repr=False)] = ""

@@ -23,6 +23,7 @@ from bflnode.consensus.economy.division import earning_positions, is_by_worth
 from bflnode.consensus.rounds.cluster_choice import UNRELATED_GAP
 from bflnode.consensus.rounds.clustering import SIMILARITY_ONE, matrix_from_triangle
 from bflnode.consensus.rounds.duties import last_settled
+from bflnode.consensus.rounds.registration import is_expelled
 from bflnode.consensus.rounds.screening import MIN_SITES, verdicts_of
 from bflnode.consensus.store.archive import registrations
 from bflnode.consensus.store.membership import current_key, governance, is_removed, lineage
@@ -86,7 +87,12 @@ def left_out_cautions(state: StateReader, task: Task, names: Mapping[str, str]) 
     """A sentence for the users of a task's model if sites were left out of its rounds."""
     sites = by_site(one for one in task_warnings(state, task) if one.is_left_out)
     name = partial(account_label, accounts=names)
-    parts = [f"{site[0].subject(name)} in {rounds_text(left_out_rounds(site))}" for site in sites]
+    expelled = {account_text(one.account) for _, one in PARTICIPANTS.scan(state, task.id) if is_expelled(one)}
+    parts = [
+        f"{site[0].subject(name)} in {rounds_text(left_out_rounds(site))}"
+        + ", after which the task expelled that site" * (site[0].site in expelled)
+        for site in sites
+    ]
     if not parts:
         return []
     last = SETTLED.get(state, settled_key(task.id, task.round)) if task.status is TaskStatus.CANCELLED else None

@@ -43,7 +43,7 @@ from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.task_profile import profile_of
 
 from .health import Cause, Finding
-from .screening_health import LabelVerdict, screening_findings
+from .screening_health import LabelVerdict, requester_findings, screening_findings
 from .standing_advice import HOW_TO_RETURN, advice
 
 REPORTED_MS = 86_400_000
@@ -164,6 +164,7 @@ def task_findings(
     for task in recent_tasks(state):
         for finding in screening_findings(state, task, account, since_ms=time_ms - REPORTED_MS):
             yield Rated(finding, task=task.id)
+        yield from map(Rated, requester_findings(state, task, account))
         yield from _expulsion(state, task, account, time_ms)
         if task.status is TaskStatus.DONE and not task.is_cancelled:
             continue

@@ -45,6 +45,7 @@ class Cause(StrEnum):
     TRAINING_LATE = "training-late"
     LEFT_OUT = "left-out"
     SCREENED = "screened"
+    UPDATE_SCALE = "update-scale"
     LABELS = "labels"
     TASK_CANCELLED = "task-cancelled"
     RECIPE = "recipe"

@@ -61,6 +61,16 @@ def screening_findings(state: StateReader, task: Task, account: AccountId, *, si
             yield _finding(task, findings, account)
 
 
+def requester_findings(state: StateReader, task: Task, account: AccountId) -> Iterator[Finding]:
+    """The other sites that were left out of the last round of an open task that the account has requested."""
+    if task.requester != account or task.status in ENDED:
+        return
+    if (settled := SETTLED.get(state, settled_key(task.id, last_settled(state, task)))) is not None:
+        others = (one for one in round_findings(state, settled) if one.site not in (account_text(account), None))
+        for findings in by_site(one for one in others if one.is_left_out):
+            yield _finding(task, findings, account)
+
+
 def owner_findings(
     state: StateReader, task: Task, account: AccountId, home: Home, *, since_ms: int
 ) -> Iterator[Finding]:

@@ -9,7 +9,7 @@ from bflnode.consensus.chain.task import LearningRound, SettledRound, Task
 from bflnode.consensus.chain.terms import sums_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.rounds.registration import is_expelled
+from bflnode.consensus.rounds.registration import BROKEN_TO_LEAVE, is_expelled
 from bflnode.consensus.rounds.screening import AGREEMENT_DIVISOR, penalised_positions, verdicts_of
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
@@ -37,8 +37,8 @@ DATA_REMEDY = (
 LABEL_REMEDY = "correct this site's labels, or confirm them if they are right: `bflnode data labels` explains both"
 
 _NODE_REMEDY = (
-    "the site's node is broken, or scales its sums: remove any `training.update_scale` from its config/config.toml, "
-    "run `bflnode doctor`, reinstall bflnode if the program was changed, and restart the node"
+    "the site's node is probably broken. Remove any `training.update_scale` from its config/config.toml, reinstall "
+    "bflnode if the program was changed, and restart the node"
 )
 
 GROWTH_REMEDY = (
@@ -187,7 +187,7 @@ def _impossible_sums(verdict: ScreenedUpdate, site: str | None, number: int, per
     elif verdict.norm > verdict.maximum:
         kind, measured, limit = SUMS_NORM, verdict.norm, verdict.maximum
         fault = f"it is too large for {persons} (L2 norm"
-        remedy += f"; or the site has imported much more data since it registered: {GROWTH_REMEDY}"
+        remedy += f". If the site has instead imported much more data since it registered, {GROWTH_REMEDY}"
     else:
         kind, measured, limit = SUMS_COUNTS, -sums.deficit, -verdict.max_deficit
         fault = f"its counts of rows are further below zero than noise explains, for {persons} (scaled count"
@@ -214,11 +214,11 @@ def _rejection_cost(state: StateReader, found: Round, update: ScreenedUpdate) ->
     cost = "it earns nothing, and costs a round point"
     task, account = found.slot.task, found.clients[update.position].account
     if isinstance(found, LearningRound) or not is_expelled(PARTICIPANTS.get(state, participant_key(task, account))):
-        return cost
+        return f"{cost} (at {BROKEN_TO_LEAVE} points, the task expels the site)"
     following = SETTLED.get(state, settled_key(task, found.slot.number + 1))
     if following is not None and any(client.account == account for client in following.clients):
         return cost
-    return f"{cost}, and the task has expelled the site"
+    return f"{cost}, and the task has expelled the site, which can take part again only in another task"
 
 
 def _objections(

@@ -15,7 +15,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.forest import TREES
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums._disagreement import ComparedEngine, agreements
-from bflnode.fl.sums._screen import measure
+from bflnode.fl.sums._screen import measure, measure_all
 from bflnode.fl.sums.engine import BoundedEngine, RoundStart, Statistic
 from bflnode.fl.sums.mean import MeanOfUpdates
 from bflnode.fl.sums.methods import engine_for, reducer_for
@@ -145,7 +145,7 @@ def run_sum_screen(job: ScreenJob, current: SumRound) -> ScreenResult:
     groups = [job.model_paths] if job.is_masked else [(path,) for path in job.model_paths]
     totals = (total((Path(path).read_bytes() for path in paths), engine.length) for paths in groups)
     try:
-        return ScreenResult((), (), sums=tuple(measure(engine, start, one) for one in totals))
+        return ScreenResult((), (), sums=measure_all(engine, start, totals))
     except SpoiltSumError:
         return ScreenResult((), ())
 

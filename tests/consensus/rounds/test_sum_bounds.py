@@ -18,6 +18,8 @@ from bflnode.consensus.rounds._sum_bounds import max_persons, vector_verdict
 from bflnode.fl.dp.accounting import task_cost
 from bflnode.node.privacy.gate import MIN_ROUND_SHARE
 from bflnode.node.privacy.guarantee import METRIC_SHARE
+from bflnode.node.queries.task_remarks import left_out_cautions
+from bflnode.node.runtime.screening_health import requester_findings
 from tests.consensus.deciding import replace_key
 from tests.consensus.economy.contract_harness import ORDER, VALUED_TERMS, accept, network, ordered, publish
 from tests.consensus.harness import blob
@@ -144,6 +146,22 @@ def test_impossible_sums_earn_nothing_and_three_expel_their_site(terms):
         assert [client.gross > 0 for client in settled.clients] == [False, True, True, True]
         assert (harness.participant(0).reputation, harness.participant(0).base) == (-number, blob("model", number))
     assert (harness.participant(0).is_leaving, harness.task.clients, harness.task.recent_norms) == (True, 3, ())
+
+
+def test_the_requester_is_warned_while_a_site_is_left_out_and_the_result_says_that_it_was_expelled():
+    harness = started()
+
+    def warnings(account):
+        return [one.text for one in requester_findings(harness.tree, harness.task, account)]
+
+    for _ in range(3):
+        assert "expelled" not in "".join(left_out_cautions(harness.tree, harness.task, {}))
+        play(harness, [HUGE, POSSIBLE, POSSIBLE, POSSIBLE])
+        assert ["was rejected as oversized" in text for text in warnings(harness.task.requester)] == [True]
+    assert warnings(harness.participant(1).account) == []
+    assert "rounds 1 to 3, after which the task expelled" in left_out_cautions(harness.tree, harness.task, {})[0]
+    play(harness, [POSSIBLE] * 3)
+    assert warnings(harness.task.requester) == []
 
 
 def test_a_repaired_site_is_paid_again():

@@ -13,6 +13,7 @@ from bflnode.consensus.store.tables import all_tasks
 from bflnode.fl.data.samples import load_shard
 from bflnode.node.commands.operations.report_text import print_report, print_summary
 from bflnode.node.config.notification_settings import Notifications
+from bflnode.node.config.settings import change_settings
 from bflnode.node.notifications.events import EventDetector
 from bflnode.node.notifications.outbox import Outbox
 from bflnode.node.notifications.service import _Observer
@@ -57,7 +58,7 @@ def break_in(node, monkeypatch, rounds):
 def notifier(node):
     """A function that observes a node once, and returns the titles of its notifications of findings so far."""
     outbox = Outbox(queues={"mail": []})
-    observer = _Observer(node, RpcMethods(node, "").call, EventDetector(outbox, Notifications()))
+    observer = _Observer(node, RpcMethods(node, "").call, EventDetector(outbox, Notifications(events=["site-finding"])))
 
     def titles():
         observer._observe_findings(all_tasks(node.chain.tree)[0])
@@ -135,7 +136,7 @@ async def test_every_screen_names_a_repaired_site_and_shows_a_spoilt_round_and_a
     assert (finding["measurement"], finding["limit"]) == (client["screening"]["norm"], client["screening"]["maximum"])
     assert f"too large for {client['samples']} persons" in finding["text"]
     assert 300 < finding["limit"] < 700
-    assert "Remedy: the site's node is broken" in run("reward", "explain", 2, *home).output
+    assert "Remedy: the site's node is probably broken" in run("reward", "explain", 2, *home).output
     assert "node2 in rounds 2 to 4" in run("model", "export", "--which", "global", "-o", "m.safetensors", *home).output
     for command in (
         "round 4 --full",
@@ -201,16 +202,18 @@ async def test_under_masks_only_the_owner_learns_which_site_has_cancelled_the_ta
     assert "the update of node2 is impossible by the node's own check" in full
 
 
-async def test_a_much_larger_import_warns_of_an_open_task(caplog):
+async def test_scaling_and_a_much_larger_import_are_warned_of_before_any_verdict(caplog):
     async def never(*_):
         await trio.sleep_forever()
 
     homes = network().homes
+    change_settings(homes[1], {"training": {"update_scale": 8.0}})
     async with opened(homes) as nodes:
         for node in nodes:
             node.trainer._execute = never
         async with going(nodes):
             await until(nodes[0], lambda: task_status(nodes[0]) is TaskStatus.RUNNING)
+            assert ["sums by 8" in await said(node, "health") for node in nodes] == [False, True, False]
     store = DatasetStore(homes[0])
     (name,) = store.names()
 

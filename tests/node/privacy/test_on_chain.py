@@ -62,7 +62,8 @@ OTHER_FIELDS = {
     "Reveal": "slot salt",
     "Revealed": "salt transaction",
     "RoundClient": "committed revealed",
-    "ScreenContext": "sites is_strict is_noisy screens_mistakes checks_labels uses_median_statistics is_second_version",
+    "ScreenContext": "sites is_strict is_noisy screens_mistakes checks_labels uses_median_statistics is_second_version "
+    "sums_epsilon_milli is_masked clips_near_median",
     "ScreenedUpdate": "position",
     "SeenModel": "number height",
     "SettledClient": "committed revealed",

@@ -156,9 +156,9 @@ async def test_every_consent_to_a_published_task_has_the_same_list(tmp_path):
 
     assert (kept["warning"], "if the model has at least 512 weights" in items_text(kept)) == ("", True)
     assert {place: shows(text, kept) for place, text in texts.items()} == dict.fromkeys(texts, True)
-    assert private["on_chain"]["items"][3:] == [
-        {"name": "sample-counts", "text": "each site's sample count (with noise)"}
-    ]
+    counts, norms = private["on_chain"]["items"][3:]
+    assert counts == {"name": "sample-counts", "text": "each site's sample count (with noise)"}
+    assert norms["name"] == "sum-norms"
     assert ("Anybody who gets a proof can read" in finished, shows(finished, private["in_proof"])) == (True, True)
 
 

@@ -77,7 +77,7 @@ class Plan(learning_types.Publishing):
     has_schema: NotRequired[bool]
     outcome: NotRequired[str]
     """The column that the task's schema predicts; empty if it has none."""
-    sites: NotRequired[list[str]]
+    named_sites: NotRequired[list[str]]
     """The accounts that the task names, if it names any."""
     left_out: NotRequired[list[str]]
     """The other members of such a task's network."""

@@ -62,7 +62,7 @@ def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt
     plan["candidate_names"] = {account: name for name, account in known_names(home).items() if account in candidates}
     named, left_out = site_lists(reader, order)
     if named:
-        plan["sites"], plan["left_out"] = named, left_out
+        plan["named_sites"], plan["left_out"] = named, left_out
         plan["start"] += f" {sites_text(home, named, left_out)}"
         plan["notes"] += consent_notes(reader, home, order, left_out)
     plan["notes"] += _budget_notes(reader, home, order, named)

@@ -224,7 +224,8 @@ def test_the_plan_and_the_task_list_the_sites_and_whom_they_leave_out(consortium
     shown = " ".join(run("task", "show", "1", "--home", consortium.home()).output.split())
 
     assert re.search(r"^outcome +column state$", plan, re.MULTILINE)
-    assert read(*consortium.dry_run("1"))["left_out"] == [consortium.names["west"]]
+    keys = read(*consortium.dry_run("1"))
+    assert (keys["sites"], len(keys["named_sites"]), keys["left_out"]) == (4, 3, [consortium.names["west"]])
     assert "It is only for east, north, south, and leaves out west." in plan
     assert "sites east, north, south leaves out west" in shown
     assert "not registered yet east, north, south " in shown

@@ -32,3 +32,5 @@ async def test_consent_and_the_result_name_the_count_and_only_the_sites_own_oper
             told = ["contradicts the other sites" in await said(node, *command) for node in nodes]
             assert told == [False, False, True]
         assert "contradicts the other sites" not in await get(nodes[2], "/tasks/0", **OUTSIDER)
+        asked = ["contradicts the other sites" in await said(node, "data", "labels") for node in nodes]
+        assert asked == [False, False, True]

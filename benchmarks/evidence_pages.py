@@ -169,7 +169,7 @@ DATED = {
     "paper": beside_paper,
     "faults": fault_tables.faults,
     "sum-bound": fault_tables.bound,
-    "sum-cpu": fault_tables.round_cpu,
+    "round-cpu": fault_tables.round_cpu,
 }
 """The tables of the dated studies, whose runs are directly in benchmarks/stored. The page gives their versions."""
 

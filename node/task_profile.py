@@ -165,6 +165,11 @@ class TaskProfile:
     """That comparison is reliable enough for the requester's node to cancel the task. Needs the terms in force."""
 
     @property
+    def hides_updates(self) -> bool:
+        """Members see only the total of a round's updates, so no check can name a site."""
+        return self.colluders is not None
+
+    @property
     def omits_class_rates(self) -> bool:
         """The shared weights of a classifier assume equal class rates, because the sites keep theirs to themselves."""
         return self.trains_with_prior or self.personalisation is Personalisation.BLEND

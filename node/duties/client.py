@@ -16,7 +16,7 @@ import trio
 from bflnode.consensus.chain.screen_records import SumMeasurement
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.chain.task import Exclusion, SettledClient
-from bflnode.consensus.chain.terms import NO_BLOB, Screen, Terms, is_masked, screen_of, update_bytes
+from bflnode.consensus.chain.terms import NO_BLOB, Screen, Terms, screen_of, update_bytes
 from bflnode.consensus.chain.transaction import (
     Commit,
     MaskedCommit,
@@ -363,7 +363,8 @@ class ClientWork(Work):
         assert duty.terms is not None, "a task on sums has terms"
         verdict = vector_verdict(measured, [count], duty.terms.epsilon_milli)
         own, slot = account_text(self._tools.key.account), duty.slot
-        if finding := own_sums_finding(verdict, own, slot.number, count, is_masked=is_masked(duty.terms)):
+        is_hidden = task_profile(duty.specification, duty.terms).hides_updates
+        if finding := own_sums_finding(verdict, own, slot.number, count, is_hidden=is_hidden):
             record_finding(self._gate.store.home, slot.task, duty.specification.name, finding, own)
 
     async def _site_rules(self, duty: Train, plan: Plan, state_path: str) -> SiteRules:

@@ -2,8 +2,8 @@
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import Task
-from bflnode.consensus.chain.terms import Screen, Terms, screen_of, sums_of
-from bflnode.node.task_profile import profile_of
+from bflnode.consensus.chain.terms import Screen, Terms, screen_of
+from bflnode.node.task_profile import profile_of, task_profile
 from bflnode.node.workers.aggregation_jobs import rule_text
 from bflnode.node.workers.optimiser_jobs import optimiser_text
 
@@ -27,11 +27,11 @@ def strategy_text(task: Task) -> str:
 
 def screen_text(specification: TaskSpecification, terms: Terms | None) -> str:
     """The screening of a task whose terms are in force. For sums, it says whether they are bounded."""
-    mode, sums = screen_of(specification, terms), sums_of(terms)
-    if sums is None:
+    mode, profile = screen_of(specification, terms), task_profile(specification, terms)
+    if profile.has_clusters:
         return mode.name.lower()
     if mode is Screen.OFF:
         return "off: sums are not bounded, so one broken site can spoil the result"
-    if sums.is_masked:
+    if profile.hides_updates:
         return "on: the total of the sums is bounded; an impossible total spoils its round"
     return "on: sums are bounded; a site's impossible sums are left out unpaid"

@@ -209,10 +209,6 @@ class Watch:
         current = [(labels, task) for labels, task in stored if labels is not None and labels.is_current(store)]
         yield from with_label_findings(self._task_findings[1], current, now_ms(), store)
         yield from missing_site_findings(state, account, self._present(), self._names())
-        if is_owner and (scale := node.configuration.training.update_scale) != 1:
-            text = f"training.update_scale multiplies this node's updates and sums by {scale:g}, which can spoil models"
-            remedy = "unless this is a test, remove the setting from config/config.toml, and restart the node"
-            yield Rated(Finding(Cause.UPDATE_SCALE, "this node", text, remedy))
         if evicted := node.pruner.evicted:
             yield Rated(Finding(Cause.RESULT_EVICTED, "this node", eviction_text(evicted), EVICTION_REMEDY))
         for problem in node.evaluation_problems() if is_owner else ():

@@ -113,6 +113,7 @@ from .member_names import MemberNames, chain_names, founder_names, keep_names
 from .pending_work import PendingWorkList
 from .resting import rest_between_tasks
 from .router import FollowerRouter
+from .screening_health import update_scale_findings
 from .standing_advice import advice
 from .unjailing import Unjailer
 
@@ -227,6 +228,7 @@ class Node:
         self.reception = Reception(home, self.chain, self.key.account, self._shared_names)
         self.applicant = Applicant(home, self.chain, self.network, self.peers, self.key)
         self.watch = Watch(self)
+        self.watch.warning_sources.append(partial(update_scale_findings, training.update_scale))
         self._standing: Standing | None = None
         self._switchboard = self._make_router()
 

@@ -61,6 +61,14 @@ def screening_findings(state: StateReader, task: Task, account: AccountId, *, si
             yield _finding(task, findings, account)
 
 
+def update_scale_findings(scale: float, is_owner: bool) -> Iterator[Finding]:
+    """The owner's warning that the node imitates a faulty site. Screening misses a small factor."""
+    if is_owner and scale != 1:
+        text = f"training.update_scale multiplies this node's updates and sums by {scale:g}, which can spoil models"
+        remedy = "unless this is a test, remove the setting from config/config.toml, and restart the node"
+        yield Finding(Cause.UPDATE_SCALE, "this node", text, remedy)
+
+
 def requester_findings(state: StateReader, task: Task, account: AccountId) -> Iterator[Finding]:
     """The other sites that were left out of the last round of an open task that the account has requested."""
     if task.requester != account or task.status in ENDED:

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import SettledRound, Task
-from bflnode.consensus.chain.terms import Terms, is_masked
+from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.sums import has_failed
 from bflnode.consensus.store.tables import SETTLED, settled_key
@@ -34,9 +34,10 @@ _SUBJECT = "the comparison of the sites"
 
 def comparison_obstacle(specification: TaskSpecification, terms: Terms | None) -> str:
     """Why the sites of a task are never compared; empty if they may be."""
-    if terms is None or not task_profile(specification, terms).compared_round:
+    profile = task_profile(specification, terms)
+    if terms is None or not profile.compared_round:
         return "only the sites of gam and the private linear model are compared"
-    if is_masked(terms):
+    if profile.hides_updates:
         return "secure aggregation hides each site's sums"
     if not terms.epsilon_milli:
         return "it needs a task with an epsilon"

@@ -6,7 +6,6 @@ from functools import partial
 
 from bflnode.consensus.chain.screen_records import COSINE_SCALE, MAX_NORM, OUTLYING_EXPONENT, SUM_SCALE, ScreenedUpdate
 from bflnode.consensus.chain.task import LearningRound, SettledRound, Task
-from bflnode.consensus.chain.terms import sums_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.registration import BROKEN_TO_LEAVE, is_expelled
@@ -14,6 +13,7 @@ from bflnode.consensus.rounds.screening import AGREEMENT_DIVISOR, penalised_posi
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import Home
+from bflnode.node.task_profile import profile_of
 
 from ._site_findings import TOTAL, Severity, SiteFinding, stored_findings
 
@@ -61,7 +61,7 @@ def round_findings(state: StateReader, found: Round, *, with_routine: bool = Fal
 def task_warnings(state: StateReader, task: Task, rounds: int = SEARCHED_ROUNDS) -> list[SiteFinding]:
     """The public warnings of a task's last round, after those of earlier rounds that left an update out."""
     last, findings = last_settled(state, task), []
-    is_complete = sums_of(task.terms) is None and all(
+    is_complete = profile_of(task).has_clusters and all(
         one.included >= last - task.has_trained for _, one in PARTICIPANTS.scan(state, task.id)
     )
     for number in range(1, last + 1)[-2 if is_complete else -rounds :]:  # the very last round may only evaluate
@@ -91,13 +91,13 @@ def spoilt_cause(settled: SettledRound) -> tuple[str, str] | None:
 
 
 def own_sums_finding(
-    verdict: ScreenedUpdate, site: str, number: int, count: int, *, is_masked: bool
+    verdict: ScreenedUpdate, site: str, number: int, count: int, *, is_hidden: bool
 ) -> SiteFinding | None:
     """A site's check of its own vector before it is sent; None if the vector is possible."""
     if verdict.is_accepted:
         return None
     effect = "validators will leave it out unpaid"
-    if is_masked:
+    if is_hidden:
         effect = "it can spoil the round for all sites, and masks hide from the others that this site is the cause"
     return replace(
         _impossible_sums(verdict, site, number, f"{count:,} persons, the site's registered count"),
@@ -112,7 +112,7 @@ def update_findings(state: StateReader, found: Round, update: ScreenedUpdate) ->
     finding = partial(SiteFinding, site=site, round=number, is_left_out=not update.is_accepted)
     norm = update.norm / update.norm_scale
     norm_text = "over " * (update.norm == MAX_NORM) + f"{norm:.4g}"
-    if update.is_oversized and update.sums is not None:
+    if update.is_oversized and found.screen is not None and found.screen.sums_epsilon_milli:
         persons = f"{_registered(found, [update.position]):,} persons, the site's registered count"
         impossible = _impossible_sums(update, site, number, persons)
         return [replace(impossible, consequence=_rejection_cost(state, found, update), is_left_out=True)]

@@ -30,6 +30,8 @@ from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.formulas.plan import Analysis, Plan
 from bflnode.fl.formulas.text import formula_text, subset_text
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.errors import InspectionError, RpcError
@@ -162,8 +164,10 @@ class EarlierTask:
 
     @property
     def _manifest(self) -> TaskManifest:
-        content = self.files.get(self.terms.manifest)
-        return TaskManifest.from_bytes(content) if content else TaskManifest()
+        try:
+            return task_model(self.specification.architecture, self.files.get(self.terms.manifest, b"")).manifest
+        except UnknownArchitecture as error:
+            raise OrderError(f"task {self.number} has no valid model ({error}): write a task file") from error
 
     def _required_files(self, assigned: Mapping[str, Any]) -> dict[str, str]:
         """A stand-in for each file that the task had and that the user must name again."""
@@ -178,7 +182,7 @@ class EarlierTask:
                 f"task {self.number} used {FILE_KEYS[key]}. Only a task's settings and schema are copied: add "
                 f"{self.spell(key, 'PATH')}"
             )
-        if self._profile.needs_code_approval and not self._evaluates and "recipe" not in assigned:
+        if self._profile.needs_code_approval and not self._evaluates and assigned.keys().isdisjoint(["recipe"]):
             option = self.spell("recipe", "FOLDER")
             raise OrderError(f"the chain has only the hash of task {self.number}'s recipe: add {option}")
         return {key: key for key in used if used[key]} | ({"initial": "initial"} if self._needs_initial else {})
@@ -194,7 +198,8 @@ class EarlierTask:
         schema = Schema.from_bytes(content) if content else None
         names = manifest.class_names or self.terms.class_names
         found = model_settings(self.specification.architecture, names, schema, manifest, trains=True)
-        if manifest.recipe is not None:
+        if self._profile.needs_code_approval:
+            assert manifest.recipe is not None, "`task_model` has checked the manifest"
             names = names or (manifest.recipe.module.labels if manifest.recipe.module else ())
             found |= {f"settings.{key}": value for key, value in found.pop("settings", {}).items()}
             found |= {"classes": names} if names else {}
@@ -216,9 +221,10 @@ class EarlierTask:
         return flat
 
     def _analysis_settings(self) -> dict[str, Any]:
-        sums = self.terms.sums
-        if sums is None or self._profile.has_model or self._evaluates:
+        if self._profile.has_model or self._evaluates:
             return {}
+        sums = self.terms.sums
+        assert sums is not None, "an analysis is a task on sums"
         if plan := self.files.get(sums.plan):
             return {"analyses": [_analysis_table(one) for one in Plan.from_bytes(plan).analyses]}
         columns = Schema.from_bytes(self.files[self.terms.schema]).columns
@@ -247,7 +253,8 @@ class EarlierTask:
         """The task that these settings give with the earlier task's model and files. It runs no recipe."""
         old, terms, recipe = self.specification, self.terms, self._manifest.recipe
         settings = resolve_settings(parse_settings(nest(flat)), PUBLISHED, self.rules)
-        if recipe is not None:
+        if self._profile.needs_code_approval:
+            assert recipe is not None, "`task_model` has checked the manifest"
             settings = resolve_settings(with_recipe(settings, recipe)[0], PUBLISHED, self.rules)
         plan, planned = self.files.get(plan_id(terms), b""), plan_of(settings)
         if plan != (planned.to_bytes() if planned else b""):
@@ -312,7 +319,7 @@ def read_earlier_task(reader: Reader, home: Home, reference: str, spell: Spellin
 
 def _values(specification: TaskSpecification, terms: Terms) -> dict[str, object]:
     """`task_values`, without the rounds that an analysis' disclosure checks add."""
-    stages = 0 if terms.sums is None else terms.sums.stages
+    stages = getattr(terms.sums, "stages", 0)
     return task_values(specification, terms) | {"rounds": specification.rounds - stages}
 
 

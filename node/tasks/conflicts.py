@@ -362,7 +362,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             (
                 Condition(
                     "secure aggregation without <epsilon>",
-                    lambda s: s.secure_aggregation and s.has_model and not (s.epsilon or s.grows_trees),
+                    lambda s: _MASKED.holds(s) and s.has_model and not (s.epsilon or s.grows_trees),
                 ),
             ),
             "subtracting the sums of two such tasks could give one site's update; analyses and trees prevent that",

@@ -85,7 +85,8 @@ def model_settings(
     architecture: str, names: tuple[str, ...], schema: Schema | None, manifest: TaskManifest, *, trains: bool
 ) -> dict[str, Any]:
     """The settings that give a task this model, with these class names and inputs."""
-    if manifest.recipe is not None:
+    if not defines_inputs(architecture):
+        assert manifest.recipe is not None, "`task_model` has checked the manifest"
         trained_with = {"settings": dict(manifest.recipe.settings)} if manifest.recipe.settings else {}
         return {"recipe": manifest.recipe.digest, **trained_with}
     encoder = manifest.preprocessing.encoder

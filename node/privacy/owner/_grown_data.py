@@ -25,7 +25,7 @@ UNKNOWN_EPSILON_MILLI = 2000
 def growth_warnings(gate: Gate, context: Context, name: str) -> Iterator[str]:
     """After an import: the open tasks that may now leave this site out."""
     for task in context.tasks:
-        is_bounded = task.sums is not None and screen_of(task.specification, task.terms) is not Screen.OFF
+        is_bounded = not task.profile.has_clusters and screen_of(task.specification, task.terms) is not Screen.OFF
         if not (is_bounded and task.is_open and task.terms is not None):
             continue
         registration = last_registration(gate.ledger.entries(task.key))
@@ -36,7 +36,8 @@ def growth_warnings(gate: Gate, context: Context, name: str) -> Iterator[str]:
             if summary(gate.store.path(name)).units <= most:  # spares deriving the task's view
                 continue
             if (persons := summary(gate.task_data(Event.COUNT, task, name).path).units) > most:
-                effect = "spoil its rounds for all sites" if task.is_masked else "be left out unpaid, or expelled"
+                is_hidden = task.profile.hides_updates
+                effect = "spoil its rounds for all sites" if is_hidden else "be left out unpaid, or expelled"
                 subject = f"task {task.specification.name!r} ({task.key[:12]})"
                 yield _warning(name, persons, subject, registration.count, f"This site may {effect}")
 

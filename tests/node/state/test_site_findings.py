@@ -35,12 +35,12 @@ def test_successive_rounds_are_a_range():
 )
 def test_each_test_of_sums_has_its_measurement_and_limit(changes, kind, measurement, limit, names_growth):
     verdict = vector_verdict(replace(POSSIBLE, **changes), [480], 2000)
-    found = own_sums_finding(verdict, "ab", 3, 480, is_masked=False)
+    found = own_sums_finding(verdict, "ab", 3, 480, is_hidden=False)
 
     assert (found.kind, found.measurement, round(found.limit)) == (kind, measurement, limit)
     assert f"{measurement:,}, limit {limit}" in found.evidence
     assert ("480 persons" in found.evidence, "much more data" in found.remedy) == (True, names_growth)
-    assert own_sums_finding(vector_verdict(POSSIBLE, [480], 2000), "ab", 3, 480, is_masked=False) is None
+    assert own_sums_finding(vector_verdict(POSSIBLE, [480], 2000), "ab", 3, 480, is_hidden=False) is None
 
 
 @pytest.mark.parametrize(("edition", "norm", "is_shown"), [(12, 160, False), (12, 250, True), (11, 210, True)])

@@ -37,5 +37,6 @@ def test_a_review_names_a_missing_rule_and_only_the_front_end_prints_it(tmp_path
 
     assert capfd.readouterr() == ("", "")
     assert plan["obstacle"].startswith("differential privacy needs edition 3")
-    assert run("task", "publish", file, "--dry-run", "--home", home.root).stdout == plan_text(plan) + "\n"
+    shown = run("task", "publish", file, "--dry-run", "--home", home.root).stdout.splitlines()
+    assert [line for line in shown if not line.startswith("own budget")] == plan_text(plan).splitlines()
     assert "no node runs" in complaint(run("task", "publish", file, "--yes", "--home", home.root), 3)

@@ -281,6 +281,8 @@ class TaskDetails(TaskLine):
     """Whether the task has ended because two successive rounds changed no model."""
     remarks: NotRequired[list[str]]
     """Sentences on convergence, repeated models, capped sample weights and screened updates."""
+    earlier_remarks: NotRequired[list[str]]
+    """Sentences on the sites that earlier rounds left out, but not the latest."""
     findings: NotRequired[list[SiteFinding]]
     """The warnings of the last round, those of earlier rounds that left an update out, and the private findings."""
     screen: NotRequired[str]

@@ -118,7 +118,9 @@ def choice_text(site: SiteModels) -> str:
         for name, value in best["metrics"].items()
         if name in ("accuracy", "loss")
     ]
-    return f"{leads} on this site's {_test_split(best['samples'])}: {', '.join(pairs)}."
+    accuracies = [one["metrics"].get("accuracy") or 0.0 for one in (best, rival)]
+    measure = " by its loss" * (accuracies[0] < accuracies[1])
+    return f"{leads}{measure} on this site's {_test_split(best['samples'])}: {', '.join(pairs)}."
 
 
 def _dataset_text(site: SiteModels) -> str:

@@ -30,11 +30,13 @@ from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.outputs.final_scores import (
+    FinalScores,
     Outcome,
     SiteFiles,
     SiteTask,
     discard_rebuilt_model,
     keep_scores,
+    last_scores,
     load_scores,
     site_files,
     site_task,
@@ -250,8 +252,9 @@ class FinalScorer:
         try:
             outcome, scores = await self._outcome(files, best, fitted)
             self._tried[task.id] = files.basis
-            if scores.label_finding:
-                await trio.to_thread.run_sync(self._warn_of_labels, files, scores.label_finding)
+            earlier = await trio.to_thread.run_sync(last_scores, self._store.home, files)
+            if finding := scores.label_finding or _lost_fit(earlier, scores):
+                await trio.to_thread.run_sync(self._warn_of_labels, files, finding)
             is_kept = await trio.to_thread.run_sync(keep_scores, self._store, files, outcome, scores, fitted)
             verdict = final_verdict(scores, files.default, is_table=is_of_table(task.terms))
             if is_kept and (verdict := with_steps(verdict, self._store.home, task.id)):
@@ -410,3 +413,14 @@ def _checks_result(task: Task) -> bool:
     """Whether the label check is wanted, but had no round to run in. It begins with the second."""
     is_wanted = task.terms is not None and not task.terms.skips_label_check
     return is_wanted and not (checks_labels(task.specification, task.terms) and task.specification.rounds > 1)
+
+
+def _lost_fit(earlier: FinalScores | None, scores: SiteScores) -> str:
+    """The finding if a task's model fitted the site's earlier rows, and nothing predicts its new ones."""
+    has_fitted = earlier is not None and bool(earlier.scores.models) and not earlier.scores.is_uninformative
+    if not (has_fitted and scores.is_uninformative) or scores.has_informative_own_model:
+        return ""
+    return (
+        "the task's model predicted the earlier rows, but no model of this site predicts the new ones, so the outcome "
+        "may be on the wrong rows, as after a join that has slipped"
+    )

@@ -62,8 +62,14 @@ REPEATED_AS_COPY = (
 
 def task_remarks(state: StateReader, task: Task, warnings: Sequence[SiteFinding] | None = None) -> list[str]:
     """Sentences on the task's latest archived round and on its participants. `warnings` replace `task_warnings`."""
-    sites = by_site(task_warnings(state, task) if warnings is None else warnings)
-    return [*_repeats(state, task), *_capped_claims(state, task), *map(history_text, sites)]
+    sites, last = by_site(task_warnings(state, task) if warnings is None else warnings), last_settled(state, task)
+    current = (history_text(site) for site in sites if site[-1].round == last)
+    return [*_repeats(state, task), *_capped_claims(state, task), *current]
+
+
+def earlier_remarks(state: StateReader, task: Task, warnings: Sequence[SiteFinding]) -> list[str]:
+    """Sentences on the sites whose `task_warnings` have ended before the latest round."""
+    return [history_text(site) for site in by_site(warnings) if site[-1].round < last_settled(state, task)]
 
 
 def round_remarks(found: LearningRound | SettledRound, task: Task, state: StateReader = NO_STATE) -> list[str]:

@@ -70,7 +70,7 @@ from bflnode.storage.blob_store import BlobStore
 from .manifests import known_model, model_label, task_class_names
 from .selection import best_text, selection_json
 from .sum_tasks import screen_text, strategy_text
-from .task_remarks import task_remarks
+from .task_remarks import earlier_remarks, task_remarks
 
 RECIPE_APPROVAL = (
     "pay by contribution needs validators with more than two thirds of the stake, and a computing centre if the task "
@@ -147,6 +147,7 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
         "cohort": [account_text(account) for account in task.cohort],
         "is_converged": task.is_converged,
         "remarks": task_remarks(state, task, warnings),
+        "earlier_remarks": earlier_remarks(state, task, warnings),
         "findings": [one.to_json() for one in warnings],
         "screen_text": screen_text(task.specification, task.terms),
         "screen": screen_of(task.specification, task.terms).name.lower(),

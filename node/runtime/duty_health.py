@@ -38,7 +38,7 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.label_warnings import LabelWarning, remedy_text
 from bflnode.node.state._round_findings import spoilt_cause
 from bflnode.node.state.participation import awaited_sites, expulsion_text, has_expelled, task_label, void_round_cause
-from bflnode.node.state.task_history import recent_tasks
+from bflnode.node.state.task_history import is_replaced, recent_tasks
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.task_profile import profile_of
 
@@ -176,22 +176,12 @@ def task_findings(
             last = SETTLED.get(state, settled_key(task.id, task.round))
             ended_ms = task.header_ms if last is None else last.settled_header_ms
             is_concerned = is_client or task.requester == account or task.number < len(genesis.tasks)
-            if is_concerned and time_ms < ended_ms + REPORTED_MS and not _is_replaced(state, task):
+            if is_concerned and time_ms < ended_ms + REPORTED_MS and not is_replaced(state, task):
                 reason, remedy = cancellation_cause(state, task, last)
                 if reason == _BY_REQUESTER and task.requester == account:
                     continue
                 text = f"{task_label(task)} was cancelled {reason}"
                 yield Rated(Finding(Cause.TASK_CANCELLED, "the task's requester", text, remedy))
-
-
-def _is_replaced(state: StateReader, task: Task) -> bool:
-    """Whether a later task of the same name has been published, and has not been cancelled too."""
-    later = (one for one in recent_tasks(state) if one.number > task.number and not one.repeats)
-    return any(
-        one.specification.name == task.specification.name
-        and not (one.is_cancelled or one.status is TaskStatus.CANCELLED)
-        for one in later
-    )
 
 
 def label_findings(

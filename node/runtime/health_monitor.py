@@ -215,7 +215,7 @@ class Watch:
             remedy = "correct the cause in the error; only this node's own metrics are affected"
             yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
         for task in tasks:
-            private = owner_findings(state, task, account, node.home, since_ms=chain.tip_time_ms - REPORTED_MS)
+            private = owner_findings(state, task, account, store, since_ms=chain.tip_time_ms - REPORTED_MS)
             yield from map(Rated, private)
             for warning in node.participant.recipe_warnings(task.id):
                 remedy = "correct the recipe, or tell its author; other members cannot see this warning"

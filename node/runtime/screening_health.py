@@ -14,6 +14,8 @@ from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, partici
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import short
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.outputs._open_findings import is_closed
 from bflnode.node.state import _round_findings
 from bflnode.node.state._round_findings import LABELS, STATISTICS, private_findings, round_findings
 from bflnode.node.state._site_findings import (
@@ -26,7 +28,7 @@ from bflnode.node.state._site_findings import (
     stored_findings,
 )
 from bflnode.node.state.participation import expulsion_text, has_expelled, task_label
-from bflnode.node.state.task_history import recent_tasks
+from bflnode.node.state.task_history import is_replaced, recent_tasks
 
 from .health import Cause, Finding
 
@@ -80,18 +82,22 @@ def requester_findings(state: StateReader, task: Task, account: AccountId) -> It
 
 
 def owner_findings(
-    state: StateReader, task: Task, account: AccountId, home: Home, *, since_ms: int
+    state: StateReader, task: Task, account: AccountId, store: DatasetStore, *, since_ms: int
 ) -> Iterator[Finding]:
-    """Each site's latest private warning, unless `screening_findings` has its kind or it is older than `since_ms`."""
-    if not (private := private_findings(state, task, home)):
+    """Each site's latest private warning, unless `screening_findings` has its kind or it is older than `since_ms`.
+
+    A warning on this site's data ends with its correction, and one on another site when the task is published again.
+    """
+    if not (private := private_findings(state, task, store.home)):
         return
     last = SETTLED.get(state, settled_key(task.id, last_settled(state, task)))
     ended_ms = task.header_ms if last is None else last.settled_header_ms
-    if task.status in ENDED and max(ended_ms, recorded_ms(home, task.id)) <= since_ms:
+    if task.status in ENDED and max(ended_ms, recorded_ms(store.home, task.id)) <= since_ms:
         return
     shown = set() if last is None else {(one.site, one.kind) for one in round_findings(state, last)}
     for findings in by_site(one for one in private if (one.site, one.kind) not in shown):
-        if _has_warning(latest := of_last_round(findings)):
+        latest, is_own = of_last_round(findings), findings[0].site == account_text(account)
+        if _has_warning(latest) and not (is_closed(store, task.id, latest[0]) if is_own else is_replaced(state, task)):
             yield _finding(task, latest, account)
 
 

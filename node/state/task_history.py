@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-from bflnode.consensus.chain.task import Task
+from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.store.tables import TASKS, all_tasks
@@ -52,3 +52,13 @@ class TaskHistory(Generic[Value]):
                 found = (TASKS.get(state, task) for task in (*self.open, *new))
                 return sorted(filter(None, found), key=lambda task: task.number)
         return [task for task in all_tasks(state) if task.id in self.open or task.id not in self.values]
+
+
+def is_replaced(state: StateReader, task: Task) -> bool:
+    """Whether a later task of the same name has been published, and has not been cancelled too."""
+    later = (one for one in recent_tasks(state) if one.number > task.number and not one.repeats)
+    return any(
+        one.specification.name == task.specification.name
+        and not (one.is_cancelled or one.status is TaskStatus.CANCELLED)
+        for one in later
+    )

@@ -102,7 +102,7 @@ class TrainingTask(PublishedTask):
                 for caution in recipe_cautions(home, task, self.id):
                     self._report(printable(f"Warning from {name}: {caution}"))
         warnings = {"findings": [one for one in task.get("findings", ()) if one["severity"] == "warning"]}
-        for remark in (*task.get("remarks", ()), *private_finding_texts(warnings)):
+        for remark in (*task.get("remarks", ()), *task.get("earlier_remarks", ()), *private_finding_texts(warnings)):
             self._report(printable(with_names(remark, known_names(self._home))))
         sites = self._reconnecting(partial(final_scores, self._sites, self.id), deadline)
         for warning in filter(

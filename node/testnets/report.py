@@ -45,7 +45,7 @@ from bflnode.node.queries.manifests import known_model
 from bflnode.node.queries.rounds import round_view
 from bflnode.node.queries.selection import selection_json
 from bflnode.node.queries.sum_tasks import strategy_text
-from bflnode.node.queries.task_remarks import task_remarks
+from bflnode.node.queries.task_remarks import earlier_remarks, task_remarks
 from bflnode.node.reports.statement import Statement
 from bflnode.node.state._round_findings import task_warnings
 from bflnode.node.state.journal import EVALUATIONS, RoundEntry
@@ -316,6 +316,7 @@ class _Reporter:
             **report_keys(first),
             "selection": selection_json(self._chain.state, first),
             "remarks": task_remarks(self._chain.state, first, unnamed)
+            + earlier_remarks(self._chain.state, first, unnamed)
             + self._group_cautions(first)
             + validation_remarks(self._testnet)
             + list(self._repair.remarks),

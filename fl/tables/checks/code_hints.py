@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import MAX_CLASS_NAME, Labels
 from bflnode.fl.support.bulk import FIRST_ROWS, first_rows
+from bflnode.fl.tables.schemas._finding_kinds import CodeFinding
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable, text_of
 from bflnode.fl.tables.schemas.findings import SHOWN_VALUES, Finding, mapping_line, share_text
 from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
@@ -317,9 +318,10 @@ def _question(table: Table, name: str, text: str, meant: Mapping[str, str], answ
         return
     mapped = set(map(comparable, answers.value.get(name, {})))
     unmapped = {comparable(value): value for value in distinct(own)[0] if comparable(value) not in mapped}
-    pairs = ((unmapped.get(comparable(old)), new) for old, new in meant.items())
-    if lines := [mapping_line("value", name, new, old) for old, new in pairs if old is not None]:
-        yield Finding(name, text, tuple(lines), is_serious=True)
+    written = {code: unmapped[comparable(code)] for code in meant if comparable(code) in unmapped}
+    if lines := tuple(mapping_line("value", name, meant[code], value) for code, value in written.items()):
+        unchanged = tuple(mapping_line("value", name, code, value) for code, value in written.items())
+        yield CodeFinding(name, text, lines, is_serious=True, unchanged=unchanged)
 
 
 def _first_rows(table: Table) -> NDArray[np.intp]:

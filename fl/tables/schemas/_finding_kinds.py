@@ -1,5 +1,7 @@
 """Findings that imports, commands or predictions treat specially."""
 
+from dataclasses import dataclass
+
 from .findings import Finding, UnitFinding
 
 
@@ -37,3 +39,10 @@ class WeakUnitFinding(UnitFinding):
     """A distribution that another population explains as well as another unit. Training accepts it."""
 
     __slots__ = ()
+
+
+@dataclass(frozen=True, slots=True)
+class CodeFinding(Finding):
+    """Codes that contradict a hint. Its `answers` shift or swap them, and `unchanged` confirms them."""
+
+    unchanged: tuple[str, ...] = ()

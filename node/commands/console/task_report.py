@@ -97,7 +97,7 @@ def render_task(
             ("task", f"{task_label(answer['name'], answer['id'])}, number {answer['number']}"),
             ("status", _status_text(answer)),
             *([("reason", answer["status_reason"])] if answer.get("status_reason") else []),
-            *(("note", label.in_text(remark)) for remark in remarks),
+            *(("note", label.in_text(remark)) for remark in (*remarks, *answer.get("earlier_remarks", ()))),
             *((PRIVATE_TOPIC, label.in_text(text)) for text in private_finding_texts(answer)),
             *expulsion_facts(expelled, label),
             *([("waiting for", awaited)] if awaited else []),

@@ -126,7 +126,7 @@ class MappingQuestions:
         return self._accept_unlisted
 
     def _ask_about_suggestion(self, finding: "Finding") -> Sequence[str]:
-        from bflnode.fl.tables.schemas._finding_kinds import ZeroFinding
+        from bflnode.fl.tables.schemas._finding_kinds import CodeFinding, ZeroFinding
         from bflnode.fl.tables.schemas.findings import mapping_line
 
         if not self._may_ask:
@@ -142,6 +142,10 @@ class MappingQuestions:
         question = f"{printable(f'{finding.column} {finding.text}'.strip())}{lines}\n  "
         question += "Accept?" if finding.is_serious else "Accept? This is optional: no keeps the values as they are"
         is_right = click.confirm(question, default=None if finding.is_serious else False, err=True)
+        if not is_right and isinstance(finding, CodeFinding):
+            lines = "".join(f"\n    {printable(line)}" for line in finding.unchanged)
+            question = f"  If your codebook confirms the codes, keep them:{lines}\n  Keep them? No refuses the file"
+            return finding.unchanged if click.confirm(question, default=False, err=True) else ()
         return finding.answers if is_right else ()
 
     def _ask_about_values(self, finding: "Finding", site: "SiteTable", schema: "Schema") -> Sequence[str]:

@@ -13,7 +13,7 @@ from bflnode.node.commands.console._waiting_text import missing_text
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import Labels, labels_of
 from bflnode.node.commands.console.options import CommandError, reading
-from bflnode.node.commands.console.output import notify
+from bflnode.node.commands.console.output import notify, printable
 from bflnode.node.wait_notices import FIRST_LINE_S
 
 if TYPE_CHECKING:
@@ -73,6 +73,7 @@ def wait_for_model(home: "Home", reference: str) -> str:
 
     Without a reference, this is the newest training task that the owner has published or approved.
     """
+    from bflnode.node.api._private_findings import private_finding_texts
     from bflnode.node.api.pending.work import BASELINE, FINAL_SCORES, PERSONALISATION, Kind
     from bflnode.node.operations.local_models import wait_at_home
 
@@ -87,6 +88,9 @@ def wait_for_model(home: "Home", reference: str) -> str:
                 wait_at_home(home, task, kind, notify, FIRST_LINE_S)
     with reading(home) as reader:
         if (found := reader.task(reference=task))["status"] == "cancelled":
+            label = labels_of(reader, home)
+            for text in private_finding_texts(found):
+                notify(with_home(printable(label.in_text(text))))
             raise CommandError(
                 f"task {found['number']} was cancelled: `bflnode task pending` lists any task that replaces it. For "
                 "the last model that there is, leave out --wait"
@@ -102,4 +106,10 @@ def _newest_own_task(reader: "Reader", home: "Home") -> str:
     own, approved = reader.account()["account"], approved_tasks(home)
     tasks = [line for line in reader.tasks() if line["has_model"]]
     trusted = [line["id"] for line in tasks if line["requester"] == own or line["id"] in approved]
-    return trusted[-1] if trusted else reader.model()["task"]
+    chosen = trusted[-1] if trusted else reader.model()["task"]
+    if tasks and (newest := tasks[-1])["id"] != chosen:
+        pending = reader.status().get("pending_tasks", ())
+        if any(one["task"] == newest["id"] for one in pending):
+            text = f"? Not waiting for the newer task {newest['number']}, which this site has not approved"
+            notify(with_home(f"{text}: see `bflnode task pending`."))
+    return chosen

@@ -5,16 +5,20 @@ approval must not read them: other members see whether a node takes part.
 """
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.samples import DatasetError
+from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import short
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.state._round_findings import LABELS, SUMS_COUNTS, SUMS_NOISE, SUMS_NORM
-from bflnode.node.state._site_findings import Severity, predicate, stored_findings
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state._site_findings import Severity, SiteFinding, predicate, stored_findings
+from bflnode.node.state.privacy_ledger import Entry, Event, bound_dataset
+from bflnode.storage.errors import StorageError
 
 from .label_warnings import active_warnings, remedy_text
 
@@ -61,6 +65,15 @@ def finding_warnings(store: DatasetStore, name: str) -> list[str]:
         f"dataset {name} has an open finding. {'. '.join(texts)}. Wrong data spoils the result for all sites, and "
         f"spent privacy budget is not returned. First {remedy_text(name, latest[-1].task, store)}"
     ]
+
+
+def is_closed(store: DatasetStore, task: Hash, finding: SiteFinding) -> bool:
+    """Whether the owner has replaced or confirmed the rows that a task's private finding on this site concerns."""
+    if finding.kind in NODE_FAULTS or not (name := bound_dataset(store.home, task.hex())):
+        return False
+    with suppress(DatasetError, HomeError, StorageError):  # `doctor` reports a damaged dataset
+        return all((one.task, one.kind) != (task, finding.kind) for one in _private_findings(store, name))
+    return False
 
 
 def _private_findings(store: DatasetStore, name: str) -> Iterator[OpenFinding]:

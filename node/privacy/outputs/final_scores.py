@@ -199,10 +199,15 @@ _FINAL_SCORES = TypeAdapter(FinalScores)
 
 def load_scores(home: Home, files: SiteFiles) -> FinalScores | None:
     """The scores of exactly these files; None if they are missing, damaged or out of date."""
+    found = last_scores(home, files)
+    return found if found is not None and found.basis == files.basis else None
+
+
+def last_scores(home: Home, files: SiteFiles) -> FinalScores | None:
+    """The task's stored scores, also if they are of earlier files; None if they are missing or damaged."""
     path = _scores_path(home, files)
     with disk_errors(path, "reading the final scores"), suppress(FileNotFoundError, ValidationError):
-        found = _FINAL_SCORES.validate_json(path.read_bytes())
-        return found if found.basis == files.basis else None
+        return _FINAL_SCORES.validate_json(path.read_bytes())
     return None
 
 

@@ -12,6 +12,7 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
+from bflnode.node.commands.datasets import _unlisted_values
 from bflnode.node.commands.training import tasks
 from bflnode.node.config.home import Home
 from bflnode.node.founding import first_member
@@ -79,6 +80,19 @@ def test_every_command_gives_a_dictionary_that_shows_its_hints_and_stops_a_rever
 
     found("d", *own, "--schema", "one", "--exclude", "age")
     assert "age" not in Home(Path("d")).dictionary_file.read_text()
+
+
+@pytest.mark.parametrize(("typed", "is_reversed"), [("y\n", False), ("n\ny\n", True), ("n\nn\n", None)])
+def test_a_terminal_can_swap_the_codes_keep_them_or_refuse_the_file(monkeypatch, typed, is_reversed):
+    found("north", "--data", write("north.csv", patients(700)), "--unit", "patient_id")
+    monkeypatch.setattr(_unlisted_values, "has_terminal", lambda: True)
+    export = write("south.csv", reversed_outcome(patients(400, 1)))
+
+    done = run("data", "check", export, "--schema", Home(Path("north")).dictionary_file, typed=typed)
+
+    assert done.exit_code == (4 if is_reversed is None else 0), done.output
+    if is_reversed is not None:
+        assert ('value.y.yes = "yes"' in Path("south.toml").read_text()) == is_reversed
 
 
 @pytest.mark.parametrize("edition", [11, 12])

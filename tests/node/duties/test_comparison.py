@@ -20,6 +20,7 @@ from bflnode.node.duties._auto_cancel import cancelled_for
 from bflnode.node.notifications.events import EventDetector
 from bflnode.node.notifications.outbox import Outbox
 from bflnode.node.notifications.service import _Observer
+from bflnode.node.privacy.outputs._open_findings import finding_warnings
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.state._site_findings import stored_findings
 from bflnode.node.testnets.task_series import _later_settings
@@ -48,13 +49,13 @@ SITES = ("east", "north", "south", "west")
 WARNING = "disagrees with the other sites"
 
 
-def write_export(path, site, *, is_reversed=False):
+def write_export(path, site, *, is_reversed=False, shift=0):
     random = np.random.default_rng(SITES.index(site))
     age, weight = random.uniform(20, 80, 2000).round(), random.normal(80, 15, 2000).round(1)
     is_ill = (age - 50) / 10 + (weight - 80) / 15 + random.logistic(size=2000) > 1
     Path(path).parent.mkdir(exist_ok=True)
     with Path(path).open("w", newline="") as file:
-        rows = zip(range(2000), age, weight, (is_ill != is_reversed).astype(int), strict=True)
+        rows = zip(range(2000), age, weight, np.roll(is_ill != is_reversed, shift).astype(int), strict=True)
         csv.writer(file).writerows([("patient", "age", "weight", "ill"), *rows])
 
 
@@ -184,6 +185,7 @@ async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_m
             assert WARNING in await said(node, "health")
             assert WARNING in await get(node, "/tasks/1")
             await assert_private(node, 1)
+        assert WARNING in await said(north, "model", "export", "--wait", "-o", "none.safetensors")
         lines = []
         await by_program(north, lambda: connect(north.home.root, report=lines.append).training(1).wait())
         assert WARNING in " ".join(lines)
@@ -203,14 +205,23 @@ async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_m
         assert "named none of the 3 sites; that does not show that the data is right" in await concluded(north, 4)
         assert WARNING not in await manual.run(north, "bflnode model export --wait -o patients.safetensors --force")
 
+        assert [WARNING in await said(node, "health") for node in (north, west)] == [False, True]
+        await said(east, "model", "export", "--wait", "-o", "east.safetensors")
+
         (dataset,) = west.participant.gate.store.names()
         assert WARNING in await manual.run(west, "bflnode data labels")
         write_export("corrected.csv", "west")
         await manual.run(west, "bflnode data add patients corrected.csv --force", dataset=dataset)
+        assert WARNING not in await said(west, "health")
         await by_program(north, lambda: connect(north.home.root).retrain(1, name="python", auto_cancel=False))
         assert "named none of the 4 sites" in await concluded(north, 5)
         assert (cancelled_for(north.home, task(north, 4).id), cancelled_for(north.home, task(north).id)) == ("", None)
         assert "approximate outcome rate" in await said(east, "task", "approve", 5)
+
+        write_export("slipped.csv", "east", shift=1)
+        await said(east, "data", "add", dataset, "slipped.csv", "--force")
+        await eventually(lambda: finding_warnings(east.participant.gate.store, dataset))
+        assert "a join that has slipped" in await said(east, "health")
     assert manual.unused == set()
 
 

@@ -90,7 +90,12 @@ def screening_sentences(found: LearningRound | SettledRound, position: int, stat
 
 
 def left_out_cautions(state: StateReader, task: Task, names: Mapping[str, str]) -> list[str]:
-    """A sentence for the users of a task's model if sites were left out of its rounds."""
+    """A sentence for the users of a task's model if sites were left out of its rounds.
+
+    Programs read the cautions of tasks before edition 12, which therefore stay as they were.
+    """
+    if task.terms is None or not task.terms.bounds_updates:
+        return []
     sites = by_site(one for one in task_warnings(state, task) if one.is_left_out)
     name = partial(account_label, accounts=names)
     expelled = {account_text(one.account) for _, one in PARTICIPANTS.scan(state, task.id) if is_expelled(one)}

@@ -214,7 +214,7 @@ def _rejection_cost(state: StateReader, found: Round, update: ScreenedUpdate) ->
     cost = "it earns nothing, and costs a round point"
     task, account = found.slot.task, found.clients[update.position].account
     if isinstance(found, LearningRound) or not is_expelled(PARTICIPANTS.get(state, participant_key(task, account))):
-        return f"{cost} (at {BROKEN_TO_LEAVE} points, the task expels the site)"
+        return f"{cost} ({BROKEN_TO_LEAVE} points expel the site)"
     following = SETTLED.get(state, settled_key(task, found.slot.number + 1))
     if following is not None and any(client.account == account for client in following.clients):
         return cost

@@ -291,6 +291,9 @@ def answer_changes(released: Description, present: Description) -> dict[str, str
 def _watch(client: RpcClient, answers: dict[str, Seen]) -> None:
     """Ask until the network has learned."""
     end = time.monotonic() + DEADLINE_S
+    while client.call("status")["trainer"]["process_id"] is None:  # on a busy machine, a node answers before it has one
+        assert time.monotonic() < end, "the node starts no worker"
+        time.sleep(0.05)
     while not _has_finished(client):
         assert time.monotonic() < end, "the network doesn't learn"
         for method, params in WHILE_LEARNING:

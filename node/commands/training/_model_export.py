@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from bflnode.node.api import site_model_text
-from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED
-from bflnode.node.api.site_scores import is_scoring
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, SiteModels
 from bflnode.node.commands.console.options import (
     CommandError,
     OwnPath,
@@ -252,7 +251,7 @@ def model_export(
     kind = _kind_to_export(found, which, options)
     require_free(output, force)
     site = found.get("site")
-    if output.exists() and site is not None and is_scoring(site) and not site["scores"]:
+    if output.exists() and site is not None and _is_unscored(site):
         warn(_NOT_COMPARED)
     is_adapted = found["has_prior"] or kind == LOCAL_ONLY or bool(class_rates) or form != "safetensors"
     try:
@@ -406,3 +405,9 @@ def _check_format(found: "learning_types.Model", form: str, prior: bool) -> None
         refuse_recipe(found, f"--format {form}")
     elif prior and own_module(found) is None:
         raise click.UsageError("a recipe's model has no label prior: leave out --prior.")
+
+
+def _is_unscored(site: SiteModels) -> bool:
+    from bflnode.node.api.site_scores import is_scoring
+
+    return is_scoring(site) and not site["scores"]

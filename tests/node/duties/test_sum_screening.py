@@ -15,6 +15,7 @@ from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.ring import total
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.audit.reexecution import AggregationAudit, FaultError
+from bflnode.node.state._site_findings import stored_findings
 from bflnode.node.tasks.task_file import STANDARD_TASK
 from bflnode.node.workers.round_schemes import round_scheme
 from bflnode.node.workers.worker_protocol import StatisticJob
@@ -78,8 +79,9 @@ async def test_impossible_sums_enter_no_model_and_a_round_without_others_is_spoi
         assert (third.included, third.aggregation.outcome) == ((), SumOutcome.SPOILT)
         assert third.aggregation.outputs == second.aggregation.outputs
         assert first.included == last.included == (0, 1)
-        number, predicted = broken.participant._work.own_verdicts[task.id]
-        assert (number, replace(predicted, position=0)) == (4, replace(verdict(last, broken), position=0))
+        predicted = [(one.round, one.measurement, one.limit) for one in stored_findings(broken.home, task.id)]
+        judged = verdict(second, broken)
+        assert (2, judged.norm / 1000, judged.maximum / 1000) in predicted
     assert verified(homes[0]) == (True, [4])
     assert read("reward", "audit", "--home", homes[0].root)["is_valid"]
 
@@ -144,8 +146,8 @@ async def test_an_impossible_total_spoils_a_masked_round_and_only_its_cause_know
         assert first.aggregation.total.is_accepted
         assert [(one.aggregation.total.is_oversized, one.aggregation.screened) for one in spoilt] == [(True, ())] * 2
         assert {one.aggregation.outputs for one in spoilt} == {first.aggregation.outputs}
-        own = [verdict for node in nodes for _, verdict in node.participant._work.own_verdicts.values()]
-        assert [one.is_oversized for one in own] == [False, False, True]
+        own = [stored_findings(node.home, first.slot.task) for node in nodes]
+        assert [[one.round for one in found if one.kind == "sums-norm"] for found in own] == [[], [], [2, 3]]
         for total_verdict in (None, first.aggregation.total):
             with pytest.raises(FaultError, match="screening of the total"):
                 audit(nodes[0], spoilt[0], total=total_verdict)

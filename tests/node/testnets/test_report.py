@@ -287,6 +287,7 @@ def test_the_launchers_entry_writes_the_same_report(finished: testnet_homes.Test
     assert written == json.loads(json.dumps(make_report(finished).to_json()))
     assert set(written) == {
         "passed",
+        "findings",
         "directory",
         "chain",
         "options",

@@ -61,9 +61,8 @@ def test_without_auto_the_sites_keep_their_privacy_and_are_told_of_trees(caplog)
 
 def test_faulty_nodes_rule_out_trees_in_the_hint_and_in_the_choice(caplog):
     options = (*write_table("parts.csv", 5000), "--faulty", 1)
-    refusal = complaint(run("testnet", "init", "-o", "net", *options), 1)
-    assert "--solver gradient" in refusal
-    assert "would choose" not in caplog.text
+    assert task_of(created("default", *options)).specification.architecture.startswith("linear/")
+    assert "would choose boosted trees" not in caplog.text
 
     task = task_of(created("net", *options, *AUTO, "--solver", "gradient"))
     assert task.specification.architecture.startswith("linear/")

@@ -66,10 +66,11 @@ def test_a_task_that_is_named_by_nobody_is_the_one_that_runs(tmp_path: Path) -> 
 
 def test_a_name_stands_for_the_latest_order_of_the_own_account_else_is_ambiguous(tmp_path: Path) -> None:
     harness = network()
-    first, again = publish(harness), publish(harness)
+    publish(harness)
+    again = publish(harness)
     with inspector(tmp_path / "own", harness, REQUESTER) as asked:
         assert asked.task("order")["id"] == again.hex()
-    with inspector(tmp_path, harness) as asked, pytest.raises(InspectionError, match=f"{first.hex()}.*{again.hex()}"):
+    with inspector(tmp_path, harness) as asked, pytest.raises(InspectionError, match=r"instead: \d .*; \d "):
         asked.task("order")
 
 

@@ -1,5 +1,6 @@
 """A loaded model as a fitted scikit-learn estimator. Importing this imports torch and scikit-learn."""
 
+import logging
 from typing import Any, NoReturn, Self
 
 import numpy as np
@@ -14,6 +15,11 @@ from bflnode.fl.scoring.evaluation import log_probabilities
 from .given_inputs import shared_tensor
 from .loaded_loop_model import LoadedLoopModel
 from .loaded_model import LoadedModel
+
+_log = logging.getLogger(__name__)
+
+SHOWN_LABELS = 5
+"""Labels that a warning names."""
 
 
 def _is_classifier(estimator: "SklearnEstimator") -> bool:
@@ -64,13 +70,40 @@ class SklearnEstimator(BaseEstimator):  # type: ignore[misc]  # scikit-learn has
     @available_if(_is_classifier)  # type: ignore[untyped-decorator]  # scikit-learn has no type annotations
     def predict_proba(self, X: Any) -> NDArray[np.float64]:  # noqa: N803 - scikit-learn's name
         """The probabilities (samples, classes) in the order of `classes_`."""
-        logits = self.model.outputs(self._inputs(X), prepared=self.prepared)
-        return np.exp(log_probabilities(logits))[:, np.argsort(self.model.classes_)]
+        return np.exp(self._log_probabilities(X))
+
+    @available_if(_is_classifier)  # type: ignore[untyped-decorator]  # scikit-learn has no type annotations
+    def decision_function(self, X: Any) -> NDArray[np.float64]:  # noqa: N803 - scikit-learn's name
+        """Each class's log-odds against all others (samples, classes); of two classes, the second's (samples,).
+
+        scikit-learn's calibration fits one sigmoid per class to these values. With log-odds, but not with logits or
+        probabilities, that fit can leave a calibrated model as it is.
+        """
+        logs = self._log_probabilities(X)
+        is_top = np.arange(logs.shape[1]) == logs.argmax(axis=1)[:, None]
+        others = np.where(is_top, -np.inf, logs)
+        # For the most probable class, 1 - p can round to 0, so the other probabilities are summed instead.
+        rest = np.where(is_top, np.logaddexp.reduce(others, axis=1, keepdims=True), np.log1p(-np.exp(others)))
+        odds: NDArray[np.float64] = logs - rest
+        return odds[:, 1] if odds.shape[1] == 2 else odds
 
     def score(self, X: Any, y: Any, sample_weight: Any = None) -> float:  # noqa: N803 - scikit-learn's name
-        """A classifier's accuracy, or a regressor's R²."""
+        """A classifier's accuracy, or a regressor's R². Labels that are not in `classes_` get a warning."""
+        if _is_classifier(self):
+            known = self.classes_.tolist()
+            if unknown := [label for label in dict.fromkeys(np.ravel(y).tolist()) if label not in known]:
+                _log.warning(
+                    "y has labels such as %r that are not in `classes_`, such as %r, so their samples count as wrong: "
+                    "give the labels in that spelling and type, without surrounding spaces",
+                    unknown[:SHOWN_LABELS],
+                    known[:SHOWN_LABELS],
+                )
         metric = accuracy_score if _is_classifier(self) else r2_score
         return float(metric(y, self.predict(X), sample_weight=sample_weight))
+
+    def _log_probabilities(self, given: Any) -> NDArray[np.float64]:
+        logits = self.model.outputs(self._inputs(given), prepared=self.prepared)
+        return log_probabilities(logits)[:, np.argsort(self.model.classes_)]
 
     def _inputs(self, given: Any) -> Any:
         """scikit-learn turns tensors into arrays, which an own loop's `forward` would get unconverted."""

@@ -6,28 +6,31 @@ import numpy as np
 import pandas as pd
 import pytest
 import torch
+from scipy.special import logit
 from sklearn.calibration import CalibratedClassifierCV
-from sklearn.ensemble import VotingClassifier
+from sklearn.datasets import load_diabetes
 from sklearn.frozen import FrozenEstimator
 from sklearn.inspection import partial_dependence, permutation_importance
 from sklearn.linear_model import LinearRegression, LogisticRegression
-from sklearn.metrics import get_scorer, roc_auc_score
+from sklearn.metrics import get_scorer, log_loss, roc_auc_score
 from sklearn.model_selection import cross_val_score
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import FunctionTransformer
 
 import bflnode
 from bflnode.fl.models.architectures import architecture
+from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.columns import NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.models import SklearnEstimator
-from tests.fl.serving.test_loaded_model import model_file
+from tests.fl.serving.test_loaded_model import model_file, trained_trees
 from tests.installation import ROOT
 
 COLUMNS = tuple(NumberColumn(name=name, centre=60, scale=10) for name in ("age", "weight"))
 RANDOM = np.random.default_rng(0)
 X = pd.DataFrame(RANDOM.uniform(40, 80, (90, 2)).round(1), columns=["age", "weight"])
 RISK = (X["age"] - X["weight"] + RANDOM.normal(0, 5, 90)).to_numpy()
+STROKE = ROOT.parent / "shared/data/stroke/ist.csv"
 
 
 def twins(labels):
@@ -47,11 +50,15 @@ def twins(labels):
     return bflnode.load_model(model_file(schema, network.id, network.dump(module))), reference, y
 
 
+def run_manual(model, table, labels):
+    example = re.search(r"```python\n(from sklearn.*?)```", (ROOT / "docs/how-to/models.md").read_text(), re.DOTALL)
+    exec(example[1], names := {"model": model, "X": table, "y": labels})  # noqa: S102 - the manual's example
+    return names
+
+
 @pytest.mark.parametrize("labels", [("low", "medium", "high"), ("well", "ill"), (10, 9, 2), ()])
 def test_scorers_inspection_and_calibration_agree_with_scikit_learns_own_model(labels):
     model, reference, y = twins(labels)
-    if labels:  # calibration would prefer its `decision_function`, which this hides
-        reference = VotingClassifier([("only", reference)], voting="soft").fit(X, y)
     names = ("accuracy", "neg_log_loss", "roc_auc" if len(labels) == 2 else "roc_auc_ovr") if labels else ("r2",)
 
     def results(estimator):
@@ -59,20 +66,21 @@ def test_scorers_inspection_and_calibration_agree_with_scikit_learns_own_model(l
         yield permutation_importance(estimator, X, y, n_repeats=2, random_state=0).importances
         yield partial_dependence(estimator, X, ["age"], grid_resolution=3).average
         if labels:
-            calibrated = CalibratedClassifierCV(FrozenEstimator(estimator), cv=2)
             assert estimator.classes_.tolist() == sorted(labels)
-            yield calibrated.fit(X, y).predict_proba(X)
+        if len(labels) == 2:  # with more classes, its `decision_function` gives logits instead of log-odds
+            yield estimator.decision_function(X)
+            yield CalibratedClassifierCV(FrozenEstimator(estimator), cv=2).fit(X, y).predict_proba(X)
 
     for found, expected in zip(results(SklearnEstimator(model)), results(reference), strict=True):
         assert found == pytest.approx(expected, abs=1e-4)
-    assert hasattr(SklearnEstimator(model), "predict_proba") == bool(labels)
+    for method in "predict_proba", "decision_function":
+        assert hasattr(SklearnEstimator(model), method) == bool(labels)
 
 
 def test_the_model_keeps_its_order_and_names_the_estimator_once(caplog):
     model, reference, y = twins(("low", "medium", "high"))
     twins(("a", "b"))[0].predict_proba(X)
-    example = re.search(r"```python\n(from sklearn.*?)```", (ROOT / "docs/how-to/models.md").read_text(), re.DOTALL)
-    exec(example[1], names := {"model": model, "X": X, "y": y})  # noqa: S102 - the manual's example
+    names = run_manual(model, X, y)
     assert names["auc"] == pytest.approx(roc_auc_score(y, reference.predict_proba(X), multi_class="ovr"))
     assert "sorted" not in caplog.text
 
@@ -90,3 +98,54 @@ def test_the_estimator_refuses_to_be_refitted():
         CalibratedClassifierCV(SklearnEstimator(model)).fit(X, y)
     with pytest.raises(TypeError, match="load_model"):
         SklearnEstimator("model.safetensors")
+
+
+def test_decision_function_gives_log_odds_that_stay_finite_for_certain_predictions():
+    model, reference, _ = twins(("low", "medium", "high"))
+    estimator = SklearnEstimator(model)
+    assert estimator.decision_function(X) == pytest.approx(logit(reference.predict_proba(X)), abs=1e-4)
+
+    model.classifier.decision.weight.data *= 1000
+    assert estimator.predict_proba(X).max() == 1
+    assert np.isfinite(scores := estimator.decision_function(X)).all()
+    assert estimator.classes_[scores.argmax(axis=1)].tolist() == estimator.predict(X).tolist()
+
+
+def test_score_warns_of_labels_that_are_not_classes(caplog):
+    model, reference, y = twins(("well", "ill"))
+    spaced = " " + pd.Series(y)
+
+    assert SklearnEstimator(model).score(X, spaced.str.strip()) == reference.score(X, y)
+    assert "classes_" not in caplog.text
+    assert SklearnEstimator(model).score(X, spaced) == 0
+    assert "' ill'" in caplog.text
+
+
+@pytest.mark.parametrize("labels", [("low", "high"), ("low", "medium", "high")])
+def test_the_manuals_examples_run_on_a_real_table_with_whole_ages(labels, tmp_path):
+    inputs, progression = load_diabetes(return_X_y=True, as_frame=True, scaled=False)
+    inputs = inputs[["age", "bmi", "s5"]].astype({"age": int})
+    y = pd.qcut(progression, len(labels), labels).astype(str)
+    inputs.assign(y=y)[::2].to_csv(path := tmp_path / "diabetes.csv", index=False)
+
+    names = run_manual(bflnode.load_model(trained_trees(path, TableOptions(target="y"))), inputs[1::2], y[1::2])
+
+    assert names["auc"] > 0.65
+    assert names["importance"].importances_mean.argmin() == 0
+    assert names["dependence"].grid_values[0].tolist() == sorted(set(inputs["age"][1::2]))
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not STROKE.is_file(), reason="needs the reference tables in ../shared/data")
+def test_the_manuals_calibration_improves_the_probabilities_of_new_patients(tmp_path):
+    table = pd.read_csv(STROKE)[["age", "conscious", "subtype", "leg", "died"]]
+    table[:1000].to_csv(path := tmp_path / "stroke.csv", index=False)
+    model = bflnode.load_model(trained_trees(path, TableOptions(target="died")))
+    y = table.pop("died")
+
+    names = run_manual(model, table[1000::4], y[1000::4])
+
+    before, after = (
+        log_loss(y[1001::2], names[one].predict_proba(table[1001::2])) for one in ("estimator", "calibrated")
+    )
+    assert after < before

@@ -33,20 +33,30 @@ class SummedLeaves(nn.Module):
     def forward(self, inputs: torch.Tensor) -> torch.Tensor:
         """Walk all trees at once, level by level."""
         if torch.compiler.is_exporting():
-            return self._summed(inputs)
+            return self._summed(inputs, torch.int64)
         rows = max(1, _BLOCK_VALUES // (len(self.trees) * self.leaves.shape[1] + len(self.first_edges)))
-        return torch.cat([self._summed(block) for block in torch.split(inputs, rows)])
+        return torch.cat([self._summed(block, torch.int32) for block in torch.split(inputs, rows)])
 
-    def _summed(self, inputs: torch.Tensor) -> torch.Tensor:
+    def _summed(self, inputs: torch.Tensor, index_type: torch.dtype) -> torch.Tensor:
         values = inputs.flatten(1) @ self.mixing
-        bins = torch.zeros_like(values, dtype=torch.int64)
+        trees, first_edges = self.trees.to(index_type), self.first_edges.to(index_type)
+        bins = torch.zeros_like(values, dtype=index_type)
         for power in reversed(range((BINS - 1).bit_length())):  # binary search
-            bins = bins + 2**power * (values >= self.edges[self.first_edges + bins + (2**power - 1)]).long()
-        nodes = torch.zeros_like(bins[:, :1]) + torch.zeros_like(self.trees)
+            is_reached = values >= _at(self.edges, bins + (first_edges + (2**power - 1)))
+            bins = bins.add(is_reached.to(index_type), alpha=2**power)
+        nodes = torch.zeros_like(bins[:, :1]) + torch.zeros_like(trees)
         for level in range(self.depth):
-            index = self.trees * self.node_count + (2**level - 1) + nodes
-            nodes = 2 * nodes + self.goes_right[index * BINS + bins.gather(1, self.split_columns[index])].long()
-        return self.leaves[self.trees * (self.node_count + 1) + nodes].sum(dim=1)
+            index = nodes + (trees * self.node_count + (2**level - 1))
+            found = bins.gather(1, _at(self.split_columns, index))
+            nodes = _at(self.goes_right, found.add(index, alpha=BINS)).to(index_type).add(nodes, alpha=2)
+        return _at(self.leaves, trees * (self.node_count + 1) + nodes).sum(dim=1)
+
+
+def _at(table: torch.Tensor, indices: torch.Tensor) -> torch.Tensor:
+    """`table[indices]`, which takes twice as long on a CPU."""
+    if torch.compiler.is_exporting():
+        return table[indices]
+    return table.index_select(0, indices.flatten()).unflatten(0, indices.shape)
 
 
 def load_forest(model: Tensors) -> Classifier:

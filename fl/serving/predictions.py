@@ -4,18 +4,21 @@ Here belongs what a prediction is called, and why it was made. Where samples and
 """
 
 import csv
-import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import repeat
+from math import isnan
 from pathlib import Path
-from typing import Any
+from typing import Any, TextIO, TypeAlias
 
 import numpy as np
+from numpy.typing import NDArray
 
 from bflnode.fl.data.text_flags import text_notes
 from bflnode.fl.scoring.decision_rule import Prediction
+from bflnode.fl.support._json_text import list_chunks
 from bflnode.fl.support.spreadsheet import FORMULA_STARTS as FORMULA_STARTS
-from bflnode.fl.support.spreadsheet import inert_row
+from bflnode.fl.support.spreadsheet import inert_column, inert_row
 from bflnode.fl.support.text_file import atomic_text
 from bflnode.fl.tables.schemas.columns import NumberColumn, text_of
 from bflnode.fl.tables.schemas.translation import Translated
@@ -31,6 +34,15 @@ LEAST_REASON = 0.1
 
 
 SUFFIXES = (".csv", ".json")
+
+_BLOCK_ROWS = 4096
+"""Rows that are formatted together, column by column. Only one block's texts are in memory."""
+
+_EXACT_DIGITS = 15
+"""A decimal number with up to so many digits survives a round trip through a float."""
+
+_Reason: TypeAlias = tuple[str, str, float]
+"""A column's name, its value in a row, and the log-odds or the amount that it adds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,15 +67,21 @@ class Predictions:
     def records(self) -> Iterator[dict[str, Any]]:
         """One a sample, in their order."""
         kept = [(column.name, column.verbatim()) for column in self.kept]
-        for place, sample in enumerate(self.samples.names):
-            yield {
-                "sample": sample,
-                "kept": {name: texts[place] for name, texts in kept},
-                **self._outcome(place),
-                "reasons": self._reasons(place),
-                **self._explanation(place),
-                "notes": self._notes(place),
-            }
+        key = "log_odds" if self.prediction.values is None else "effect"
+        for block in self._blocks():
+            samples = zip(self.samples.names[block], self._reasons(block), self._explanations(block), strict=True)
+            for place, (sample, reasons, explanation) in enumerate(samples, block.start):
+                yield {
+                    "sample": sample,
+                    "kept": {name: texts[place] for name, texts in kept},
+                    **self._outcome(place),
+                    "reasons": [{"column": name, "value": value, key: effect} for name, value, effect in reasons],
+                    **explanation,
+                    "notes": self._notes(place),
+                }
+
+    def _blocks(self) -> Iterator[slice]:
+        return (slice(start, min(start + _BLOCK_ROWS, len(self))) for start in range(0, len(self), _BLOCK_ROWS))
 
     def _outcome(self, index: int) -> dict[str, Any]:
         prediction = self.prediction
@@ -81,10 +99,10 @@ class Predictions:
         """
         if path.suffix.lower() == ".json":
             with atomic_text(path) as file:
-                file.write(json.dumps(list(self.records()), indent=2, ensure_ascii=False))
+                file.writelines(list_chunks(self.records(), ensure_ascii=False))
         else:
             with atomic_text(path, "utf-8-sig") as file:  # spreadsheets need the mark
-                csv.writer(file).writerows(map(inert_row, self._cells_with_notes()))
+                self._write_csv(file)
 
     def _notes(self, index: int) -> list[str]:
         """Reasons to distrust a row's prediction, such as a discarded value."""
@@ -95,55 +113,75 @@ class Predictions:
         about_row = rows.table.structure.row_notes.get(index)
         return [*([about_row] if about_row else []), *rows.notes.get(index, ()), *about_text]
 
-    def _cells_with_notes(self) -> Iterator[list[object]]:
-        """Append a column of notes if there are any, so that the other columns keep their positions."""
+    def _constant_cells(self) -> dict[str, str]:
+        """Further CSV columns that have the same text in every row, by their heading."""
+        return {}
+
+    def _write_csv(self, file: TextIO) -> None:
+        """A column of notes comes last, and only if there are any, so that the other columns keep their positions."""
         notes = ["; ".join(self._notes(index)) for index in range(len(self))]
-        if not any(notes):
-            return self._cells()
-        return ([*row, note] for row, note in zip(self._cells(), ["notes", *notes], strict=True))
-
-    def _cells(self) -> Iterator[list[object]]:
-        names = [column.name for column in self.kept]
-        is_numeric = self.prediction.values is not None
+        last = {"notes": notes} if any(notes) else {}
+        kept, constants = [column.verbatim() for column in self.kept], self._constant_cells()
         outcome = ["class", *(f"probability of {name}" for name in self.class_names), "what speaks for it"]
-        if is_numeric:
+        if self.prediction.values is not None:
             outcome = [f"predicted {self.class_names[0]}", "largest effects"]
-        yield [self.samples.kind, *names, *outcome]
-        for record in self.records():
-            shares = [f"{share:.4f}" for share in record.get("probabilities", ())]
-            predicted = rounded_text(record["value"], 7) if is_numeric else record["name"]
-            texts = (record["sample"], *record["kept"].values(), predicted)
-            yield [*texts, *shares, reasons_text(record["reasons"])]
+        writer = csv.writer(file)
+        writer.writerow(inert_row([self.samples.kind, *(one.name for one in self.kept), *outcome, *constants, *last]))
+        for block in self._blocks():
+            names = self.samples.names[block]
+            columns = [
+                *(texts[block] for texts in kept),
+                *self._outcome_columns(block),
+                *([text] * len(names) for text in constants.values()),
+                *(texts[block] for texts in last.values()),
+            ]
+            first = names if isinstance(names, range) else [inert_row([name])[0] for name in names]
+            writer.writerows(zip(first, *map(inert_column, columns), strict=True))
 
-    def _explanation(self, index: int) -> dict[str, Any]:
-        """All contributions of an additive model."""
+    def _outcome_columns(self, block: slice) -> list[list[str]]:
+        """The predicted value, or the class and each class's probability; and then the reasons."""
+        found = self.prediction
+        effect_text = _odds_text if found.values is None else _amount_text
+        reasons = [
+            ", ".join([f"{name} {value} ({effect_text(effect)})" for name, value, effect in row])
+            for row in self._reasons(block)
+        ]
+        if found.values is not None:
+            return [[rounded_text(value, 7) for value in found.values[block].tolist()], reasons]
+        shares = ([f"{share:.4f}" for share in column] for column in found.probabilities[block].T.tolist())
+        return [[self.class_names[label] for label in found.labels[block].tolist()], *shares, reasons]
+
+    def _explanations(self, block: slice) -> Iterator[dict[str, Any]]:
+        """For each row, all contributions of an additive model."""
         found, rows = self.prediction, self.samples.rows
         if found.reasons is None or found._intercepts is None or found._rivals is None or rows is None:
-            return {}
+            yield from repeat({}, block.stop - block.start)
+            return
         names = [one.column.name for one in rows.columns]
-        explanation = {
-            "against": self.class_names[found._rivals[index]] if found.values is None else None,
-            "intercept": float(found._intercepts[index]),
-            "contributions": dict(zip(names, found.reasons[index].tolist(), strict=True)),
-        }
-        return {"explanation": explanation}
-
-    def _reasons(self, place: int) -> list[dict[str, Any]]:
-        """The columns that speak most for a sample's class, or move its value most, the strongest first."""
-        found, rows = self.prediction.reasons, self.samples.rows
-        if found is None or rows is None:
-            return []
-        is_numeric = self.prediction.values is not None
-        strengths = np.abs(found[place]) if is_numeric else np.where(found[place] >= LEAST_REASON, found[place], 0)
-        return [
-            {
-                "column": rows.columns[column].column.name,
-                "value": _value(rows.columns[column], place),
-                "effect" if is_numeric else "log_odds": float(found[place, column]),
+        for index in range(block.start, block.stop):
+            explanation = {
+                "against": self.class_names[found._rivals[index]] if found.values is None else None,
+                "intercept": float(found._intercepts[index]),
+                "contributions": dict(zip(names, found.reasons[index].tolist(), strict=True)),
             }
-            for column in np.argsort(-strengths, kind="stable")[:MAX_REASONS].tolist()
-            if strengths[column]
-        ]
+            yield {"explanation": explanation}
+
+    def _reasons(self, block: slice) -> list[list[_Reason]]:
+        """For each row, the columns that speak most for its class, or move its value most, the strongest first."""
+        reasons: list[list[_Reason]] = [[] for _ in range(block.start, block.stop)]
+        if self.prediction.reasons is None or (rows := self.samples.rows) is None:
+            return reasons
+        found, is_numeric = self.prediction.reasons[block], self.prediction.values is not None
+        strengths = np.abs(found) if is_numeric else np.where(found >= LEAST_REASON, found, 0)
+        for ranked in np.argsort(-strengths, axis=1, kind="stable")[:, :MAX_REASONS].T:
+            for index in np.unique(ranked).tolist():
+                column, places = rows.columns[index], np.flatnonzero((ranked == index) & (strengths[:, index] != 0))
+                values, effects = _value_texts(column, block.start + places), found[places, index].tolist()
+                for place, reason in zip(
+                    places.tolist(), zip(repeat(column.column.name), values, effects), strict=True
+                ):
+                    reasons[place].append(reason)
+        return reasons
 
 
 def reasons_text(reasons: Sequence[Mapping[str, Any]]) -> str:
@@ -153,20 +191,25 @@ def reasons_text(reasons: Sequence[Mapping[str, Any]]) -> str:
 
 def rounded_text(value: float, digits: int) -> str:
     """A number with so many significant digits."""
-    return text_of(float(f"{value:.{digits}g}"))
+    text = f"{value:.{digits}g}"
+    return text if value and "e" not in text and digits <= _EXACT_DIGITS else text_of(float(text))
 
 
 def _effect_text(reason: Mapping[str, Any]) -> str:
-    if "effect" in reason:
-        return ("+" if reason["effect"] > 0 else "") + rounded_text(reason["effect"], 3)
-    return f"x{np.exp(min(reason['log_odds'], 20)):.1f}"
+    return _amount_text(reason["effect"]) if "effect" in reason else _odds_text(reason["log_odds"])
 
 
-def _value(found: Translated, place: int) -> str:
-    """A table's value in the schema's terms."""
-    value = float(found.values[place])
-    if np.isnan(value):
-        return "missing"
-    if isinstance(found.column, NumberColumn):
-        return rounded_text(value, 6)
-    return found.column.levels[int(value)]
+def _amount_text(effect: float) -> str:
+    return ("+" if effect > 0 else "") + rounded_text(effect, 3)
+
+
+def _odds_text(log_odds: float) -> str:
+    return f"x{float(np.exp(min(log_odds, 20.0))):.1f}"
+
+
+def _value_texts(found: Translated, places: NDArray[np.intp]) -> list[str]:
+    """Some rows' values in the schema's terms."""
+    column, values = found.column, found.values[places].tolist()
+    if isinstance(column, NumberColumn):
+        return ["missing" if isnan(value) else rounded_text(value, 6) for value in values]
+    return ["missing" if isnan(value) else column.levels[int(value)] for value in values]

@@ -1,7 +1,7 @@
 """Protects CSV files against formula injection: a spreadsheet must show users' text, and never compute it."""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
 """The first characters of a text that a spreadsheet would compute."""
@@ -21,6 +21,15 @@ def inert_cell(value: object) -> object:
     text = value.strip(" \n")  # some spreadsheets trim cells on import
     value = _INNER_FORMULA.sub("'", value)
     return f"'{value}" if text.startswith(FORMULA_STARTS) and not _HARMLESS.fullmatch(text) else value
+
+
+def inert_column(texts: Sequence[str]) -> Sequence[object]:
+    """`inert_cell` for each text of a column other than the first. This is much quicker for a long column."""
+    joined, starts = "".join(texts), {text[:1] for text in texts}
+    if starts.isdisjoint((*FORMULA_STARTS, " ")) and not any(separator in joined for separator in ";\t\r\n"):
+        return texts
+    protected = {text: inert_cell(text) for text in set(texts)}
+    return [protected[text] for text in texts]
 
 
 def inert_row(row: Iterable[object]) -> list[object]:

@@ -21,10 +21,8 @@ class PredictionFile(Predictions):
         identity = identity_json(self.model)
         return ({**record, "model": identity, "applied": self.model.get("applied")} for record in super().records())
 
-    def _cells(self) -> Iterator[list[object]]:
-        rows, identity = super()._cells(), origin_text(self.model)
-        yield [*next(rows), "predicted by"]
-        yield from ([*row, identity] for row in rows)
+    def _constant_cells(self) -> dict[str, str]:
+        return {"predicted by": origin_text(self.model)}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -37,9 +35,6 @@ class ExportPredictionFile(Predictions):
         """One record per sample, in order."""
         return ({**record, "model": self.model, "applied": None} for record in super().records())
 
-    def _cells(self) -> Iterator[list[object]]:
-        rows, identity = super()._cells(), self.model["origin"]
-        if self.model["unfinished"]:
-            identity += f"; unfinished: {self.model['unfinished']}"
-        yield [*next(rows), "predicted by"]
-        yield from ([*row, identity] for row in rows)
+    def _constant_cells(self) -> dict[str, str]:
+        origin, unfinished = self.model["origin"], self.model["unfinished"]
+        return {"predicted by": f"{origin}; unfinished: {unfinished}" if unfinished else origin}

@@ -1,11 +1,12 @@
 """The verb `model predict`: from a file as somebody has it to a class for each of its samples, and why."""
 
+import json
 import os
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -324,9 +325,18 @@ def _report(
             lambda shown: click.echo(f"wrote {shown['output']}: {shown['samples']} predictions"),
         )
     elif as_json:
-        emit({**answer, "predictions": list(predictions.records())}, as_json, print)
+        _emit_records(answer, predictions)
     else:
         _render(predictions)
+
+
+def _emit_records(answer: dict[str, Any], predictions: "Predictions") -> None:
+    """Print the JSON that `emit` would, without holding all predictions in memory."""
+    from bflnode.fl.support._json_text import list_chunks
+
+    start, _, end = json.dumps({**answer, "predictions": []}, indent=2).rpartition("[]")
+    for chunk in chain([start], list_chunks(predictions.records(), depth=1), [end, "\n"]):
+        click.echo(chunk, nl=False)
 
 
 def _check_output(output: Path | None, *, has_classes: bool, needs_classes: bool) -> None:

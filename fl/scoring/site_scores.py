@@ -10,6 +10,7 @@ from numpy.typing import NDArray
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.samples import LabelledData, Labels, Shard
 
+from ._mean_check import MeanCheck, check_mean
 from .comparison import Outputs
 from .evaluation import evaluate_outputs, evaluation_of, log_losses
 from .metrics import Metrics, metrics_of
@@ -29,6 +30,7 @@ class Assessment:
         hits: whether a classifier predicted each sample correctly.
         binary_labels: each sample's label, if the model has two classes.
         class_counts: for each label of a classifier, its test samples and the correct predictions among them.
+        mean_check: for a numeric target.
     """
 
     metrics: Metrics
@@ -41,6 +43,7 @@ class Assessment:
     hits: NDArray[np.bool_] | None = None
     binary_labels: Labels | None = None
     class_counts: tuple[tuple[int, int], ...] = ()
+    mean_check: MeanCheck | None = None
 
     @property
     def measured(self) -> Measured:
@@ -58,7 +61,8 @@ class Assessment:
             return cls.of_logits(outputs, test.labels, ClassRates.of_counts(train.histogram()), test.units)
         metrics = metrics_of(evaluate_outputs(outputs, test))
         is_useless = is_uninformative(outputs, test.targets, [float(train.targets.mean())])
-        return cls(metrics, len(test), Errors.of(outputs, test.targets), test.units, is_useless)
+        means = check_mean(outputs[:, 0], test.targets, train.targets, test.units)
+        return cls(metrics, len(test), Errors.of(outputs, test.targets), test.units, is_useless, mean_check=means)
 
     @classmethod
     def of_logits(cls, logits: Outputs, labels: Labels, rates: ClassRates, units: NDArray[Any] | None) -> Self:
@@ -116,6 +120,8 @@ class SiteScores:
     """The global model against that task's, which takes the place of the local-only model."""
     previous_obstacle: str = ""
     """Why that task's model has no `previous_verdict`, as a clause."""
+    mean_check: MeanCheck | None = None
+    """The global model's means for a numeric target. None in releases before 0.11."""
 
 
 def have_same_outcomes(first: LabelledData, second: LabelledData) -> bool:

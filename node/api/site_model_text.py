@@ -8,7 +8,7 @@ from bflnode.node.formatting import short
 from . import _dataset_choice
 from .comparison_text import change_text, verdict_text
 from .named_metrics import format_metric
-from .site_model_types import GLOBAL, LOCAL_ONLY, AppliedModel, NextStep, SiteModels
+from .site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, AppliedModel, NextStep, SiteModels
 
 _STATUS_TEXTS = {
     "training": "This site scores its models after the task's last round.",
@@ -36,6 +36,8 @@ UNSCORED_WARNING = (
     "This site's models are not scored yet. Once they are, the site may switch to a model that scores higher, which "
     "changes this result: repeat this once `bflnode model list` has the scores, or choose a model with --which."
 )
+
+CLIPPED_MEAN = "Private training clips large errors, which shifts the mean of a skewed outcome, such as a cost."
 
 MAX_NAMED_CLASSES = 3
 
@@ -188,6 +190,8 @@ def poor_fit(site: SiteModels) -> PoorFit:
         return PoorFit("This site's group has its own model, which `bflnode model predict --no-prior` applies.", "")
     if "label_warning" in site:  # it has the cause: reversed labels are learnt at the site as well as correct ones
         return PoorFit("", "")
+    if "mean_warning" in site:  # it has the cause
+        return PoorFit("", "")
     if (has_own_model := site.get("has_informative_own_model")) is None:
         return PoorFit(
             "No score of a local-only model shows whether the cause is this site's data or the task's training.",
@@ -203,6 +207,28 @@ def poor_fit(site: SiteModels) -> PoorFit:
         "may not predict them.",
         "check that this site's labels belong to their samples, and that the inputs can predict them",
     )
+
+
+def means_text(predicted: float, observed: float) -> str:
+    """Such as `too low on average: their mean is 63, and the mean outcome 326`."""
+    side = "low" if predicted < observed else "high"
+    ours, theirs = (format_metric("", mean) for mean in (predicted, observed))
+    return f"too {side} on average: their mean is {ours}, and the mean outcome {theirs}"
+
+
+def mean_warning(site: SiteModels, *, is_private: bool) -> str:
+    """The warning if the global model misses the mean of a numeric outcome; otherwise empty."""
+    if (means := site.get("means")) is None or not means["is_missed"]:
+        return ""
+    found = means_text(means["predicted"], means["observed"])
+    causes = f"{CLIPPED_MEAN} This site may also" if is_private else "This site may"
+    text = (
+        f"The global model's predictions are {found}, on this site's {means['samples']} test samples. {causes} "
+        "differ from the others. Do not use these predictions for totals here."
+    )
+    if own := next((one["kind"] for one in site["scores"] if one["kind"] in (PERSONALISED, LOCAL_ONLY)), None):
+        text += f" `--which {own}` is fitted to this site's rows{', without differential privacy' * is_private}."
+    return text
 
 
 def previous_text(site: SiteModels) -> str:

@@ -110,6 +110,16 @@ class PreviousScore(TypedDict):
     """Without a `verdict`: why not, as a clause."""
 
 
+class OutcomeMeans(TypedDict):
+    """The global model's mean prediction and the mean of a numeric outcome, on the site's test samples."""
+
+    predicted: float
+    observed: float
+    samples: int
+    is_missed: bool
+    """They differ by more than a tenth, and significantly at the 1 % level."""
+
+
 class NextStep(TypedDict):
     """The one change to try after the verdict `worse`, a tie of trees, or a finding of the label check."""
 
@@ -150,6 +160,10 @@ class SiteModels(TypedDict):
     """Sentences about the scores; with `is_uninformative`, the first says so."""
     label_warning: NotRequired[str]
     """The one of `warnings` that has the label check's finding. It concerns all of the site's models."""
+    means: NotRequired[OutcomeMeans]
+    """Present for a numeric outcome. `warnings` reports a miss."""
+    mean_warning: NotRequired[str]
+    """The one of `warnings` that reports that miss. It concerns only the global model."""
     image_advice: NotRequired[str]
     """With `label_warning`, for a dataset of images: the cause to look for if the labels are right, as a clause."""
     dataset: NotRequired[str]

@@ -136,7 +136,8 @@ def chosen_kind(found: Model, which: str, notify: Notify) -> str:
         if which in (BEST_MODEL, LOCAL_ONLY):
             raise OperationError(f"the node does not report its {which} model: restart it with this version")
         return which
-    findings = previous_warning(site), site.get("label_warning")
+    is_global = (site["best"] if which == BEST_MODEL else which) == GLOBAL
+    findings = previous_warning(site), site.get("mean_warning") if is_global else "", site.get("label_warning")
     of_all_models = [*site["warnings"][: site["is_uninformative"]], *filter(None, findings)]
     for warning in of_all_models if which else site["warnings"]:
         if warning != NEW_SPLIT_WARNING:  # it belongs beside a score

@@ -31,6 +31,7 @@ from bflnode.node.api.site_model_text import (
     POSTPONED_PERSONALISATION,
     choice_text,
     class_labels,
+    mean_warning,
     poor_fit,
     previous_warning,
 )
@@ -365,7 +366,8 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         site["label_warning"] = f"Check {subject}: {finding}{effect}. Then {ways_out}."
         if site.get("has_group_model"):
             site["label_warning"] += " This site's group has its own model, so the other groups may just differ."
-    site["warnings"] = [*_warnings(site, task), *filter(None, [site.get("label_warning")])]
+    _add_means(site, scores, task)
+    site["warnings"] = [*_warnings(site, task), *filter(None, [site.get("mean_warning"), site.get("label_warning")])]
     if has_new_split and scores.models:
         site["warnings"].append(NEW_SPLIT_WARNING)
     if files.dataset and (choice := recorded_choice(store.ledger, task.id.hex(), files.dataset)):
@@ -454,6 +456,19 @@ def _label_finding(store: DatasetStore, files: SiteFiles, scores: SiteScores) ->
         return "" if are_labels_confirmed(store, files.dataset, files.version) else scores.label_finding
     warning = label_warning(store.home, files.part.task.id)
     return warning.finding if warning is not None and warning.is_confirmed and warning.is_current(store) else ""
+
+
+def _add_means(site: SiteModels, scores: SiteScores, task: Task) -> None:
+    if (check := scores.mean_check) is None:
+        return
+    site["means"] = {
+        "predicted": check.predicted,
+        "observed": check.observed,
+        "samples": check.samples,
+        "is_missed": check.is_missed,
+    }
+    if warning := mean_warning(site, is_private=task.terms is not None and task.terms.epsilon_milli > 0):
+        site["mean_warning"] = warning
 
 
 def _warnings(site: SiteModels, task: Task) -> list[str]:

@@ -143,6 +143,8 @@ def _next_step(result: Verdict, finished: FinishedTask, site: SiteModels) -> Nex
         return step
     if obstacle:
         return _no_step(f"{_BOOSTING_LEADS}, but {obstacle}.")
+    if finished.is_private and "mean_warning" in site:
+        return _no_step("The global model misses this site's mean outcome, and less noise may not correct that.")
     if finished.is_private:
         return _no_step("The cause may be the privacy noise, which more rounds would raise, or sites that differ.")
     return _no_step("This site's learning curve does not show that more rounds would close the gap.")

@@ -82,6 +82,7 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
         is_boosted=LOCAL_ONLY in measured and bool(job.baseline_path) and _fitted_baseline(job).name == "boosting",
         global_verdict=global_verdict,
         has_informative_own_model=_has_informative_own_model(servable),
+        mean_check=servable[GLOBAL].mean_check if GLOBAL in servable else None,
     )
     if job.previous is None or GLOBAL not in measured:
         return scores

@@ -21,6 +21,7 @@ from enum import StrEnum
 from bflnode.fl.aggregate.leave_one_out import Influence
 from bflnode.fl.aggregate.registry import ServerOptimiser
 from bflnode.fl.recipes.installation import Installation, RecipeConfig, Sandbox
+from bflnode.fl.scoring._mean_check import MeanCheck
 from bflnode.fl.scoring.comparison import BestAlone, CalibrationBin, Comparison, Score
 from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.fl.scoring.label_check import LabelCheck
@@ -945,7 +946,7 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(LookAhead, Memory, TrainJob, RuleSettings, AggregateJob, PublicProbe, ProbeSamples, MatrixJob, UpdateMatrixJob),
     *(Noise, UnsettledJob, UnsettledResult, OwnProbeJob, EvaluateJob, PredictJob),
     *(InitialModelJob, TrainResult, AggregateResult, MatrixResult, OwnProbeResult, EvaluateResult, PredictResult),
-    *(Candidate, SiteScoreJob, SiteScores, ModelMetrics, Verdict),
+    *(Candidate, SiteScoreJob, SiteScores, ModelMetrics, Verdict, MeanCheck),
     *(CompareJob, CompareResult, Comparison, Score, CalibrationBin, BestAlone),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation, Sandbox),

@@ -7,11 +7,14 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
+from statistics import fmean
 from typing import Any
 
 from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.forest import TREES
+from bflnode.fl.scoring._mean_check import differs_notably
 from bflnode.node.api.comparison_text import baseline, is_withheld
+from bflnode.node.api.site_model_text import CLIPPED_MEAN, means_text
 from bflnode.node.api.site_model_types import LOCAL_ONLY, NextStep
 from bflnode.node.api.site_scores import common_next_step, commonest_step, scored_metrics
 from bflnode.node.config.home import HomeError, expanded
@@ -50,7 +53,7 @@ class Advice:
 
 
 def trial_advice(report: Json) -> Advice:
-    """The advice for a report of `--data` or `--sites`. Wrong labels come first, then the model, then the noise.
+    """The advice for a report of `--data` or `--sites`. The order of causes: labels, a missed mean, model, noise.
 
     With `--sites`, it begins by saying if the global model trails training alone. A `--data` report has said so.
     """
@@ -71,6 +74,8 @@ def _first_cause(report: Json) -> Advice:
             f"No advice: test rows of {listed(copied)} have copies in the training data, which flatters a model that "
             "memorises them. Remove the copies, or name the person's column with --unit."
         )
+    if missed := _missed_mean(report):
+        return _without_clipping(report, missed)
     if not any(site.get("verdict") for site in sites.values()):
         return Advice()
     if not _supports_more_rounds(report):
@@ -82,6 +87,8 @@ def _first_cause(report: Json) -> Advice:
         return _advice(report, f"{cause} {download_text(encoder)}", untried, as_auto=True)
     if step is None or step["kind"] == "none":
         names = _sites_beating_global_model(report) or names
+    if _is_noise_the_limit(report, names):
+        return _after_gam(report, names) if report["chain"].get("method") == GAM else _without_noise(report, names)
     if _should_try_gam(report, names, step):
         return _with_gam(report, names)
     if step is not None and step["kind"] == "trees":
@@ -95,6 +102,36 @@ def _first_cause(report: Json) -> Advice:
         return _after_gam(report, names)
     losers = [name for name in names if not _has_boosted_baseline(report, name)]
     return _without_noise(report, losers) if losers and report["chain"]["epsilon"] else Advice(common_next_step(sites))
+
+
+def _missed_mean(report: Json) -> str:
+    """The `means_text` of all test rows, if a site's miss is not offset by the others, as when sites only differ."""
+    means = [site["means"] for site in report["models"].values() if "means" in site]
+    if not (report["chain"]["epsilon"] and any(one["is_missed"] for one in means)):
+        return ""
+    samples = [one["samples"] for one in means]
+    predicted, observed = (fmean([one[key] for one in means], samples) for key in ("predicted", "observed"))
+    return means_text(predicted, observed) if differs_notably(predicted, observed) else ""
+
+
+def _without_clipping(report: Json, missed: str) -> Advice:
+    """Only exact sums are not clipped. `gam` has no such form, so trees take its place."""
+    cause = f"Over all sites, the global model's predictions are {missed}. {CLIPPED_MEAN}"
+    if report["chain"].get("method") == GAM and report["chain"]["nodes"] >= MIN_TREE_SITES:
+        return _advice(report, f"{cause} Boosted trees clip nothing. {TREES_PRICE}", {"architecture": TREES})
+    price = "An exact linear fit clips nothing, but has no differential privacy, and its sums can show single rows."
+    model = {"architecture": "linear"} if report["chain"].get("method") == GAM else {}
+    return _advice(report, f"{cause} {price}", {**model, "epsilon": 0, "solver": "newton"})
+
+
+def _is_noise_the_limit(report: Json, names: list[str]) -> bool:
+    """Whether these sites' own linear models already close most of the gap from the global model to their baselines."""
+    found = [report.get("sites", {}).get(name) for name in names]
+    if not (report["chain"]["epsilon"] and found and all(one and one["local_only"] for one in found)):
+        return False
+    common, linear = (fmean(one[kind]["loss"] for one in found) for kind in ("global_model", "local_only"))
+    boosted = [best["score"]["loss"] for one in found if (best := baseline(one)) and best["model"] == "boosting"]
+    return len(boosted) == len(found) and common - linear > max(linear - fmean(boosted), 0.0)
 
 
 def _sites_to_repair(report: Json) -> list[str]:

@@ -114,6 +114,43 @@ def test_noise_is_not_blamed_where_boosting_won():
     assert advice == Advice("The measurements support no next step for node0. Why.")
 
 
+@pytest.mark.parametrize(
+    ("options", "method"), [((), Method.NEWTON), (("--architecture", "gam", "--rounds", 8), Method.TREES)]
+)
+def test_a_missed_mean_is_blamed_on_clipping_and_not_on_noise(options, method):
+    first = created("net", *write_table("parts.csv", 150), "-v", 3, "--epsilon", 3, *options).options
+    report = report_of(first, "none", means={"predicted": 60, "observed": 300, "samples": 300, "is_missed": True})
+    report["models"]["node1"] = {"means": {"predicted": 60, "observed": 100, "samples": 100, "is_missed": False}}
+    report["chain"]["method"] = "gam" if options else "newton"
+    advice = trial_advice(report)
+    terms = task_of(created_by(advice.command)).terms
+
+    assert "too low on average: their mean is 60.00, and the mean outcome 250.0. Private training clips" in advice.text
+    assert "noise" not in advice.text
+    assert (terms.sums.method, terms.epsilon_milli) == (method, 0)
+
+
+def test_sites_whose_misses_cancel_get_no_advice_on_clipping():
+    report = report_of(Options(data="mine"), "none")
+    usual = trial_advice(report)
+    for name, observed in (("node0", 50), ("node1", 150)):
+        means = {"predicted": 100, "observed": observed, "samples": 300, "is_missed": True}
+        report["models"].setdefault(name, {})["means"] = means
+
+    assert trial_advice(report) == usual
+
+
+@pytest.mark.parametrize(("linear_loss", "cause"), [(0.35, "Privacy noise may"), (0.95, "The kind of model")])
+def test_the_kind_of_model_is_named_only_if_a_local_linear_model_trails_too(linear_loss, cause):
+    report = report_of(Options(data="mine"), "architecture", {"architecture": "gam", "rounds": 10})
+    boosting = {"model": "boosting", "score": {"loss": 0.3}}
+    report["sites"] = {
+        "node0": {"global_model": {"loss": 1.0}, "local_only": {"loss": linear_loss}, "best_alone": boosting}
+    }
+
+    assert trial_advice(report).text.startswith(cause)
+
+
 def test_repeated_rows_at_any_site_withhold_the_advice():
     report = report_of(Options(data="mine"), "trees")
     report["models"]["node1"] = {"verdict": {"outcome": "cannot tell", "obstacle": "repeated rows"}}

@@ -45,6 +45,9 @@ def load_model(
 ) -> "LoadedModel":
     """Load a trained model as a torch module in evaluation mode.
 
+    Without torch, a linear, `gam` or trees model of a table loads as a `bflnode.models.TableModel`, which has the same
+    prediction methods and returns NumPy arrays.
+
     Args:
         source: a file written by `bflnode model export`, its bytes, or a node's model URL such as
             `http://127.0.0.1:26657/model?cluster=0`. A node's home gives the model that `bflnode model predict` uses.
@@ -66,13 +69,14 @@ def load_model(
     Raises:
         OSError: the file cannot be read.
         ValueError: the file is not a model or is damaged; the message says what to do.
+        ModuleNotFoundError: the model needs torch, which is not installed.
         bflnode.client.UnreachableError: the node does not respond.
     """
     import os
 
     from bflnode.node.config.home import expanded
     from bflnode.node.data._model_code import checked_trust
-    from bflnode.node.data.model_files import load_model  # loads torch, which nobody else should have to wait for
+    from bflnode.node.data.model_files import load_model  # slow to import, and only needed here
 
     if not isinstance(recipe, str | os.PathLike | None):
         raise ValueError(

@@ -42,6 +42,11 @@ def validator_requirements() -> list[Requirement]:
     return [Requirement(line) for line in lines if not line.startswith("#")]
 
 
+def small_requirements() -> list[Requirement]:
+    """The requirements of `make install-small`."""
+    return [*validator_requirements(), Requirement("scikit-learn")]
+
+
 @dataclass(frozen=True, slots=True)
 class Installation:
     """A virtual environment for the wheel."""

@@ -56,7 +56,7 @@ def _at(table: torch.Tensor, indices: torch.Tensor) -> torch.Tensor:
     """`table[indices]`, which takes twice as long on a CPU."""
     if torch.compiler.is_exporting():
         return table[indices]
-    return table.index_select(0, indices.flatten()).unflatten(0, indices.shape)
+    return table.index_select(0, indices.flatten()).view(indices.shape + table.shape[1:])
 
 
 def load_forest(model: Tensors) -> Classifier:

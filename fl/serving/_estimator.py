@@ -1,4 +1,4 @@
-"""A loaded model as a fitted scikit-learn estimator. Importing this imports torch and scikit-learn."""
+"""A loaded model as a fitted scikit-learn estimator. Importing this imports scikit-learn."""
 
 import logging
 from typing import Any, NoReturn, Self
@@ -12,9 +12,8 @@ from sklearn.utils.metaestimators import available_if
 
 from bflnode.fl.scoring.evaluation import log_probabilities
 
+from ._model_base import ModelBase
 from .given_inputs import shared_tensor
-from .loaded_loop_model import LoadedLoopModel
-from .loaded_model import LoadedModel
 
 _log = logging.getLogger(__name__)
 
@@ -41,8 +40,8 @@ class SklearnEstimator(BaseEstimator):  # type: ignore[misc]  # scikit-learn has
         ValueError: the model has neither classes nor a table's numeric target.
     """
 
-    def __init__(self, model: LoadedModel, prepared: bool = False) -> None:
-        if not isinstance(model, LoadedModel):
+    def __init__(self, model: ModelBase, prepared: bool = False) -> None:
+        if not isinstance(model, ModelBase):
             raise TypeError(f"this needs a loaded model, not a {type(model).__name__}: give bflnode.load_model(FILE)")
         if not model.class_names:
             raise ValueError("this model has no classes: pass the outputs of its `predict` to a metric yourself")
@@ -107,6 +106,10 @@ class SklearnEstimator(BaseEstimator):  # type: ignore[misc]  # scikit-learn has
 
     def _inputs(self, given: Any) -> Any:
         """scikit-learn turns tensors into arrays, which an own loop's `forward` would get unconverted."""
+        if not self.model._is_own:
+            return given
+        from .loaded_loop_model import LoadedLoopModel  # imports torch
+
         if isinstance(self.model, LoadedLoopModel) and isinstance(given, np.ndarray) and given.dtype.kind in "biuf":
             return self.model._placed(shared_tensor(given))
         return given

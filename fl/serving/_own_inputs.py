@@ -10,9 +10,10 @@ from bflnode.fl.tables.encoding import PRESENT
 from bflnode.fl.tables.readers.formats import is_table
 from bflnode.fl.tables.readers.in_memory import memory_table
 
+from ._model_base import consumer_of
 from ._preparation import prepare
 from .given_inputs import input_advice, is_path
-from .loaded_model import LoadedModel, _consumer
+from .loaded_model import LoadedModel
 
 NO_SITE_SCHEMA = (
     "each site scales this model's table by its own schema, which the global model's file does not contain: run "
@@ -23,7 +24,7 @@ NO_SITE_SCHEMA = (
 
 def prepare_own(model: LoadedModel, inputs: Any, prepared: bool) -> Any:
     """`prepare`, and for a model of an imported table also the encoding of its rows; raises `ValueError`."""
-    found = prepare(model._input_record, inputs, _consumer(model), prepared=prepared)
+    found = prepare(model._input_record, inputs, consumer_of(model), prepared=prepared)
     if model.schema is None and not model._lacks_site_schema:
         return found
     schema = model.schema

@@ -1,12 +1,11 @@
-"""Tells apart the inputs that programs give to a loaded model, and words the advice for unfit ones. Imports torch."""
+"""Tells apart the inputs that programs give to a loaded model, and words the advice for unfit ones."""
 
 import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
-import torch
 from numpy.typing import NDArray
 
 from bflnode.fl.data.manifest import Preprocessing
@@ -15,6 +14,9 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import MAX_NAMED_COLUMNS
 
 from .unlabelled import Unlabelled, takes_text
+
+if TYPE_CHECKING:
+    import torch
 
 _LOGGED_ROWS = 10
 """Rows whose notes are logged one by one."""
@@ -45,23 +47,35 @@ def is_text_table(inputs: Any) -> bool:
     return isinstance(inputs, os.PathLike | Mapping) or hasattr(inputs, "columns")
 
 
-def shared_tensor(array: NDArray[Any]) -> torch.Tensor:
-    """An array as a tensor, without a copy where torch allows that; raises `ValueError` unless it is finite."""
+def require_finite(array: NDArray[Any]) -> None:
+    """Raise `ValueError` for an array with NaN or infinite values."""
     if array.dtype.kind == "f" and not np.isfinite([array.min(initial=0), array.max(initial=0)]).all():
         raise ValueError("the array has NaN or infinite values: fill them in as for training")
+
+
+def shared_tensor(array: NDArray[Any]) -> "torch.Tensor":
+    """An array as a tensor, without a copy where torch allows that; raises `ValueError` unless it is finite."""
+    import torch
+
+    require_finite(array)
     is_usable = array.flags.writeable and min(array.strides, default=0) >= 0
     return torch.from_numpy(array if is_usable else array.copy())
 
 
-def array_tensor(array: NDArray[Any], input_shape: tuple[int, ...], preprocessing: Preprocessing) -> torch.Tensor:
+def array_tensor(array: NDArray[Any], input_shape: tuple[int, ...], preprocessing: Preprocessing) -> "torch.Tensor":
+    """`array_samples` as a tensor."""
+    return shared_tensor(array_samples(array, input_shape, preprocessing))
+
+
+def array_samples(array: NDArray[Any], input_shape: tuple[int, ...], preprocessing: Preprocessing) -> NDArray[Any]:
     """Images or feature vectors for a built-in model, with the axes that training adds to a notebook's arrays."""
     if preprocessing.encoder is None and (1,) * (4 - array.ndim) + array.shape[1:] == input_shape:
         array = array.reshape(len(array), *input_shape)
     if array.dtype == np.uint8 or preprocessing.intensity is not None:
-        return shared_tensor(array)
+        return array
     if array.shape[1:3] != (1, 1) and array.dtype.kind != "f":
         raise ValueError(f"the array is {array.dtype}: give pixels from 0 to 255 as uint8, other values as floats")
-    return shared_tensor(array.astype(np.float32, copy=False))
+    return array.astype(np.float32, copy=False)
 
 
 def input_advice(input_shape: tuple[int, ...], schema: Schema | None, preprocessing: Preprocessing) -> str:

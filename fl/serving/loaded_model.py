@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from itertools import chain
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -16,39 +15,30 @@ import torch
 from numpy.typing import NDArray
 from torch import nn
 
-from bflnode.fl.data._input_record import InputRecord
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import NO_PREPROCESSING, Preprocessing
-from bflnode.fl.data.samples import DatasetError, as_float
+from bflnode.fl.data.samples import as_float
 from bflnode.fl.data.text_flags import text_warnings
 from bflnode.fl.encoders import load_encoder
 from bflnode.fl.images.intensity import to_uint8
 from bflnode.fl.models.architectures import Architecture
-from bflnode.fl.models.forest import importances
 from bflnode.fl.models.inference import finite
 from bflnode.fl.models.model_file import without_description
 from bflnode.fl.scoring.comparison import Outputs
 from bflnode.fl.scoring.decision_rule import Threshold, predicted_labels
-from bflnode.fl.scoring.evaluation import log_probabilities
-from bflnode.fl.support.progress import silent
-from bflnode.fl.tables.encoding import PRESENT
-from bflnode.fl.tables.loading import read_rows
-from bflnode.fl.tables.readers.in_memory import IN_MEMORY, memory_table
-from bflnode.fl.tables.schemas.mapping import parse_answers
-from bflnode.fl.tables.schemas.python_values import label_array, outcome_values, site_outcome_values
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import name_key
-from bflnode.fl.tensors.weights import Tensors, parse
+from bflnode.fl.tensors.weights import parse
 
-from ._gam_terms import column_importances
 from ._memory_images import as_batch, image_batch
-from ._preparation import Consumer, is_recorded, prepare
+from ._model_base import ModelBase
+from ._preparation import is_recorded
 from ._raw_images import TransformedImages
 from ._torch_modes import as_array, prediction_mode
 from .blocks import _in_stream, in_blocks
-from .given_inputs import array_tensor, input_advice, is_path, is_text_table, looks_like_file, sample_warnings
-from .unlabelled import Unlabelled, read_unlabelled, takes_text
-from .unlabelled_text import DEFAULT_COLUMN, encode_text_column
+from .given_inputs import array_tensor, is_text_table, looks_like_file
+from .unlabelled import takes_text
+from .unlabelled_text import DEFAULT_COLUMN
 
 _log = logging.getLogger(__name__)
 
@@ -65,7 +55,7 @@ def _predicting() -> Iterator[None]:
         _is_predicting.reset(token)
 
 
-class LoadedModel(nn.Module):
+class LoadedModel(ModelBase, nn.Module):
     """Gives logits (samples, classes) for images (samples, channels, height, width), or for rows that `read` encodes.
 
     For a numeric target it gives the predicted values (samples, 1), in the target's units.
@@ -87,20 +77,7 @@ class LoadedModel(nn.Module):
         text_column: the column of the training texts, which is read from tables by default; empty if unknown.
     """
 
-    origin = ""
-    differential_privacy = ""
-    unfinished = ""
-    text_column = ""
-    column_mapping = b""
-    class_rates: ClassRates | None = None
-    _input_record: InputRecord | None = None
-    _is_own = _lacks_site_schema = False
-    _trees: Tensors | None = None
-    _gam: Tensors | None = None
     _logit_offsets: torch.Tensor | None = None
-    _file_warning = ""
-    _warnings_given: frozenset[str] = frozenset()
-    _last_input_warnings: tuple[str, ...] = ()
 
     def __init__(
         self,
@@ -144,15 +121,6 @@ class LoadedModel(nn.Module):
         self.class_rates = rates
         self._logit_offsets = torch.from_numpy(rates.logit_offsets(assumed))
 
-    @property
-    def classes_(self) -> NDArray[Any]:
-        """The labels in the order of `class_names`, as the outcome column has them: numbers, booleans or strings."""
-        if len(self.class_names) < 2:
-            raise AttributeError("only a classifier has classes")
-        if self.schema is None:
-            return label_array(self.class_names)
-        return label_array(site_outcome_values(self.schema, self._outcome_codes()) or outcome_values(self.schema))
-
     def predict(
         self, inputs: Any, *, threshold: float | None = None, positive: str = "", prepared: bool = False
     ) -> torch.Tensor:
@@ -174,31 +142,6 @@ class LoadedModel(nn.Module):
         Threshold.of(threshold, positive, self.class_names)  # refuses both
         return self._run(self._logits, inputs, prepared)[:, 0]
 
-    def predict_labels(
-        self, inputs: Any, *, threshold: float | None = None, positive: object = "", prepared: bool = False
-    ) -> NDArray[Any]:
-        """Each sample's label from `classes_`, like scikit-learn's `predict`. The arguments are those of `predict`."""
-        self._require_classes()
-        labels = self.classes_
-        if self.schema and (codes := self._outcome_codes()) and not site_outcome_values(self.schema, codes):
-            text = "the labels are the schema's (%s), because the column mapping does not have one code for each class"
-            _log.warning(text, ", ".join(map(str, labels)))
-        found: NDArray[Any] = labels[self._indices(inputs, threshold, positive, prepared).numpy(force=True)]
-        return found
-
-    def predict_proba(self, inputs: Any, *, prepared: bool = False) -> NDArray[np.float64]:
-        """The probabilities (samples, classes) in the order of `classes_`, for the inputs that `predict` takes.
-
-        That order is the task's. scikit-learn assumes sorted labels, which `bflnode.models.SklearnEstimator` has.
-        """
-        self._require_classes()
-        if (labels := self.classes_.tolist()) != sorted(labels):
-            self._warn_once(
-                "the columns of predict_proba follow `classes_`, which is not sorted, but scikit-learn's metrics "
-                "assume sorted labels: for those, use bflnode.models.SklearnEstimator(model)"
-            )
-        return np.exp(log_probabilities(self.outputs(inputs, prepared=prepared)))
-
     def outputs(self, inputs: Any, *, prepared: bool = False) -> Outputs:
         """The logits, or the values (samples, 1) of a numeric target, computed in blocks and without gradients."""
         return finite(as_array(self._run(self._logits, inputs, prepared)))
@@ -207,21 +150,6 @@ class LoadedModel(nn.Module):
         """`outputs` for an array that the reader has converted already."""
         with _predicting():
             return finite(as_array(self._logits(torch.from_numpy(inputs))))
-
-    def feature_importance(self) -> dict[str, float]:
-        """Each column's importance, from 0 to 1, the largest first.
-
-        For boosted trees it is the column's part of the gain of all splits. For `gam` it is the importance of the
-        column's curve, and half of that of each of its pairs.
-
-        Raises:
-            ValueError: the model has another architecture, or its file has no schema.
-        """
-        if self._gam is not None and self.schema is not None:
-            return column_importances(self._gam, self.schema)
-        if self._trees is None or self.schema is None:
-            raise ValueError("feature importance needs a trees model or a gam model, written with `--described`")
-        return {one.column: one.gain for one in importances(self._trees, [one.name for one in self.schema.columns])}
 
     def read(self, file: Any, *, text: str = "", mapping: str = "") -> torch.Tensor:
         """Convert samples as training data is converted. Each row of a table gives one sample, in the same order.
@@ -260,22 +188,6 @@ class LoadedModel(nn.Module):
                 return pixels / 255 if pixels.dtype == torch.uint8 else pixels.float()
             return torch.from_numpy(as_float(self._read(file, text, mapping)))
 
-    @property
-    def _takes_images(self) -> bool:
-        """Whether image files are converted to `input_shape`, as imported images are."""
-        return not self._is_own
-
-    @property
-    def _scales_bytes(self) -> bool:
-        """Whether `forward` divides uint8 inputs by 255."""
-        return not self._is_own
-
-    def _prepared(self, inputs: Any, prepared: bool) -> Any:
-        """The result of `prepare`. A table's schema, a text encoder and an intensity range leave it nothing to do."""
-        if self.schema is not None or takes_text(self.preprocessing) or self.preprocessing.intensity is not None:
-            return inputs
-        return prepare(self._input_record, inputs, _consumer(self), prepared=prepared)
-
     def _run(self, function: Callable[[Any], torch.Tensor], inputs: Any, prepared: bool) -> torch.Tensor:
         """Prepare a caller's inputs, and apply a function to them, or to each block of transformed images."""
         with prediction_mode():
@@ -302,45 +214,6 @@ class LoadedModel(nn.Module):
         if is_recorded(self._input_record) and isinstance(first, np.ndarray) and first.dtype.kind == "f":
             return as_batch(inputs, self.input_shape)
         return image_batch(inputs, self.input_shape, self.preprocessing.intensity, self._encoder)
-
-    def _read(self, source: Any, text: str = "", mapping: str = "") -> NDArray[Any]:
-        """As `read`, but images stay uint8, in a quarter of the memory."""
-        source = list(source) if isinstance(source, Iterator) else source
-        is_list = isinstance(source, list | tuple) or getattr(source, "ndim", 0) == 1
-        takes_images = self.schema is None and not takes_text(self.preprocessing)
-        if takes_images and is_list and len(source) and all(map(is_path, source)):
-            return np.concatenate([self._read(path, text, mapping) for path in source])
-        samples = self._samples(source, text, mapping)
-        lines = tuple(f"{source if is_path(source) else IN_MEMORY}: {one}" for one in sample_warnings(samples))
-        if lines != self._last_input_warnings:  # `predict` and `predict_proba` often read the same table in turn
-            for line in lines:
-                _log.warning("%s", line)
-        self._last_input_warnings = lines
-        return samples.inputs
-
-    def _samples(self, source: Any, text: str, mapping: str) -> Unlabelled:
-        is_text_model = takes_text(self.preprocessing)
-        if text and not is_text_model:
-            raise DatasetError("this model has no text encoder: leave out `text`")
-        if mapping and (self.schema is None or is_text_model):
-            raise DatasetError("this model has no schema: leave out `mapping`")
-        if is_path(source) and not mapping:
-            return read_unlabelled(
-                Path(source),
-                self.input_shape,
-                self.schema,
-                self.column_mapping,
-                preprocessing=self.preprocessing,
-                text=text,
-                trained_column=self.text_column,
-                encoder=self._encoder,
-            )
-        table = Path(source) if is_path(source) else memory_table(source)
-        if table is not None and self._encoder is not None and is_text_model:
-            return Unlabelled.of_rows(*encode_text_column(table, text, self._encoder, silent, trained=self.text_column))
-        if table is not None and self.schema is not None:
-            return Unlabelled.of_rows(read_rows(table, self.schema, self.column_mapping, mapping=mapping))
-        raise DatasetError(f"cannot read this {type(source).__name__}: {self._advice()}")
 
     def _tensor(self, inputs: Any) -> torch.Tensor:
         """A tensor as it is; other inputs converted, on the model's device."""
@@ -375,40 +248,16 @@ class LoadedModel(nn.Module):
             tensor = self._tensor(inputs)
         if self._encoder is None or tensor.ndim != 4:
             self._check_shape(tensor)
-        if self.schema and tensor is inputs and (tensor.abs() > max(self.schema.clip, PRESENT)).any():
-            _log.warning("the tensor is not scaled by the schema, so its predictions are wrong: %s", self._advice())
+        if tensor is inputs:
+            self._warn_if_unscaled(tensor, "tensor")
         with prediction_mode():
             logits: torch.Tensor = in_blocks(self, tensor)
         return logits
 
     def _indices(self, inputs: Any, threshold: float | None, positive: object, prepared: bool) -> torch.Tensor:
-        if positive != "" and positive is not None and positive not in self.class_names:
-            positive = dict(zip(self.classes_.tolist(), self.class_names, strict=True)).get(positive, str(positive))
-        rule = Threshold.of(threshold, str(positive or ""), self.class_names)
+        rule = self._threshold(threshold, positive)
         logits = self._run(self._logits, inputs, prepared)
         return torch.from_numpy(predicted_labels(finite(as_array(logits)), rule)).to(logits.device)
-
-    def _warn_once(self, text: str) -> None:
-        if text not in self._warnings_given:
-            self._warnings_given |= {text}
-            _log.warning("%s", text)
-
-    def _require_classes(self) -> None:
-        if len(self.class_names) < 2:
-            raise ValueError("this model has no classes, and so no labels or probabilities: `predict` gives its values")
-
-    def _outcome_codes(self) -> dict[str, str]:
-        """The site's own codes for classes, by its column mapping."""
-        assert self.schema is not None, "only tables have a column mapping"
-        codes = parse_answers(self.column_mapping, Path("the model's column mapping")).value.get(self.schema.target, {})
-        return {own: meant for own, meant in codes.items() if meant}
-
-    def _check_shape(self, inputs: torch.Tensor) -> None:
-        if inputs.ndim != 4 or tuple(inputs.shape[1:]) != self.input_shape:
-            raise ValueError(f"inputs have the shape {tuple(inputs.shape)}, but {self._advice()}")
-
-    def _advice(self) -> str:
-        return input_advice(self.input_shape, self.schema, self.preprocessing)
 
     def _adjusted(self, logits: torch.Tensor) -> torch.Tensor:
         return logits if self._logit_offsets is None else logits + self._logit_offsets.to(logits)
@@ -458,13 +307,3 @@ class LoadedModel(nn.Module):
         for warning in text_warnings(self._encoder.text_flags(texts)):
             _log.warning("%s", warning)
         return torch.from_numpy(self._encoder.encode_texts(texts)).to(self.classifier.decision.weight)
-
-
-def _consumer(model: LoadedModel) -> Consumer:
-    return Consumer(
-        warn=model._warn_once,
-        shape=model.input_shape,
-        is_own=model._is_own,
-        reads_images=model._takes_images,
-        scales_bytes=model._scales_bytes,
-    )

@@ -7,15 +7,15 @@ import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.fl.data._input_record import IMPORTED
 from bflnode.fl.data.class_rates import EQUAL, ClassRates, GivenRates, equal_rates_notice
-from bflnode.fl.data.manifest import FIRST_VERSION, ManifestError, ModuleSpec, TaskManifest
+from bflnode.fl.data.manifest import FIRST_VERSION, ManifestError, ModuleSpec, Preprocessing, TaskManifest
 from bflnode.fl.data.samples import DatasetError, numbered_classes, printable
-from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.models.architectures import Architecture, UnknownArchitecture
 from bflnode.fl.models.model_file import (
     VALUES,
     ModelDescription,
@@ -26,6 +26,7 @@ from bflnode.fl.models.model_file import (
 )
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes, task_model
 from bflnode.fl.recipes._local_tensor_file import unpacked_tensors
+from bflnode.fl.support.dependencies import is_installed, missing_package
 from bflnode.fl.tables.schemas.columns import SchemaError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import InvalidWeights
@@ -91,12 +92,10 @@ def load_model(
         names = description.class_names if description else numbered_classes(found.classes)
         if len(names) != found.classes:
             raise ModelFileError(f"names {len(names)} classes, and {chosen} has {found.classes}")
-        from bflnode.fl.serving.loaded_model import LoadedModel
-
         schema = _schema_of(description) if description else None
         version = description.input_version if description else FIRST_VERSION
         preprocessing = model.manifest.preprocessing.with_version(version)
-        loaded = LoadedModel(
+        loaded = _model_class(found, preprocessing, description)(
             found, weights, names, description.id if description else content_id(weights), schema, preprocessing
         )
         return _with_metadata(loaded, description, class_rates)
@@ -105,6 +104,26 @@ def load_model(
         if name.lower().endswith((".onnx", ".pt2")) and description is None:
             fault = "is for ONNX Runtime or torch.export: bflnode loads `bflnode model export -o model.safetensors`"
         raise ModelFileError(f"{name} {fault}") from error
+
+
+def _model_class(
+    network: Architecture, preprocessing: Preprocessing, description: ModelDescription | None
+) -> "type[LoadedModel]":
+    """The torch module; in an installation without torch, its counterpart for tables."""
+    if not is_installed("torch"):
+        from bflnode.fl.serving._table_model import TableModel, runs_without_torch
+
+        if runs_without_torch(network, preprocessing, description._record if description else None):
+            return cast("type[LoadedModel]", TableModel)  # a union would break the type checks of released programs
+    _require_torch(f"this {network.name} model" + " of images or texts" * (network.name == "linear"))
+    from bflnode.fl.serving.loaded_model import LoadedModel
+
+    return LoadedModel
+
+
+def _require_torch(subject: str) -> None:
+    if not is_installed("torch"):
+        raise ModuleNotFoundError(f"{subject} needs {missing_package('torch')}", name="torch")
 
 
 def _with_metadata(
@@ -163,6 +182,7 @@ def _load_own_model(
     spec = description._manifest.recipe if description else None
     if description is None or spec is None or not (spec.module or spec.loop):
         raise ModelFileError(f"belongs to a recipe, whose code bflnode does not load here: {RECIPE_USE}")
+    _require_torch("a recipe's model")
     schema = _schema_of(description)
     with chosen_code(spec, description.code, choice, source) as code:
         model: LoadedModel

@@ -66,7 +66,7 @@ def test_nodes_without_torch_train_score_and_export_gam(light, short_path, monke
     program("model", "export", "--home", "net/node0", "--which", "global", "-o", "model.safetensors")
     assert "yes" in program("model", "predict", "patients.csv", "--home", "net/node0")
     from_file = ("bflnode", "model", "predict", "patients.csv", "--model", "model.safetensors")
-    assert NO_TORCH in light.run(*from_file, cwd=short_path, exit_code=1).stderr
+    assert "yes" in light.run(*from_file, cwd=short_path).stdout
 
 
 def test_work_that_needs_torch_is_refused_with_the_next_step(light, short_path):

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from bflnode.fl.scoring.comparison import Outputs
     from bflnode.fl.scoring.decision_rule import ModelFunction, Threshold
     from bflnode.fl.serving._command_inputs import CommandInputs
-    from bflnode.fl.serving.loaded_model import LoadedModel
+    from bflnode.fl.serving._model_base import ModelBase
     from bflnode.fl.serving.predictions import Predictions
     from bflnode.fl.serving.unlabelled import Unlabelled
     from bflnode.fl.tables.schemas.schema import Schema
@@ -232,12 +232,11 @@ def model_predict(
 
 
 def _predict_with_export(
-    model: "LoadedModel", source: _Input, rule: "Threshold | None", output: Path | None, as_json: bool
+    model: "ModelBase", source: _Input, rule: "Threshold | None", output: Path | None, as_json: bool
 ) -> "tuple[Predictions, dict[str, Any]]":
     """Predict, write any output file, and return the predictions with the model's keys for `--json`."""
     from bflnode.fl.serving._command_inputs import CommandInputs
-    from bflnode.fl.serving._own_inputs import NO_SITE_SCHEMA
-    from bflnode.fl.serving.loaded_model import _consumer
+    from bflnode.fl.serving._model_base import consumer_of
     from bflnode.node.data.prediction_file import ExportPredictionFile
 
     _check_output(output, has_classes=True, needs_classes=False)
@@ -245,11 +244,13 @@ def _predict_with_export(
     if not names:
         raise CommandError("this model returns arrays instead of classes: call `bflnode.load_model(FILE).predict`")
     if model._lacks_site_schema and not source.is_prepared:
+        from bflnode.fl.serving._own_inputs import NO_SITE_SCHEMA  # imports torch
+
         raise CommandError(NO_SITE_SCHEMA)
     if model._file_warning:
         warn(model._file_warning)
         model._warnings_given |= {model._file_warning}
-    consumer = replace(_consumer(model), warn=warn, is_command=True)
+    consumer = replace(consumer_of(model), warn=warn, is_command=True)
 
     def checked_outputs(samples: "Inputs") -> "Outputs":
         try:

@@ -26,7 +26,7 @@ from bflnode.fl.serving._export_about import input_statement
 from bflnode.fl.serving._export_images import image_program
 from bflnode.fl.serving._export_own import own_file
 from bflnode.fl.serving._graph_inputs import FromRawImages
-from bflnode.fl.serving.loaded_model import _consumer
+from bflnode.fl.serving._model_base import consumer_of
 from bflnode.models import SklearnEstimator
 from tests.fl.serving.test_loaded_model import model_file
 from tests.fl.serving.test_torch_modes import loop_model
@@ -243,7 +243,7 @@ def test_a_file_of_a_programs_floats_keeps_its_scale(tmp_path):
 def test_labelled_folders_and_arrays_pass_through_the_transform(files, tmp_path):
     model = bflnode.load_model(model_file(None, "linear/3x8x7/2"))
     inputs = CommandInputs(
-        record=RECORD, consumer=_consumer(model), preprocessing=NO_PREPROCESSING, function=model.prepared_outputs
+        record=RECORD, consumer=consumer_of(model), preprocessing=NO_PREPROCESSING, function=model.prepared_outputs
     )
     np.savez(tmp_path / "raw.npz", x=PIXELS, y=["dog", "cat", "cat", "dog", "dog"])
     real = torch.stack([REAL(pil_loader(file)) for file in files])

@@ -1,0 +1,108 @@
+"""A loaded model of a table in an installation without torch. It predicts with the functions that a node uses."""
+
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data._input_record import InputRecord
+from bflnode.fl.data.class_rates import ClassRates
+from bflnode.fl.data.manifest import NO_PREPROCESSING, Preprocessing
+from bflnode.fl.data.samples import as_float
+from bflnode.fl.models._gam import GAM
+from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.models.model_file import without_description
+from bflnode.fl.scoring.comparison import Outputs
+from bflnode.fl.scoring.decision_rule import Threshold, predicted_labels
+from bflnode.fl.sums._table_outputs import OUTPUTS
+from bflnode.fl.support.dependencies import missing_package
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import parse
+
+from ._model_base import ModelBase
+from .given_inputs import array_samples, require_finite
+
+
+def runs_without_torch(network: Architecture, preprocessing: Preprocessing, record: InputRecord | None) -> bool:
+    """Whether a built-in model can be a `TableModel`. A linear model may also take images, or an encoder's output."""
+    has_steps = preprocessing.encoder or preprocessing.intensity or (record and record.transform)
+    return network.name in OUTPUTS and network.input_shape[:2] == (1, 1) and not has_steps
+
+
+class TableModel(ModelBase):
+    """A linear, `gam` or trees model of a table, which `load_model` returns if torch is not installed.
+
+    It has the metadata and the prediction methods of `LoadedModel`, and takes and returns NumPy arrays in place of
+    tensors. It computes in float64, so its outputs differ from the module's by the rounding of float32.
+    """
+
+    def __init__(
+        self,
+        chosen: Architecture,
+        weights: bytes,
+        class_names: tuple[str, ...],
+        identifier: str,
+        schema: Schema | None = None,
+        preprocessing: Preprocessing = NO_PREPROCESSING,
+    ) -> None:
+        """Raises `InvalidWeights` if the weights are not this architecture's."""
+        self.input_shape, self.class_names, self.id = chosen.input_shape, class_names, identifier
+        self.schema, self.preprocessing, self._encoder = schema, preprocessing, None
+        self._function, self._tensors = OUTPUTS[chosen.name], parse(without_description(weights), chosen.table)
+        self._trees = self._tensors if chosen.trees else None
+        self._gam = self._tensors if chosen.name == GAM else None
+        self._logit_offsets = np.zeros(chosen.classes, np.float32)
+
+    def __call__(self, inputs: Any) -> Outputs:
+        """The same as `outputs`."""
+        return self.outputs(inputs)
+
+    def _missing_attribute(self, name: str) -> Any:
+        if hasattr(type(self), name):  # a property has raised an `AttributeError`, which has its own reason
+            return object.__getattribute__(self, name)
+        raise AttributeError(
+            f"a TableModel has no attribute {name!r}. To load the model as a torch module, with `classifier`, `to` and "
+            f"`state_dict`, bflnode needs {missing_package('torch')}"
+        )
+
+    if not TYPE_CHECKING:  # a type checker would accept any attribute
+        __getattr__ = _missing_attribute
+
+    def apply_class_rates(self, rates: ClassRates, assumed: ClassRates) -> None:
+        """Give logits for `rates`, with weights that assume other rates. `load_model` calls this."""
+        self.class_rates, self._logit_offsets = rates, rates.logit_offsets(assumed)
+
+    def predict(
+        self, inputs: Any, *, threshold: float | None = None, positive: str = "", prepared: bool = False
+    ) -> NDArray[Any]:
+        """Each row's index into `class_names`, or its value of a numeric target. See `LoadedModel.predict`."""
+        if len(self.class_names) > 1:
+            rule = self._threshold(threshold, positive)
+            return predicted_labels(self.outputs(inputs, prepared=prepared), rule)
+        Threshold.of(threshold, positive, self.class_names)  # refuses both
+        return self.outputs(inputs, prepared=prepared)[:, 0]
+
+    def outputs(self, inputs: Any, *, prepared: bool = False) -> Outputs:
+        """The logits, or the values (rows, 1) of a numeric target, for a table or for the result of `read`."""
+        return self.prepared_outputs(self._encoded(self._prepared(inputs, prepared)))
+
+    def prepared_outputs(self, inputs: NDArray[Any]) -> Outputs:
+        """`outputs` for an array that the reader has converted already."""
+        self._check_shape(inputs)
+        return self._function(self._tensors, inputs) + self._logit_offsets
+
+    def read(self, file: Any, *, text: str = "", mapping: str = "") -> NDArray[np.float32]:
+        """A table's encoded rows (rows, 1, 1, inputs). See `LoadedModel.read`."""
+        found = file if text or mapping else self._prepared(file, False)
+        is_converted = found is not file and isinstance(found, np.ndarray)
+        return as_float(self._encoded(found) if is_converted else self._read(found, text, mapping))
+
+    def _encoded(self, inputs: Any) -> NDArray[Any]:
+        """With a schema, an array counts as encoded only if it has the four axes that `read` gives it."""
+        is_numbers = isinstance(inputs, np.ndarray) and inputs.dtype.kind in "biuf"
+        if not is_numbers or (self.schema is not None and inputs.ndim != 4):
+            return self._read(inputs)
+        samples = array_samples(inputs, self.input_shape, self.preprocessing)
+        require_finite(samples)
+        self._warn_if_unscaled(samples, "array")
+        return samples

@@ -6,10 +6,10 @@ Here belongs what a prediction is called, and why it was made. Where samples and
 import csv
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import repeat
+from itertools import accumulate, pairwise, repeat
 from math import isnan
 from pathlib import Path
-from typing import Any, TextIO, TypeAlias
+from typing import Any, TextIO, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -41,8 +41,28 @@ _BLOCK_ROWS = 4096
 _EXACT_DIGITS = 15
 """A decimal number with up to so many digits survives a round trip through a float."""
 
-_Reason: TypeAlias = tuple[str, str, float]
-"""A column's name, its value in a row, and the log-odds or the amount that it adds."""
+_Item = TypeVar("_Item")
+
+
+@dataclass(frozen=True, slots=True)
+class _Reasons:
+    """The reasons of a block of rows, row after row, and within a row the strongest first.
+
+    Attributes:
+        counts: each row's number of reasons.
+        names: each reason's column.
+        values: that column's value in the row.
+        effects: the log-odds or the amount that it adds.
+    """
+
+    counts: list[int]
+    names: list[str]
+    values: list[str]
+    effects: NDArray[np.float64]
+
+    def by_row(self, items: list[_Item]) -> Iterator[list[_Item]]:
+        """Split a list with one item per reason."""
+        return (items[start:end] for start, end in pairwise(accumulate(self.counts, initial=0)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,13 +89,16 @@ class Predictions:
         kept = [(column.name, column.verbatim()) for column in self.kept]
         key = "log_odds" if self.prediction.values is None else "effect"
         for block in self._blocks():
-            samples = zip(self.samples.names[block], self._reasons(block), self._explanations(block), strict=True)
+            found = self._reasons(block)
+            parts = zip(found.names, found.values, found.effects.tolist(), strict=True)
+            by_row = found.by_row([{"column": name, "value": value, key: effect} for name, value, effect in parts])
+            samples = zip(self.samples.names[block], by_row, self._explanations(block), strict=True)
             for place, (sample, reasons, explanation) in enumerate(samples, block.start):
                 yield {
                     "sample": sample,
                     "kept": {name: texts[place] for name, texts in kept},
                     **self._outcome(place),
-                    "reasons": [{"column": name, "value": value, key: effect} for name, value, effect in reasons],
+                    "reasons": reasons,
                     **explanation,
                     "notes": self._notes(place),
                 }
@@ -140,12 +163,10 @@ class Predictions:
 
     def _outcome_columns(self, block: slice) -> list[list[str]]:
         """The predicted value, or the class and each class's probability; and then the reasons."""
-        found = self.prediction
-        effect_text = _odds_text if found.values is None else _amount_text
-        reasons = [
-            ", ".join([f"{name} {value} ({effect_text(effect)})" for name, value, effect in row])
-            for row in self._reasons(block)
-        ]
+        found, ranked = self.prediction, self._reasons(block)
+        effects = (_odds_texts if found.values is None else _amount_texts)(ranked.effects)
+        parts = zip(ranked.names, ranked.values, effects, strict=True)
+        reasons = list(map(", ".join, ranked.by_row([f"{name} {value} ({effect})" for name, value, effect in parts])))
         if found.values is not None:
             return [[rounded_text(value, 7) for value in found.values[block].tolist()], reasons]
         shares = ([f"{share:.4f}" for share in column] for column in found.probabilities[block].T.tolist())
@@ -166,22 +187,20 @@ class Predictions:
             }
             yield {"explanation": explanation}
 
-    def _reasons(self, block: slice) -> list[list[_Reason]]:
-        """For each row, the columns that speak most for its class, or move its value most, the strongest first."""
-        reasons: list[list[_Reason]] = [[] for _ in range(block.start, block.stop)]
+    def _reasons(self, block: slice) -> _Reasons:
+        """For each row, the columns that speak most for its class, or move its value most."""
         if self.prediction.reasons is None or (rows := self.samples.rows) is None:
-            return reasons
+            return _Reasons([0] * (block.stop - block.start), [], [], np.empty(0))
         found, is_numeric = self.prediction.reasons[block], self.prediction.values is not None
         strengths = np.abs(found) if is_numeric else np.where(found >= LEAST_REASON, found, 0)
-        for ranked in np.argsort(-strengths, axis=1, kind="stable")[:, :MAX_REASONS].T:
-            for index in np.unique(ranked).tolist():
-                column, places = rows.columns[index], np.flatnonzero((ranked == index) & (strengths[:, index] != 0))
-                values, effects = _value_texts(column, block.start + places), found[places, index].tolist()
-                for place, reason in zip(
-                    places.tolist(), zip(repeat(column.column.name), values, effects), strict=True
-                ):
-                    reasons[place].append(reason)
-        return reasons
+        ranked = np.argsort(-strengths, axis=1, kind="stable")[:, :MAX_REASONS]
+        is_named = np.take_along_axis(strengths, ranked, axis=1) != 0
+        places, columns = is_named.nonzero()[0], ranked[is_named]
+        names, values = np.empty((2, len(places)), object)
+        for index in np.unique(columns).tolist():
+            column, chosen = rows.columns[index], np.flatnonzero(columns == index)
+            names[chosen], values[chosen] = column.column.name, _value_texts(column, block.start + places[chosen])
+        return _Reasons(is_named.sum(axis=1).tolist(), names.tolist(), values.tolist(), found[places, columns])
 
 
 def reasons_text(reasons: Sequence[Mapping[str, Any]]) -> str:
@@ -191,25 +210,26 @@ def reasons_text(reasons: Sequence[Mapping[str, Any]]) -> str:
 
 def rounded_text(value: float, digits: int) -> str:
     """A number with so many significant digits."""
-    text = f"{value:.{digits}g}"
+    text = "%.*g" % (digits, value)  # noqa: UP031 - much quicker than a nested format
     return text if value and "e" not in text and digits <= _EXACT_DIGITS else text_of(float(text))
 
 
 def _effect_text(reason: Mapping[str, Any]) -> str:
-    return _amount_text(reason["effect"]) if "effect" in reason else _odds_text(reason["log_odds"])
+    texts, key = (_amount_texts, "effect") if "effect" in reason else (_odds_texts, "log_odds")
+    return texts(np.array([reason[key]], np.float64))[0]
 
 
-def _amount_text(effect: float) -> str:
-    return ("+" if effect > 0 else "") + rounded_text(effect, 3)
+def _amount_texts(effects: NDArray[np.float64]) -> list[str]:
+    return [("+" if effect > 0 else "") + rounded_text(effect, 3) for effect in effects.tolist()]
 
 
-def _odds_text(log_odds: float) -> str:
-    return f"x{float(np.exp(min(log_odds, 20.0))):.1f}"
+def _odds_texts(log_odds: NDArray[np.float64]) -> list[str]:
+    return [f"x{odds:.1f}" for odds in np.exp(np.minimum(log_odds, 20)).tolist()]
 
 
-def _value_texts(found: Translated, places: NDArray[np.intp]) -> list[str]:
+def _value_texts(found: Translated, places: NDArray[np.intp]) -> NDArray[np.object_]:
     """Some rows' values in the schema's terms."""
     column, values = found.column, found.values[places].tolist()
     if isinstance(column, NumberColumn):
-        return ["missing" if isnan(value) else rounded_text(value, 6) for value in values]
-    return ["missing" if isnan(value) else column.levels[int(value)] for value in values]
+        return np.array(["missing" if isnan(value) else rounded_text(value, 6) for value in values], object)
+    return np.array(["missing" if isnan(value) else column.levels[int(value)] for value in values], object)

@@ -58,7 +58,7 @@ from bflnode.fl.models.model_file import read_model
 from bflnode.fl.sums._gam.budget import DEFAULT_ROUNDS
 from bflnode.fl.sums._gam.engine import gam_engine
 from bflnode.fl.sums._table_outputs import OUTPUTS
-from bflnode.fl.sums.task import SumTask
+from bflnode.fl.sums.task import MEAN_KEEPING_VERSION, SumTask
 from bflnode.fl.tables._gam_columns import gam_columns
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensors, parse
@@ -158,6 +158,7 @@ def train(name: str, table: Table, shards: Sequence[Shard], seed: int) -> Tensor
             schema=table.schema.to_bytes(),
             rounds=DEFAULT_ROUNDS,
             is_private=True,
+            version=MEAN_KEEPING_VERSION,
         )
         numbers = range(1, DEFAULT_ROUNDS + 1)
         results = tabular_network.run_rounds(gam_engine(task), shards, "local", seed, numbers, tabular_network.EPSILON)

@@ -1,6 +1,7 @@
 """A task on sums in one process, with a node's accounting, noise and fixed-point sum. Masks would cancel."""
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Literal
 
 from bflnode.fl.data.samples import Shard
@@ -12,7 +13,7 @@ from bflnode.fl.sums.engine import RoundResult, RoundStart
 from bflnode.fl.sums.heads.engine import ClassMeansEngine
 from bflnode.fl.sums.newton import DEFAULT_ROUNDS, NewtonEngine, newton_engine
 from bflnode.fl.sums.noise import noisy_words, variance_share
-from bflnode.fl.sums.task import NEWTON, SumTask
+from bflnode.fl.sums.task import MEAN_KEEPING_VERSION, NEWTON, SumTask
 from bflnode.fl.tables.schemas.schema import Schema
 
 Noise = Literal["local", "shared", "none"]
@@ -28,7 +29,8 @@ def engine_of(
 
 def task_of(schema: Schema, rounds: int = DEFAULT_ROUNDS, *, is_private: bool = True, kind: str = "linear") -> SumTask:
     model = f"{kind}/1x1x{schema.features}/{len(schema.class_names)}"
-    return SumTask(method=NEWTON, architecture_id=model, schema=schema.to_bytes(), rounds=rounds, is_private=is_private)
+    task = SumTask(method=NEWTON, architecture_id=model, schema=schema.to_bytes(), rounds=rounds, is_private=is_private)
+    return replace(task, version=MEAN_KEEPING_VERSION) if is_private else task
 
 
 def run_task(

@@ -282,7 +282,8 @@ class Rules:
 
     bounds_updates: bool = False
     """New tasks leave out impossible private sums, and clip updates near the median norm. Else one broken site can
-    spoil the model, and is paid."""
+    spoil the model, and is paid. Private models of a numeric target also get wider bounds for their calibration. Else
+    they understate a skewed outcome."""
 
     handles_bad_exports: bool = False
     """A task may name its sites. Nodes may also use the checks for a bad export that version 0.10 does not know: new

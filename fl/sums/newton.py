@@ -171,7 +171,7 @@ def newton_engine(task: SumTask) -> NewtonEngine:
         raise UnsupportedTaskError(f'Newton\'s method fits only {expected} here: use it, or set solver = "gradient"')
     if task.rounds < 1:
         raise UnsupportedTaskError("Newton's method needs a fixed number of rounds: set rounds to 1 or more")
-    design = Design.of(schema, has_splines=has_splines)
+    design = Design.of(schema, has_splines=has_splines, version=task.version)
     if max(map(abs, design.target)) > MAX_TARGET_MAGNITUDE:
         raise UnsupportedTaskError("the target's centre or scale exceeds float32: use a larger unit")
     return NewtonEngine(design, task.rounds, task.is_private)

@@ -33,6 +33,7 @@ class Design:
         mean_variances: the uncertainty of `means`.
         variances: the expected variance of each input.
         splined: the encoded inputs whose spline bases follow the encoded inputs; None for a `linear` model.
+        keeps_mean: a numeric target has the calibration of version 2, which suits a skewed outcome.
     """
 
     classes: int
@@ -43,10 +44,11 @@ class Design:
     mean_variances: Array
     variances: Array
     splined: tuple[int, ...] | None = None
+    keeps_mean: bool = False
 
     @staticmethod
-    def of(schema: Schema, *, has_splines: bool = False) -> "Design":
-        """The design for a schema."""
+    def of(schema: Schema, *, has_splines: bool = False, version: int = 1) -> "Design":
+        """The design for a schema and a `SumTask.version`."""
         splined = numeric_inputs(schema) if has_splines else ()
         priors = [row for one in schema.columns for row in _priors(one)] + _level_priors(WIDTH) * len(splined)
         factors, means, mean_variances, variances = np.array(priors).T
@@ -61,6 +63,7 @@ class Design:
             mean_variances=mean_variances * factors * factors,
             variances=variances * factors * factors,
             splined=splined if has_splines else None,
+            keeps_mean=version > 1 and target is not None,
         )
 
     @property

@@ -33,6 +33,10 @@ CALIBRATION_ERROR, MAX_CALIBRATION = 0.006, 16.0
 OFFSET_VARIANCE = 0.002
 """Prior variance of the error that clipping weights cause in the intercept."""
 
+SKEW_VARIANCE, MAX_OFFSET = 0.03, 1.0
+"""For a numeric target from version 2, in its scales: the addition to that variance, and the correction that is
+allowed however small the typical residual is. Clipping moves the fit of a skewed outcome towards its median."""
+
 RECENCY = 1.1
 """Favours the newest sums over the minimum-variance average, because older ones come from worse coefficients."""
 
@@ -149,7 +153,7 @@ def later_step(design: Design, state: State, sums: Array, noise: Array) -> Step:
     scales = replace(state.scales, residual=deviation) if design.classes == 1 else state.scales
     prior = _updated_prior(design, curvatures, ridges, point[:, 1:])
     coefficients = point.copy()
-    coefficients[:, 0] += _calibration_offsets(sums, noise, curvatures, deviation)
+    coefficients[:, 0] += _calibration_offsets(design, sums, noise, curvatures, deviation)
     after = State(state.steps + 1, scales, state.centre, point, anchor, prior, sums, noise)
     return Step(after, coefficients, weight * lengths, curvatures, factors)
 
@@ -212,14 +216,19 @@ def _updated_prior(design: Design, curvatures: Sequence[Curvature], ridges: Arra
     return prior
 
 
-def _calibration_offsets(sums: Array, noise: Array, curvatures: Sequence[Curvature], deviation: float) -> Array:
+def _calibration_offsets(
+    design: Design, sums: Array, noise: Array, curvatures: Sequence[Curvature], deviation: float
+) -> Array:
     """What the intercepts lack to be calibrated for all rows instead of the weighted rows."""
     weighted = np.array([one.count for one in curvatures])
     counts = np.maximum(sums[:, CALIBRATION_CURVATURE], np.maximum(weighted, MIN_COUNT))
     offsets = sums[:, CALIBRATION_RESIDUAL] / counts - sums[:, 0] / weighted
     variance = OFFSET_VARIANCE * deviation * deviation + noise[0] / (weighted * weighted)
+    limit = deviation
+    if design.keeps_mean:
+        variance, limit = variance + SKEW_VARIANCE, max(deviation, MAX_OFFSET)
     offsets, _ = shrunk(offsets, variance, noise[CALIBRATION_RESIDUAL] / (counts * counts))
-    return np.clip(offsets, -deviation, deviation)
+    return np.clip(offsets, -limit, limit)
 
 
 def _step_lengths(design: Design, direction: Array) -> Array:

@@ -36,6 +36,10 @@ MAX_TARGET = 1e4
 CALIBRATION_SHARE = 0.04
 """The part of a round's privacy budget for the calibration sums."""
 
+MEAN_SHARE, MEAN_BOUND = 0.2, 6.0
+"""For a numeric target from version 2: that part, and the bound on a residual in the target's scales, which is
+multiplied by the root of `Scales.calibration`. A bound that follows the typical residual cuts off a skewed outcome."""
+
 ROUNDING_MARGIN = 1 - 1e-6
 """Contributions stay this far below their bound, to allow for rounding in the sums."""
 
@@ -68,7 +72,8 @@ def sensitivity(design: Design, state: State) -> Array:
     hessian[0] = [bounds.count, *[bounds.means] * design.inputs]
     gradient = [bounds.residual, *[bounds.gradient] * design.inputs]
     fit = np.concatenate([gradient, upper(hessian), [bounds.deviation if design.classes == 1 else 0.0]])
-    return np.append(fit / sqrt(1 - CALIBRATION_SHARE), _calibration_bounds(design, state) / sqrt(CALIBRATION_SHARE))
+    share = MEAN_SHARE if design.keeps_mean else CALIBRATION_SHARE
+    return np.append(fit / sqrt(1 - share), _calibration_bounds(design, state) / sqrt(share))
 
 
 def site_sums(design: Design, state: State, data: LabelledData, *, is_private: bool) -> Array:
@@ -109,6 +114,8 @@ def _bounds(state: State) -> Blocks:
 
 def _calibration_bounds(design: Design, state: State) -> Array:
     """Bounds for residual and curvature that a single row with a class label never exceeds."""
+    if design.keeps_mean:
+        return np.array([MEAN_BOUND * sqrt(state.scales.calibration), 3 * state.scales.calibration])
     bounds = {1: (3 * state.scales.residual, 3.0), 2: (1.0, 0.75)}.get(design.classes, (sqrt(2), 1.0))
     return state.scales.calibration * np.array(bounds)
 

@@ -13,6 +13,9 @@ TREES = "trees"
 CLASS_MEANS = "class_means"
 ANALYSES = tuple(ANALYSIS_KINDS)
 
+MEAN_KEEPING_VERSION = 2
+"""From this version, private Newton and `gam` tasks calibrate a numeric target with bounds that suit a skewed one."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SumTask:
@@ -31,7 +34,7 @@ class SumTask:
         version: of an analysis' statistics. Version 2 corrects the survival curves, keeps the covariance matrix, and
             counts the values that the import changed. Version 3 corrects imputation, weights, quartiles and ties.
             Version 4 counts the sites that contradict a logistic regression. Boosted trees have their
-            own versions, 1 and 2.
+            own versions, 1 and 2. So have Newton's method and "gam": see `MEAN_KEEPING_VERSION`.
         report_times: when survival is reported, ascending; empty for an even grid.
         plan: the canonical bytes of a `Plan`, whose first analysis has the kind `method`; empty without one.
         planned: the plan's analysis that this task stands for; None for a whole task. See `analyses`.

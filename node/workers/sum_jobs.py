@@ -22,7 +22,7 @@ from bflnode.fl.sums.methods import engine_for, reducer_for
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.ring import OutOfRangeError, SpoiltSumError, check_total, partial_total, total
 from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic, serialize_update
-from bflnode.fl.sums.task import ANALYSES, MEAN, SumTask
+from bflnode.fl.sums.task import ANALYSES, MEAN, MEAN_KEEPING_VERSION, SumTask
 from bflnode.fl.tensors.parts import parts
 from bflnode.fl.tensors.weights import parse, serialize
 
@@ -54,6 +54,7 @@ def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[Blo
     assert sums is not None, "the task sums vectors"
     if sums.plan != NO_BLOB and not contents[sums.plan]:
         raise ValueError("the task's plan is empty: publish the task again")
+    keeps_mean = terms.bounds_updates and sums.method in (Method.NEWTON, Method.GAM)
     return SumTask(
         method=sums.method.name.lower(),
         architecture_id=specification.architecture,
@@ -65,7 +66,7 @@ def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[Blo
         columns=sums.columns,
         server_step=specification.step_permille / PERMILLE,
         min_sites=sums.min_cohort,
-        version=sums.version,
+        version=MEAN_KEEPING_VERSION if keeps_mean else sums.version,
         report_times=tuple(time / PERMILLE for time in sums.report_times_milli),
         plan=contents.get(sums.plan, b""),
         learning_rate=specification.learning_rate_micro / 10**6,

@@ -31,6 +31,7 @@ from bflnode.fl.sums.linalg import Array
 from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.noise import noisy_words, variance_share
 from bflnode.fl.tables.schemas.columns import NumberColumn
+from bflnode.fl.tensors.weights import Tensors
 from bflnode.node.experiments.chain import ChainSetup, Offer, Registration
 from bflnode.node.state._disagreement import registered_counts
 from bflnode.node.tasks.assembly import resolve_settings, task_inputs
@@ -146,6 +147,11 @@ class SumRun:
             leaving = [at for at, site in sites if site.leaves and max(site.rounds) == number]
             self.settled.append(self.chain.play_sums(senders, self._aggregate, joining=joining, leaving=leaving))
         return self
+
+    @property
+    def model(self) -> Tensors:
+        """The latest global model."""
+        return self._result.model
 
     def points(self) -> float:
         """The global model's score; NaN if the task has ended without a result."""

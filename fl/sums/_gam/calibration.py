@@ -76,6 +76,9 @@ def calibrated_offsets(
         variance, steps = INTERIM_VARIANCE, steps - pending
     if is_numeric:
         variance *= NUMERIC_FRACTION * state.scales.deviation * state.scales.deviation
+    if design.keeps_mean and pending is None:
+        # A skewed outcome needs a correction far beyond the prior, so its variance is estimated: empirical Bayes.
+        variance = max(variance, float(steps[0] * steps[0] - errors[0] * errors[0]))
     steps = np.clip(steps * (variance / (variance + errors * errors)), -MAX_CORRECTION, MAX_CORRECTION)
     if is_numeric:
         return state.offsets + steps

@@ -25,18 +25,22 @@ class Design:
         columns: the encoding of each schema column.
         classes: 1 for a numeric target.
         target: the centre and scale of a numeric target; otherwise 0 and 1.
+        keeps_mean: a numeric target has the wider bounds of version 2; see `scaling.SIZE_FLOOR`.
     """
 
     columns: tuple[Column, ...]
     classes: int
     target: tuple[float, float]
+    keeps_mean: bool = False
 
     @staticmethod
-    def of(schema: Schema) -> "Design":
-        """The design for a schema."""
+    def of(schema: Schema, version: int = 1) -> "Design":
+        """The design for a schema and a `SumTask.version`."""
         target = schema.numeric_target
         units = (0.0, 1.0) if target is None else (target.centre, target.scale)
-        return Design(gam_columns(schema), len(schema.class_names), units)
+        return Design(
+            gam_columns(schema), len(schema.class_names), units, keeps_mean=version > 1 and target is not None
+        )
 
     @property
     def scores(self) -> int:

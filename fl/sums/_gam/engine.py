@@ -158,7 +158,7 @@ def gam_engine(task: SumTask) -> GamEngine:
     schema = Schema.from_bytes(task.schema)
     if error := size_error(schema):
         raise UnsupportedTaskError(error)
-    design = Design.of(schema)
+    design = Design.of(schema, task.version)
     expected = f"{GAM}/1x1x{schema.features}/{design.classes}"
     if task.architecture_id != expected or task.manifest:
         raise UnsupportedTaskError(f"the method gam fits only {expected} here: use that architecture")

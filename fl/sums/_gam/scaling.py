@@ -26,6 +26,11 @@ HEADROOM, HEADROOM_RANGE = 0.1, (1.0, 4.0)
 SIZE_BOUND, CALIBRATION_BOUND = 3.0, 6.0
 """Mean absolute residuals at which a numeric residual is clipped: to estimate that mean, and to calibrate."""
 
+SIZE_FLOOR, MAX_FLOOR = 0.3, 32.0
+"""From version 2, a person may add at least sqrt(persons) / noise scales to the calibration, up to `MAX_FLOOR`. Its
+noise is then about three sampling errors. The other bound is at least `SIZE_FLOOR` times that. Otherwise both shrink
+towards the typical row's residual, and cut off the rare large amounts that make up a skewed outcome's mean."""
+
 SCALAR_SHARE = 0.04
 """A gradient round's share for the scalars. Their noise only changes step lengths and bounds."""
 
@@ -86,16 +91,30 @@ def scaling(design: Design, state: State, *, is_last: bool) -> Scaling:
         gradient_norm=gradient_norm,
         curvature=quarter if is_numeric else class_curvature,
         persons=quarter,
-        sizes=sqrt(2) * quarter / (SIZE_BOUND * scales.deviation),
+        sizes=sqrt(2) * quarter / (size_bound(design, state)),
         calibration_residual=sqrt(calibration * (1 - CALIBRATION_CURVATURE_SHARE)) / residual_norm / scales.person_rows,
         calibration_curvature=sqrt(calibration * CALIBRATION_CURVATURE_SHARE) / curvature_norm / scales.person_rows,
     )
 
 
+def calibration_bound(design: Design, state: State) -> float:
+    """The bound on a numeric residual in the calibration sums, in the target's scales. A person has `person_rows`."""
+    return max(CALIBRATION_BOUND * state.scales.deviation, _floor(design, state) / state.scales.person_rows)
+
+
+def size_bound(design: Design, state: State) -> float:
+    """The bound on a numeric residual in the sum of absolute residuals, in the target's scales."""
+    return max(SIZE_BOUND * state.scales.deviation, SIZE_FLOOR * _floor(design, state))
+
+
+def _floor(design: Design, state: State) -> float:
+    return min(sqrt(state.scales.persons) / state.scales.noise, MAX_FLOOR) if design.keeps_mean else 0.0
+
+
 def _row_norms(design: Design, state: State) -> tuple[float, float]:
     """The largest L2 norms of one row's residuals and of its curvatures in the calibration sums."""
     if design.classes == 1:
-        return CALIBRATION_BOUND * state.scales.deviation, 1.0
+        return calibration_bound(design, state), 1.0
     # With several scores, sum (p (1 - p))² <= max p (1 - p)² * sum p = 4 / 27.
     return (1.0, 0.25) if design.classes == 2 else (sqrt(2), sqrt(4 / 27))
 

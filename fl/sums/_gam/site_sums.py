@@ -19,7 +19,7 @@ from bflnode.fl.sums.newton_design import predictions
 from bflnode.fl.sums.newton_sums import MAX_TARGET, ROUNDING_MARGIN, one_hot
 
 from .design import Design
-from .scaling import CALIBRATION_BOUND, SIZE_BOUND, Scaling, count_factors
+from .scaling import Scaling, calibration_bound, count_factors, size_bound
 from .state import State
 from .terms import Terms
 
@@ -85,11 +85,17 @@ def _calibration_sums(design: Design, state: State, factors: Scaling, rows: _Row
     """The global model's residuals and curvatures. A person's weights add up to at most `person_rows`."""
     expected, curvatures = predictions(scores + state.offsets, design.classes)
     residuals = rows.responses - expected
-    if design.classes == 1:
-        bound = CALIBRATION_BOUND * state.scales.deviation
-        residuals = np.clip(residuals, -bound, bound)
     weights = np.minimum(state.scales.person_rows / rows.person_rows(), 1.0)
-    yield factors.calibration_residual * (weights @ residuals)
+    if design.keeps_mean:
+        # Clipping each person's total lets one large amount use the bounds of all that person's rows.
+        bound = state.scales.person_rows * calibration_bound(design, state)
+        total = np.clip(np.bincount(rows.persons, weights * residuals[:, 0]), -bound, bound).sum(keepdims=True)
+    elif design.classes == 1:
+        bound = calibration_bound(design, state)
+        total = weights @ np.clip(residuals, -bound, bound)
+    else:
+        total = weights @ residuals
+    yield factors.calibration_residual * total
     yield factors.calibration_curvature * (weights @ curvatures)
 
 
@@ -104,7 +110,7 @@ def _fitting_sums(design: Design, state: State, factors: Scaling, rows: _Rows, s
 
     equal_weights = 1 / rows.person_rows()
     curvature = weights @ curvatures.mean(axis=1)
-    sizes = equal_weights @ np.minimum(residual_norms, SIZE_BOUND * state.scales.deviation)
+    sizes = equal_weights @ np.minimum(residual_norms, size_bound(design, state))
     yield np.array([factors.curvature * curvature, factors.persons * equal_weights.sum(), factors.sizes * sizes])
 
     gradient = np.stack([_feature_sums(state.terms, rows.cells, weights * one) for one in residuals.T], axis=1)

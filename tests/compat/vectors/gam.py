@@ -4,6 +4,7 @@ This module imports no test library, so that `tests/platforms/check_arm.py` can 
 """
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 import numpy as np
 
@@ -50,6 +51,23 @@ def gam_rounds(_folder: object = None) -> Iterator[bytes]:
             state = result.state
             outputs += [state, *map(serialize, (result.model, *site_models))]
         yield b"".join(outputs)
+
+
+def skewed_rounds(_folder: object = None) -> Iterator[bytes]:
+    """Version 2 of `gam` and of Newton's method for a numeric target: all rounds' sensitivities, states and models."""
+    additive = replace(_task(1, 1, 7), version=2)
+    linear = replace(additive, method="newton", architecture_id=additive.architecture_id.replace("gam", "linear"))
+    for task in (additive, linear):
+        for size, variance in ((3000.0, 300.0), (100.0, 9000.0), (2.0**16, 1.0)):
+            engine, state, outputs = engine_for(task), b"", []
+            for number in range(1, task.rounds + 1):
+                start, scores = RoundStart(number, {}, state), 1 if state and task is additive else None
+                bounds, values = engine.bounds(start), size * _values(f"{size} {number}", engine.length, scores)
+                values[bounds.counts] = np.abs(values[bounds.counts]) + size / 4
+                result = engine.advance(start, Total(values, 3, variance))
+                state = result.state
+                outputs += [bounds.sensitivity.astype("<f8").tobytes(), state, serialize(result.model)]
+            yield b"".join(outputs)
 
 
 def valued_rounds() -> Iterator[tuple[SumTask, RoundStart, list[np.ndarray]]]:

@@ -41,7 +41,7 @@ from tests.consensus.rounds.test_selection import in_edition, metrics, play, pla
 from tests.fl.recipes.modules import module_recipe
 
 from .bounds import median_clip, pay_of_screened_sums, sum_limits, sum_measurements
-from .gam import gam_rounds, valued_rounds
+from .gam import gam_rounds, skewed_rounds, valued_rounds
 from .inputs import dense, integers, scaled, uneven, whole
 from .named_sites import named_sites
 from .rounds import group_bases, queue_and_pay, stable_groups
@@ -481,6 +481,7 @@ EXACT: dict[str, Callable[[Path], Iterator[bytes]]] = {
     "pay of screened sums": pay_of_screened_sums,
     "clip near the median": median_clip,
     "named sites": named_sites,
+    "calibration of skewed outcomes": skewed_rounds,
 }
 
 WITH_RECIPE = {"similarities of an own model": own_similarities, "coalitions of an own model": own_coalitions}

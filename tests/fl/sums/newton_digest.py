@@ -19,6 +19,7 @@ def digest() -> str:
         schema = schema_of(classes, 15)
         category = CategoryColumn(name="kind", levels=("a", "b", "c"), has_indicator=True)
         engine = engine_of(replace(schema, columns=(*schema.columns, category)))
+        engine = replace(engine, design=replace(engine.design, keeps_mean=False))  # the digest is of version 1
         for variance in (0.0, 30.0):
             state = b""
             for number in range(1, 5):

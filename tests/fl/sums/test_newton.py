@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from benchmarks.tabular_network import engine_of, run_task
+from benchmarks.tabular_network import engine_of, run_task, task_of
 from bflnode.fl.data.samples import DatasetError, Shard, concatenated
 from bflnode.fl.sums.engine import RoundStart, UnsupportedTaskError
 from bflnode.fl.sums.newton import newton_engine
@@ -92,7 +92,7 @@ def test_one_unit_stays_within_the_sensitivity_whatever_the_schema_and_state(cla
     schema = replace(schema, clip=1e300, columns=(*schema.columns, CategoryColumn(name="k", levels=("a", "b", "c"))))
     if classes == 1:
         schema = replace(schema, numeric_target=NumberColumn(name="y", centre=wild(), scale=abs(wild()) + 1e-300))
-    engine = engine_of(schema)
+    engine = newton_engine(replace(task_of(schema), version=int(generator.integers(1, 3))))
     state = initial_state(engine.design)
     state = replace(state, scales=Scales(*wild(5)), centre=wild(4), point=wild(*state.point.shape))
     start = RoundStart(2, {}, state.to_bytes() if seed % 4 else b"")

@@ -22,10 +22,10 @@ from tests.fl.sums.heads import test_class_means as heads
 ROWS = 1500
 
 
-def newton(classes):
+def newton(classes, version=1):
     schema, model = linear_data.schema_of(classes).to_bytes(), f"linear/1x1x4/{classes}"
-    engine = engine_for(SumTask(method=NEWTON, architecture_id=model, schema=schema, rounds=4, is_private=True))
-    return engine, linear_data.sample(linear_data.true_model(classes), ROWS), 4
+    task = SumTask(method=NEWTON, architecture_id=model, schema=schema, rounds=4, is_private=True, version=version)
+    return engine_for(task), linear_data.sample(linear_data.true_model(classes), ROWS), 4
 
 
 def gam(classes):
@@ -35,6 +35,7 @@ def gam(classes):
 KINDS = {
     **{f"newton, {classes} classes": lambda classes=classes: newton(classes) for classes in (1, 2, 3)},
     **{f"gam, {classes} classes": lambda classes=classes: gam(classes) for classes in (1, 2, 3)},
+    "newton, version 2": lambda: newton(1, version=2),
     "class means": lambda: (heads.ENGINE, heads.embeddings(ROWS, 1), 3),
 }
 

@@ -148,7 +148,7 @@ def test_newtons_method(tables, name):
         rng, classes = np.random.default_rng(seed), 1 + seed % 3
         schema = drawn_schema(seed, rng, classes)
         task = private_task("newton", f"{name}/1x1x8/{classes}", schema=schema.to_bytes(), rounds=2)
-        engine = engine_for(task)
+        engine = engine_for(replace(task, version=2 - seed % 2))
         state = initial_state(engine.design)
         point = rng.uniform(-1, 1, state.point.shape) * rng.choice([0, 1, MAX_MAGNITUDE])
         start = RoundStart(2, {}, replace(state, point=point).to_bytes())
@@ -160,7 +160,8 @@ def test_gam(tables):
     for seed in SEEDS[:3]:
         classes = 1 + seed % 3
         schema = drawn_schema(seed, np.random.default_rng(seed), classes)
-        engine = engine_for(private_task("gam", f"gam/1x1x8/{classes}", schema=schema.to_bytes(), rounds=MIN_ROUNDS))
+        task = private_task("gam", f"gam/1x1x8/{classes}", schema=schema.to_bytes(), rounds=MIN_ROUNDS, version=2)
+        engine = engine_for(task)
         neighbours, state = views(tables, schema), b""
         for number in range(1, MIN_ROUNDS + 1):
             start = RoundStart(number, {}, state)

@@ -10,7 +10,7 @@ from bflnode.fl.models._gam import gam_outputs
 from bflnode.fl.scoring.evaluation import evaluate_outputs
 from bflnode.fl.sums._gam.budget import DEFAULT_ROUNDS
 from bflnode.fl.sums.methods import engine_for
-from bflnode.fl.sums.task import SumTask
+from bflnode.fl.sums.task import MEAN_KEEPING_VERSION, SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from tests.fl.sums import linear_data
 
@@ -26,13 +26,14 @@ def schema_of(classes, columns=COLUMNS):
     return replace(linear_data.schema_of(classes), columns=tuple(columns))
 
 
-def task_of(schema, rounds=DEFAULT_ROUNDS):
+def task_of(schema, rounds=DEFAULT_ROUNDS, version=MEAN_KEEPING_VERSION):
     model = f"gam/1x1x{schema.features}/{len(schema.class_names)}"
-    return SumTask(method="gam", architecture_id=model, schema=schema.to_bytes(), rounds=rounds, is_private=True)
+    task = SumTask(method="gam", architecture_id=model, schema=schema.to_bytes(), rounds=rounds, is_private=True)
+    return replace(task, version=version)
 
 
-def engine_of(schema, rounds=DEFAULT_ROUNDS):
-    return engine_for(task_of(schema, rounds))
+def engine_of(schema, rounds=DEFAULT_ROUNDS, version=MEAN_KEEPING_VERSION):
+    return engine_for(task_of(schema, rounds, version))
 
 
 def sample(classes, rows, seed=0, offset=0.0):

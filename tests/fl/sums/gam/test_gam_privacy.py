@@ -74,13 +74,14 @@ def test_one_person_stays_within_the_sensitivity_whatever_the_schema_and_state(c
     if classes == 1:
         data = replace(data, targets=sometimes(data.targets, np.clip(wild(len(data)), -1e19, 1e19).astype("f4")))
     data = with_person(data, rows, is_repeated=generator.random() < 0.7)
+    engine = engine_of(schema, version=int(generator.integers(1, 3)))
 
-    assert change(engine_of(schema), RoundStart(number, {}, state.to_bytes() if number > 1 else b""), data, rows) <= 1
+    assert change(engine, RoundStart(number, {}, state.to_bytes() if number > 1 else b""), data, rows) <= 1
 
 
-@pytest.mark.parametrize("classes", [1, 2, 5])
+@pytest.mark.parametrize(("classes", "version"), [(1, 1), (1, 2), (2, 2), (5, 2)])
 @pytest.mark.parametrize("number", [1, 5, 10])
-def test_the_worst_person_nearly_reaches_the_sensitivity(classes, number):
+def test_the_worst_person_nearly_reaches_the_sensitivity(classes, version, number):
     """So no budget is wasted, and a bound that is slightly too weak shows."""
     state = trained(classes)
     confident = np.eye(*state.point.shape) * 50
@@ -90,7 +91,7 @@ def test_the_worst_person_nearly_reaches_the_sensitivity(classes, number):
     if classes == 1:
         data = replace(data, targets=np.full(len(data), -1e6, "f4"))
     start = RoundStart(number, {}, state.to_bytes() if number > 1 else b"")
-    assert 0.97 < change(engine_of(schema_of(classes)), start, data, 30) <= 1
+    assert 0.97 < change(engine_of(schema_of(classes), version=version), start, data, 30) <= 1
 
 
 def edited(position, value):

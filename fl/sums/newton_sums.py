@@ -36,9 +36,9 @@ MAX_TARGET = 1e4
 CALIBRATION_SHARE = 0.04
 """The part of a round's privacy budget for the calibration sums."""
 
-MEAN_SHARE, MEAN_BOUND = 0.2, 6.0
-"""For a numeric target from version 2: that part, and the bound on a residual in the target's scales, which is
-multiplied by the root of `Scales.calibration`. A bound that follows the typical residual cuts off a skewed outcome."""
+MEAN_SHARE, MAX_MEAN_BOUND = 0.2, 24.0
+"""For a numeric target from version 2: that part, and the largest bound on a residual, in the target's scales. The
+bound does not follow the typical residual, because it would then cut off a skewed outcome's large amounts."""
 
 ROUNDING_MARGIN = 1 - 1e-6
 """Contributions stay this far below their bound, to allow for rounding in the sums."""
@@ -115,7 +115,7 @@ def _bounds(state: State) -> Blocks:
 def _calibration_bounds(design: Design, state: State) -> Array:
     """Bounds for residual and curvature that a single row with a class label never exceeds."""
     if design.keeps_mean:
-        return np.array([MEAN_BOUND * sqrt(state.scales.calibration), 3 * state.scales.calibration])
+        return np.array([min(3 * state.scales.calibration, MAX_MEAN_BOUND), 3 * state.scales.calibration])
     bounds = {1: (3 * state.scales.residual, 3.0), 2: (1.0, 0.75)}.get(design.classes, (sqrt(2), 1.0))
     return state.scales.calibration * np.array(bounds)
 

@@ -225,7 +225,7 @@ def model_predict(
         if output is not None:
             parts = (predictions.samples, predictions.prediction, predictions.class_names, predictions.kept)
             PredictionFile(*parts, model=found).write(output)
-    _print_remarks(samples)
+    _print_remarks(predictions.samples)
     warn_of_absent_classes(predictor)
     announce_model(found, as_json)
     _report(predictions, {**found, **predictor.to_json(), **announce_rates(found, predictor)}, rule, output, as_json)
@@ -275,6 +275,7 @@ def _predict_with_export(
     samples, outputs = _samples(source, inputs, shape, schema, model.column_mapping, model.text_column)
     function = inputs.function if outputs is None else lambda _: outputs
     predictions = _predictions(function, samples, schema, names, keep=source.keep, rule=rule, gam=model._gam)
+    samples = predictions.samples
     identity = {
         "id": model.id,
         "origin": model.origin or f"model {model.id}",
@@ -454,6 +455,7 @@ def _predictions(
 ) -> "Predictions":
     from bflnode.fl.scoring.decision_rule import prediction_of
     from bflnode.fl.serving._gam_reasons import with_contributions
+    from bflnode.fl.serving._outcome_range import with_range_notes
     from bflnode.fl.serving.predictions import Predictions
 
     kept = [samples.rows.table.column(name) for name in keep] if samples.rows is not None else []
@@ -461,6 +463,8 @@ def _predictions(
     prediction = prediction_of(function, samples.inputs, parts if gam is None else (), rule)
     if gam is not None and parts:
         prediction = with_contributions(prediction, gam, samples.inputs, len(parts))
+    if samples.rows is not None and prediction.values is not None and schema and schema.numeric_target:
+        samples = replace(samples, rows=with_range_notes(samples.rows, prediction.values, schema.numeric_target))
     return Predictions(samples, prediction, names, kept)
 
 

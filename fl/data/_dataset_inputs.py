@@ -261,9 +261,13 @@ _State = tuple[ImageTransform, str]
 
 
 def _resize(step: Any, transform: ImageTransform, form: str, size: Any = None) -> _State:
+    from PIL.Image import Resampling
+
     if getattr(step, "max_size", None):
         raise _UnrecordedError("the test transform has a Resize with max_size")
     mode = getattr(step.interpolation, "value", step.interpolation)
+    if isinstance(mode, int):  # v2 keeps a constant of Pillow, which v1 converts
+        mode = Resampling(mode).name.lower()
     resize = _values(step.size if size is None else size, int)
     antialias = form == "pil" or step.antialias is True
     return replace(transform, resize=resize, filter=mode, resizes=form, antialias=antialias), form

@@ -94,6 +94,13 @@ def test_presets_of_torchvision_and_timm_are_recorded(folder):
         assert_replays(record_of(datasets.ImageFolder(folder, preset)), preset, [(50, 31), (17, 64)])
 
 
+@pytest.mark.parametrize("library", [v1, v2])
+@pytest.mark.parametrize("resampling", [Image.NEAREST, Image.BICUBIC, Image.Resampling.LANCZOS])
+def test_a_filter_that_is_named_by_pillows_constant_is_recorded(folder, library, resampling):
+    transform = v1.Compose([library.Grayscale(3), library.Resize(16, resampling), *END])
+    assert_replays(record_of(datasets.ImageFolder(folder, transform)), transform, [(50, 31), (9, 12)])
+
+
 def test_array_dataset_of_grey_images_is_recorded():
     digits = object.__new__(datasets.MNIST)
     digits.data, digits.targets = torch.randint(256, (6, 12, 12), dtype=torch.uint8), torch.arange(6) % 2
@@ -127,6 +134,7 @@ AWKWARD = {
     "shifting": ([v1.ToTensor(), v1.Lambda(lambda x: 2 * x - 1)], "the test transform has the step Lambda", True),
     "subclass": ([v1.ToTensor(), type("Normalize", (v1.Normalize,), {})(0, 1)], "the test transform has", False),
     "crop before resize": ([v1.CenterCrop(24), v1.Resize(16), *END], UNREPLAYABLE, True),
+    "bicubic before grey": ([v1.Resize(32, Image.BICUBIC), v1.Grayscale(3), *END], UNREPLAYABLE, True),
     "two resizes": ([v1.Resize(24), v1.Resize(16), v1.ToTensor()], UNREPLAYABLE, False),
     "two normalisations": ([*END, v1.Normalize(*STATISTICS)], UNREPLAYABLE, True),
     "padding after normalising": ([*END, v1.CenterCrop(20)], UNREPLAYABLE, True),

@@ -1,7 +1,7 @@
 """Converts PIL images and arrays to a batch for a model, by the steps that image files take."""
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -21,6 +21,11 @@ Shape = tuple[int, int, int]
 
 LAST_CHANNELS = (1, 3, 4)
 """The sizes of a last axis that holds channels: grey, RGB and RGBA."""
+
+ALPHA_CHANNELS = (2, 4)
+"""The channels of a grey and of a colour image with transparency."""
+
+_AXES_ADVICE = "give one image as [image], and a batch of grey images as list(batch) or with a channel axis"
 
 
 def image_batch(inputs: Any, shape: Shape, intensity: Intensity | None, encoder: Encoder | None) -> NDArray[Any] | None:
@@ -70,19 +75,52 @@ def as_batch(inputs: Any, shape: Shape) -> NDArray[Any] | None:
     return np.stack(items) if all(getattr(one, "shape", None) == shape for one in items) else None
 
 
-def raw_images(inputs: Any, shape: tuple[int, ...]) -> list[Any]:
+def raw_images(inputs: Any, shape: tuple[int, ...], warn: Callable[[str], object], *, is_grey: bool) -> list[Any]:
     """PIL images as they are, and uint8 arrays of any size with their channels first; raises `DatasetError`.
 
     `shape` is that of a transformed image, as far as it is known. It decides only where an array's axes are ambiguous.
+    `is_grey` says that the transform converts images to grey.
     """
     whole = (shape[0], shape[1], shape[2]) if len(shape) == 3 else (shape[0], 0, 0)
-    images = _single_images(inputs, whole) or (list(inputs) if _is_array(inputs, 3) else [])
+    if _is_array(inputs, 3) and inputs.dtype == np.uint8:
+        images = _one_or_grey_images(inputs, whole, warn, is_grey=is_grey)
+    else:
+        images = _single_images(inputs, whole)
     if not images or any(isinstance(one, np.ndarray) and one.dtype != np.uint8 for one in images):
         raise DatasetError(
             "these inputs are not all raw images: give paths, PIL images or uint8 arrays, and a single grey array "
             "(height, width) in a list; or give only prepared floats"
         )
-    return [_channels_first(one, whole) if isinstance(one, np.ndarray) else one for one in images]
+    return [_with_alpha_first(one, whole) if isinstance(one, np.ndarray) else one for one in images]
+
+
+def _one_or_grey_images(
+    array: NDArray[Any], shape: Shape, warn: Callable[[str], object], *, is_grey: bool
+) -> list[NDArray[Any]]:
+    """Three axes are one image or a batch of grey images. A batch's size must not decide that unnoticed."""
+    if array.shape[2] in (*LAST_CHANNELS, *ALPHA_CHANNELS) and array.shape[1:] != shape[1:]:
+        return [array]
+    if len(array) in ALPHA_CHANNELS and not is_grey:
+        raise DatasetError(
+            f"an array of the shape {array.shape} is one image with an alpha channel, or {len(array)} grey images: "
+            f"{_AXES_ADVICE}"
+        )
+    if len(array) == shape[0] == 3:
+        if is_grey:
+            warn(f"an array (3, height, width) is read as one colour image: {_AXES_ADVICE}")
+        return [array]
+    if len(array) > 1 and (len(array) <= max(ALPHA_CHANNELS) or shape[0] == 3):
+        warn(f"an array's first axis is read as a batch of grey images, but up to 4 can be channels: {_AXES_ADVICE}")
+    return list(array)
+
+
+def _with_alpha_first(image: NDArray[Any], shape: Shape) -> NDArray[Any]:
+    """`_channels_first`, which also takes an alpha channel in the layouts of torchvision and Pillow."""
+    if image.ndim == 3 and len(image) not in MODES and image.shape[2] not in LAST_CHANNELS:
+        is_first, is_last = len(image) in ALPHA_CHANNELS, image.shape[2] in ALPHA_CHANNELS
+        if is_first != is_last:
+            return image if is_first else image.transpose(2, 0, 1)
+    return _channels_first(image, shape)
 
 
 def _is_array(value: Any, *axes: int) -> bool:

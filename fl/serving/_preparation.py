@@ -8,13 +8,14 @@ import os
 import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.data._input_record import ARRAYS, IMPORTED, PREPARED, TRANSFORM, InputRecord
+from bflnode.fl.data._input_record import ARRAYS, IMPORTED, PREPARED, TRANSFORM, ImageTransform, InputRecord
 from bflnode.fl.data.sample_trees import is_tensor
 from bflnode.fl.data.samples import MAX_UNSCALED, DatasetError, as_float, read_npz
 from bflnode.fl.images._pixels import MODES
@@ -95,7 +96,7 @@ def prepare(record: InputRecord | None, inputs: Any, consumer: Consumer, *, prep
         return inputs
     if record is not None and record.transform is not None:
         shape = (consumer.reads_images and consumer.shape) or record.shape
-        sources = _sources(inputs, (record.transform.channels, *(record.transform.size or record.shape[1:])))
+        sources = _sources(inputs, record.transform, record.shape, consumer)
         return TransformedImages(record.transform, sources, shape, consumer.warn, consumer.progress)
     if record is not None and _has_plain_pixels(record):
         return _as_samples(record, _opened(inputs), consumer)
@@ -217,12 +218,14 @@ def _as_samples(record: InputRecord, inputs: Any, consumer: Consumer) -> Any:
     return (inputs / 255 if is_tensor(inputs) else as_float(inputs)) if is_divided else inputs
 
 
-def _sources(inputs: Any, shape: tuple[int, ...]) -> list[Any]:
-    """Raw inputs as the sources of `TransformedImages`."""
+def _sources(inputs: Any, transform: ImageTransform, trained: tuple[int, ...], consumer: Consumer) -> list[Any]:
+    """Raw inputs as the sources of `TransformedImages`. `trained` is the shape of a training sample."""
+    shape = (transform.channels, *(transform.size or trained[1:]))
+    images = partial(raw_images, shape=shape, warn=consumer.warn, is_grey=transform.mode == "L")
     if _is_array(inputs) or is_tensor(inputs):
-        return raw_images(_as_arrays(inputs), shape)
+        return images(_as_arrays(inputs))
     return [
-        Path(one) if _is_path(one) else one if isinstance(one, bytes) else raw_images([one], shape)[0]
+        Path(one) if _is_path(one) else one if isinstance(one, bytes) else images([one])[0]
         for one in _as_arrays(_items(inputs))
     ]
 

@@ -205,9 +205,9 @@ def read_rows(
     site = own.after(replace(earlier, column=here))
     outcomes = [schema.target, *(column.name for column in schema.outcome_columns)]
     site = replace(site, column={**site.column, **dict.fromkeys(outcomes, "")})
-    # Predictions stay at the site, so guesses that depend on one row need no answer.
+    # Predictions stay at the site, so the privacy questions about guesses that depend on one row need no answer.
     table, questions = parse_table(table, schema, replace(site, leave_out={}))
-    table = _with_empty_dates(table, schema)
+    table = _with_declared_dates(table, schema)
     # Rows that may be totals or footers get a prediction and a note, but cannot make the table misfit.
     is_record = ~np.isin(np.arange(table.rows), list(table.structure.row_notes))
     records = table.rows_where(is_record) if is_record.any() and not is_record.all() else table
@@ -250,13 +250,13 @@ def _time_columns(table: Table, schema: Schema, answers: Answers) -> list[_time_
     return list(_time_zones.time_columns(table, [*filter(None, names), *(one.name for one in table.parsed.values())]))
 
 
-def _with_empty_dates(table: Table, schema: Schema) -> Table:
-    """An empty column shows no type. It must not misfit a date, or a single record could not lack one."""
+def _with_declared_dates(table: Table, schema: Schema) -> Table:
+    """Empty and unreadable cells show no type. They must not misfit a date, however many of them a batch has."""
     parsed = dict(table.parsed)
     for column in schema.columns:
         if isinstance(column, NumberColumn) and column.unit == DATE and (own := parsed.get(column.name)):
             numbers = table.column(own.name).numbers
-            if numbers is not None and np.isnan(numbers).all():
+            if numbers is None or np.isnan(numbers).all():
                 parsed[column.name] = replace(own, is_date=True)
     return replace(table, parsed=parsed)
 

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
 
 import numpy as np
@@ -104,9 +105,11 @@ class CodingCheck:
         known = len(present) + sum(found.strange.values()) * (not has_other) - sum(unlisted.values())
         seen = set(np.unique(present).tolist())
         lacks_level = any(place not in seen and comparable(one) != OTHER for place, one in enumerate(column.levels))
+        is_training = not self._table.reading.for_prediction
         # A rare code next to the listed ones is what `other` is for.
         if lacks_level and (rows >= FEWEST or not has_other) and (shift := self._shift(name, own, column.levels)):
-            yield shift
+            # Like another unit, a shift changes the meaning of valid cells, so it also stops a prediction.
+            yield replace(shift, is_serious=is_training or are_many(rows, known))
             return
         if not strange:
             if not known:
@@ -115,7 +118,7 @@ class CodingCheck:
         named = listed(column.levels)
         if meant := guessing.values(strange, column.levels):
             text = f"has {counts_text(strange)}, but the schema has {named}. Do they mean the same?"
-            is_serious = lacks_level or not has_other or self._recurs(own, strange)
+            is_serious = is_training and (lacks_level or not has_other or self._recurs(own, strange))
             yield Finding(name, text, _lines(name, meant), is_serious, guessing.are_safe_values(meant))
             return
         if has_other:
@@ -129,7 +132,7 @@ class CodingCheck:
                 is_serious = are_many(sum(unlisted.values()), known)
             else:
                 is_serious = are_many(rows, known) or self._recurs(own, strange)
-        if self._table.reading.for_prediction and (has_other or known):
+        if not is_training:
             # A task may list fewer levels than a site's dictionary, so training may have had these values too.
             is_serious = False
         mapped = self._answers.value.get(name, {})

@@ -25,6 +25,9 @@ Evidence = Mapping[str, set[int]]
 _WITHOUT_PROOF = re.compile(r"(?:(?:-?[1-9][0-9]{0,2}[.,][0-9]{3}|[^.,;]*+);)*+")
 """Cells that prove no decimal mark: they have none, or one that could separate thousands."""
 
+_AMBIGUOUS = re.compile(r";(-?[1-9][0-9]{0,2}[.,][0-9]{3});")
+"""A packed cell whose mark could separate thousands."""
+
 
 @dataclass(frozen=True, slots=True)
 class Inference:
@@ -46,6 +49,7 @@ class NotationInference:
         self._table = table
         self._reading = reading
         self._usual = reading.usual or Reading()
+        self.for_prediction = table.reading.for_prediction
         self.persons = unit_keys(table.units, table.rows)
 
     def open_settings(self, column: Column) -> dict[str, Inference]:
@@ -66,11 +70,7 @@ class NotationInference:
         if stated := setting_for(column.name, self._reading.decimal_in):
             return Inference(stated)
         own = self._marks(column)
-        default = (
-            setting_for(column.name, self._usual.decimal_in)
-            or self._usual.decimal
-            or self._table.structure.likely_decimal
-        )
+        default = self._default_mark(column)
         if self._reading.decimal or (len(own) == 1 and all(len(persons) > 1 for persons in own.values())):
             return _infer([own], self._reading.decimal or default)
         return _infer([own, self._file_marks], default)
@@ -79,8 +79,7 @@ class NotationInference:
         """Infer whether the day precedes the month, as "true" or "false"."""
         if self._reading.day_first is not None:
             return Inference(str(self._reading.day_first).lower())
-        default = str(self._usual.day_first is not False).lower()
-        return _infer([self._evidence(column, _proven_order), self._file_orders], default)
+        return _infer([self._evidence(column, _proven_order), self._file_orders], self._default_order)
 
     def suffix(self, column: Column) -> Inference:
         """Infer the unit of measurement that is written beside the column's numbers: the most frequent one."""
@@ -88,7 +87,7 @@ class NotationInference:
         if stated is not None:
             return Inference(plain(stated))
         cells, codes = column.cells()
-        suffixes = [found.unit if isinstance(cell, str) and (found := numeral(plain(cell))) else "" for cell in cells]
+        suffixes = list(map(_suffix, cells))
         if len(set(suffixes) - {""}) < 2:
             return Inference(max(suffixes, default=""))
         total, by_person = Counter[str](), defaultdict[int, list[str]](list)
@@ -99,6 +98,32 @@ class NotationInference:
         value = _most_frequent(total)
         results = {person: _most_frequent(total - Counter(own)) for person, own in by_person.items() if value in own}
         return Inference(value, {person: result for person, result in results.items() if result != value})
+
+    def without_other_rows(self, column: Column, setting: str) -> Callable[[Cell], str] | None:
+        """A cell's value of an open setting if the table had no other cell; None if the mapping states the setting."""
+        if setting == "day_first":
+            is_stated = self._reading.day_first is not None
+            return None if is_stated else lambda cell: _proven_order(cell) or self._default_order
+        if setting == "decimal":
+            mark = self._reading.decimal or self._default_mark(column)
+            return None if setting_for(column.name, self._reading.decimal_in) else lambda _: mark
+        is_stated = setting_for(column.name, {**self._usual.suffix, **self._reading.suffix}) is not None
+        return None if is_stated else _suffix
+
+    def dependent_cell(self, column: Column) -> str:
+        """A number of a column that was parsed in bulk whose decimal mark only other cells show; empty if none."""
+        raw, alone = column.raw, self.without_other_rows(column, "decimal")
+        if not isinstance(raw, PackedCells) or alone is None or raw.mark in ("", alone("")):
+            return ""
+        return next((found[1] for chunk in raw.chunks if (found := _AMBIGUOUS.search(f";{chunk};"))), "")
+
+    def _default_mark(self, column: Column) -> str:
+        usual = setting_for(column.name, self._usual.decimal_in) or self._usual.decimal
+        return usual or self._table.structure.likely_decimal
+
+    @property
+    def _default_order(self) -> str:
+        return str(self._usual.day_first is not False).lower()
 
     @cached_property
     def _file_marks(self) -> Evidence:
@@ -155,6 +180,10 @@ def _merge(sources: Iterable[Evidence]) -> Evidence:
 
 def _most_frequent(counts: Counter[str]) -> str:
     return min(counts, key=lambda option: (-counts[option], option), default="")
+
+
+def _suffix(cell: Cell) -> str:
+    return found.unit if isinstance(cell, str) and (found := numeral(plain(cell))) else ""
 
 
 def _proven_mark(cell: Cell) -> str:

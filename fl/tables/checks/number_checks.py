@@ -23,7 +23,7 @@ from bflnode.fl.tables.schemas.mapping import Answers
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.translation import Translated
 from bflnode.fl.tables.values.spread import STRAY_SPREADS, centre_and_spread, is_zero_isolated
-from bflnode.fl.tables.values.table import MIN_PERSONS, Table
+from bflnode.fl.tables.values.table import MIN_PERSONS, Column, Table
 from bflnode.fl.tables.values.units import quantity_of, stated_unit, unit_key
 
 from . import guessing
@@ -61,9 +61,13 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
     if own.is_date != (column.unit == DATE):
         text = "has dates here and numbers in the schema" if own.is_date else "has dates in the schema and none here"
         line = mapping_line("column", name, f"years({own.name}, …)" if own.is_date else "…")
-        yield Finding(name, f"{text}. Name another column, or compute it: {line}", is_serious=True)
+        is_stray = table.reading.for_prediction and _has_few_stray_cells(table, own)
+        text += ", so those cells count as missing" * is_stray
+        yield Finding(name, f"{text}. Name another column, or compute it: {line}", is_serious=not is_stray)
         return
     numbers = np.concatenate([found.values[~np.isnan(found.values)], found.outside])
+    # Whether a value is frequent or far from the others depends on the batch, so it cannot stop a prediction.
+    may_refuse = not table.reading.for_prediction
     yield from _check_texts(table, found, answers, len(numbers))
     mapped, zeros = answers.value.get(name, {}), int(np.count_nonzero(numbers == 0))
     is_isolated, is_frequent = is_zero_isolated(numbers, column.centre), are_many(zeros, len(numbers))
@@ -75,7 +79,7 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
         keep = f"write {mapping_line('value', name, '0', '0')}" if is_frequent else "change nothing"
         text += f"Is 0 {CODE_QUESTION} The schema treats it as a real value. If 0 is a real value, {keep}. "
         text += "If 0 is a missing value code, the column mapping file needs this line:"
-        yield ZeroFinding(name, text, lines, is_frequent, is_zero_safe)
+        yield ZeroFinding(name, text, lines, may_refuse and is_frequent, is_zero_safe)
         numbers = numbers[numbers != 0]
     is_open = own.numbers is not None and not own.is_date and answers.reading.missing_in(own.name) is None
     outliers, listed = codes_among(own) if is_open else [], (*column.missing, *column.suspect)
@@ -84,7 +88,7 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
     if codes:
         counts = {text_of(code): count for code, count in codes.items()}
         text = f"has {counts_text(counts)}, far from all other values. Is that {CODE_QUESTION}"
-        if not new:
+        if not (new and may_refuse):
             text += " It counts as a real value unless the column mapping file has this line:"
         is_likely = any(is_likely_code(code, count, table.rows) for code, count in new.items())
         is_serious = is_likely if schema.version > 1 else are_many(sum(new.values()), len(numbers))
@@ -92,7 +96,7 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
         lines = (missing_line(own.name, counts),)
         if operands(own.name):  # `missing` applies only to the file's own columns
             lines = tuple(mapping_line("value", name, "", code) for code in counts)
-        yield Finding(name, text, lines, is_serious, is_safe)
+        yield Finding(name, text, lines, may_refuse and is_serious, is_safe)
     converted = np.array([*codes, *column.suspect]) * answers.factor.get(name, 1.0) + answers.offset.get(name, 0.0)
     numbers = numbers[~np.isin(numbers, converted)]
     if not len(numbers):
@@ -120,6 +124,14 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
         yield Finding(name, f"{text}: check their unit. To tell them apart, the schema needs a larger scale")
 
 
+def _has_few_stray_cells(table: Table, own: Column) -> bool:
+    """Whether dates in place of numbers, or the reverse, may be single mistakes and not the type of the column."""
+    source = table.column(own.name)
+    if source.numbers is None or operands(own.name) or (source.is_date and source.raw is None):
+        return False
+    return len(np.unique(source.numbers[~np.isnan(source.numbers)])) < guessing.FEW
+
+
 def _check_texts(table: Table, found: Translated, answers: Answers, numbers: int) -> Iterator[Finding]:
     assert found.own is not None
     name = found.column.name
@@ -127,7 +139,8 @@ def _check_texts(table: Table, found: Translated, answers: Answers, numbers: int
         line = mapping_line("value", name, "…", next(iter(texts)))
         text = f"has {counts_text(texts)}, which are not numbers: they count as missing. "
         text += f'Write {line} with a number, or with "" to confirm this'
-        yield Finding(name, text, is_serious=are_many(sum(found.strange.values()), numbers))
+        is_serious = not table.reading.for_prediction and are_many(sum(found.strange.values()), numbers)
+        yield Finding(name, text, is_serious=is_serious)
     elif not numbers:
         yield Finding(name, "is empty here, and counts as missing in all rows")
     if censored := Counter(censored_cells(table, found, answers).values()):

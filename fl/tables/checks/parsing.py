@@ -7,9 +7,8 @@ serious finding that a line in the answers file settles.
 """
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -86,10 +85,13 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
             own = _with_limits(own, parser, missing or ())
         if parser.is_number and not (parser.is_date or renamed or missing) and _is_parsed(own, inference):
             parsed[name] = own
+            if inference.for_prediction and (cell := inference.dependent_cell(own)):
+                mark = inference.decimal_mark(own).value
+                questions.append(replace(_batch_warning(own.name, cell, "decimal", mark), column=name))
         else:
             parsed[name], found = _parse_column(own, parser, inference)
             if schema.version == 1 and missing != () and _has_numeric_levels_and_other(entry):
-                parsed[name], about_texts = _without_rare_texts(name, parsed[name], parser, inference.persons)
+                parsed[name], about_texts = _without_rare_texts(name, parsed[name], parser, inference)
                 found += about_texts
             questions += [replace(finding, column=name) for finding in found]
     categorical = {parsed[name].name for name, parser in parsers.items() if not parser.is_number}
@@ -155,16 +157,19 @@ def _has_numeric_levels_and_other(entry: SchemaColumn | tuple[TargetClass, ...])
 
 
 def _without_rare_texts(
-    name: str, own: Column, parser: CellParser, persons: NDArray[Any]
+    name: str, own: Column, parser: CellParser, inference: NotationInference
 ) -> tuple[Column, list[Finding]]:
-    """Version 1 takes texts among numeric codes for missing values, not for `other`, up to `MAX_STRAY` of the cells."""
+    """Version 1 takes texts among numeric codes for missing values, not for `other`, up to `MAX_STRAY` of the cells.
+
+    Prediction does so whatever their share: the draft would have listed frequent texts as levels.
+    """
     texts, places = distinct(own)
     strays = [at for at, text in enumerate(texts) if math.isnan(number_in(text)) and parser.known(text) is None]
     is_stray, is_filled = np.isin(places, strays), places != NOTHING
     if not strays:
         return own, []
-    is_rare = is_stray.sum() <= MAX_STRAY * is_filled.sum()
-    person = np.unique(persons, return_inverse=True)[1]
+    is_rare = inference.for_prediction or is_stray.sum() <= MAX_STRAY * is_filled.sum()
+    person = np.unique(inference.persons, return_inverse=True)[1]
     other_strays, other_cells = (mask.sum() - np.bincount(person, mask) for mask in (is_stray, is_filled))
     questions = []
     if ((other_strays > 0) & ((other_strays <= MAX_STRAY * other_cells) != is_rare)).any():
@@ -191,6 +196,10 @@ def _parse_column(own: Column, parser: CellParser, inference: NotationInference)
     values = [parser.parse(cell, notation) for cell in cells]
     questions = []
     for setting, found in inferred.items():
+        if inference.for_prediction:
+            if (alone := inference.without_other_rows(own, setting)) is not None:
+                questions += _compare_alone(own.name, cells, values, parser, notation, setting=setting, alone=alone)
+            continue
         for option in sorted(set(found.without.values())):
             other = replace(notation, **{setting: option})
             differs = np.array([parser.parse(cell, other) != value for cell, value in zip(cells, values, strict=True)])
@@ -210,14 +219,54 @@ def _parse_column(own: Column, parser: CellParser, inference: NotationInference)
     return _column(own, values).take(codes), questions
 
 
+def _compare_alone(
+    name: str,
+    cells: Sequence[Cell],
+    values: list[Value],
+    parser: CellParser,
+    notation: Notation,
+    *,
+    setting: str,
+    alone: Callable[[Cell], str],
+) -> list[Finding]:
+    """Warn of cells to predict from that only the other rows make unambiguous, and complete `values` in place.
+
+    A date such as 12/25/2024 has one reading, so it gets that value whatever order the other dates have.
+    """
+    chosen, dependent = getattr(notation, setting), list[Cell]()
+    for place, cell in enumerate(cells):
+        if (option := alone(cell)) in ("", chosen):
+            continue
+        value = parser.parse(cell, replace(notation, **{setting: option}))
+        if setting == "day_first" and not isinstance(values[place], float):
+            values[place] = value
+        elif value != values[place]:
+            dependent.append(cell)
+    return [_batch_warning(name, cell, setting, chosen) for cell in dependent[:1]]
+
+
+def _batch_warning(name: str, example: Cell, setting: str, value: str) -> Finding:
+    question, line = _setting_question(name, setting, value)
+    text = (
+        f"has values such as {shown([example])}, which are read in the notation of the other rows. {question} To "
+        "read them alike in every batch, the column mapping file needs this line:"
+    )
+    return Finding(name, text, (line,))
+
+
 def _question(name: str, example: str, setting: str, value: str) -> Finding:
-    question, line = {
+    question, line = _setting_question(name, setting, value)
+    text = f"has values such as {example} whose meaning depends on a single other row or person. {question}"
+    return Finding(name, text, (line,), is_serious=True)
+
+
+def _setting_question(name: str, setting: str, value: str) -> tuple[str, str]:
+    """The question whether a notation is right, and the mapping line that confirms it."""
+    return {
         "decimal": (f"Is the decimal mark {value!r}?", f"decimal_in.{toml_key(name)} = {toml_value(value)}"),
         "day_first": (f"Does the {'day' if value == 'true' else 'month'} come first?", f"day_first = {value}"),
         "suffix": (f"Do only numbers in {value!r} count?", f"suffix.{toml_key(name)} = {toml_value(value)}"),
     }[setting]
-    text = f"has values such as {example} whose meaning depends on a single other row or person. {question}"
-    return Finding(name, text, (line,), is_serious=True)
 
 
 def _column(own: Column, values: Sequence[Value]) -> Column:

@@ -199,11 +199,7 @@ def test_levels_that_a_task_has_left_out_are_read_as_in_training(rest, fate, tmp
     for given in path, frame:
         np.testing.assert_array_equal(model.read(given), trained)
     assert f"row 3: dest 'CAK' counts as {fate}" in caplog.text
-    if rest:
-        np.testing.assert_array_equal(model.read(frame[2::3]), trained[2::3])
-    else:
-        with pytest.raises(MisfitError, match="does not list"):
-            model.read(frame[2::3])
+    np.testing.assert_array_equal(model.read(frame[2::3]), trained[2::3])
 
 
 def test_a_tables_warnings_are_not_repeated_by_the_next_call(caplog):

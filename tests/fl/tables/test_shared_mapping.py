@@ -87,7 +87,7 @@ def test_prediction_warns_of_omitted_cells_until_the_table_has_the_whole_mapping
 
 def test_a_refusal_says_that_the_mapping_may_lack_the_codes(tmp_path):
     mapping = shared_mapping(without_counts(dataset(tmp_path)), SCHEMA)[0].encode()
-    (tmp_path / "new.csv").write_text("smoker,age\n" + "five,40\n" * 5)
+    (tmp_path / "new.csv").write_text("smoker,weight\n" + "five,40\n" * 5)
     with pytest.raises(MisfitError, match="For privacy"):
         load_rows(tmp_path / "new.csv", SCHEMA, mapping)
 

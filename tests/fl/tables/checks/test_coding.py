@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from bflnode.fl.tables.checks.checking import checked
-from bflnode.fl.tables.loading import TableOptions, load_rows, read_site
+from bflnode.fl.tables.loading import TableOptions, load_rows, load_table, read_site
 from bflnode.fl.tables.readers.reading import read_table
 from tests.fl.tables.checks.test_parsing import schema_of
 from tests.fl.tables.tables import csv_of, table_of
@@ -75,5 +75,6 @@ def test_version_1_reads_rare_text_among_codes_as_missing(
 ) -> None:
     schema = replace(schema_of(x={"levels": [1, 2, "other"]}), version=version)
     path = csv_of(tmp_path / "a.csv", x=[1, 2] * 47 + ["refused"] * texts)
-    assert load_rows(path, schema).inputs[[0, -1], 0, 0].tolist() == [[2, 0, 0], [0, 0, other]]
+    assert not fits or load_table(path, TableOptions(schema=schema)).data.inputs[-1, 0, 0].tolist() == [0, 0, other]
+    assert load_rows(path, schema).inputs[[0, -1], 0, 0].tolist() == [[2, 0, 0], [0, 0, 2 * (version > 1)]]
     assert read_site(path, TableOptions(schema=schema)).check(schema).fits is fits

@@ -4,9 +4,11 @@ Everything follows from the model and the schema. Averages use the model's noisy
 """
 
 from dataclasses import dataclass, replace
-from typing import TypedDict
+from statistics import NormalDist
+from typing import Any, TypedDict
 
 import numpy as np
+from numpy.typing import NDArray
 
 from bflnode.fl.models._gam import CELLS, EDGES, MIDDLES, Array, Cells, Gam, Pair
 from bflnode.fl.tables._gam_columns import gam_columns
@@ -18,15 +20,24 @@ from bflnode.fl.tensors.weights import Tensors
 USUAL_REACH, HEAVY_TAIL_REACH = 2.0, 2.5
 """An axis spans the encoded values up to this far from the centre, without and with a transform."""
 
-TAIL = 0.01
-"""An axis is not extended for a smaller share of the rows."""
+EMPTY_CELL = 0.2
+"""A column's smallest share, in standard deviations of the noise, as the task's first round adds it to every cell."""
 
-EMPTY_SHARE, CLEAR_EXCESS = 3.0, 15.0
-"""In multiples of a column's smallest share, which is a fifth of the noise's standard deviation: the mean share of an
-empty cell, and five standard deviations of that share."""
+EMPTY_SHARE, NEGATIVE_NOISE = 0.45, -0.8
+"""In the same unit: the mean amount that this floor and positive noise add to a cell, and the mean negative noise."""
 
-ZERO_CENTRE_EXCESS = 0.1
-"""A column whose centre is 0 may well be half negative, so this estimated share of negative values is enough."""
+MIN_TOTAL = 0.1
+"""The part of the shares that is taken for rows even if noise could explain them all."""
+
+CLEAR_COUNT = 2.0
+"""No cell with rows is expected to exceed the noise by more, so that a thin tail still counts as rows."""
+
+CERTAIN_COUNT = 3.5
+"""A cell with this count is drawn even beyond a gap. Noise gives it to one cell in 4,000."""
+
+CHANGE_COST, HIDING_COST = 3.0, 10.0
+"""The log-likelihood ratio that moves the end of an axis (odds of 20 to 1), and the further ratio that would move it to
+the centre. Hiding rows is worse than drawing an empty stretch."""
 
 MIN_SHARE = 1e-30
 """Makes all cells count alike in a model whose shares are 0."""
@@ -55,6 +66,20 @@ class Term(TypedDict):
     importance: float
 
 
+class Linear(TypedDict):
+    """A term that adds `slopes * (z - middles[interval])`, because a curve's `values` hold it at the middles.
+
+    z is `(value - centre) / scale`, after any `transform`, and clipped to plus and minus `clip`.
+    """
+
+    centre: float
+    scale: float
+    transform: str
+    clip: float
+    middles: list[float]
+    slopes: list[float]
+
+
 class Curve(Term):
     """The term of one column. A number has `borders`, and a category `levels`.
 
@@ -66,6 +91,9 @@ class Curve(Term):
         missing: for each output, the value for a missing value.
         expects_missing: whether the schema gives the column an indicator or missing value codes.
         shown: the intervals or levels that figures draw, by their positions.
+        missing_codes: the values that count as missing.
+        limits: a number outside these two counts as missing; None is no limit.
+        linear: a number's linear term in a site's own model; None in a shared model.
     """
 
     unit: str
@@ -75,12 +103,24 @@ class Curve(Term):
     missing: list[float]
     expects_missing: bool
     shown: list[int]
+    missing_codes: list[float | str]
+    limits: list[float | None]
+    linear: Linear | None
 
 
 class Surface(Term):
-    """The term of two columns. `values` is (outputs, `shown` of the first curve, `shown` of the second curve)."""
+    """The term of two columns.
+
+    Attributes:
+        values: (outputs, `shown` of the first curve, `shown` of the second curve).
+        bases: for each column, a vector per interval or level, and lastly one for a missing value.
+        core: for each output, a matrix. Any cell's value is `first vector @ matrix @ second vector`. The whole table
+            of two large categories would be huge.
+    """
 
     values: list[list[list[float]]]
+    bases: list[list[list[float]]]
+    core: list[list[list[float]]]
 
 
 class Curves(TypedDict):
@@ -91,12 +131,14 @@ class Curves(TypedDict):
         scale: "log-odds" of the second of two classes, "logit" with more classes, or "value" for a numeric target.
         unit: of a numeric target.
         outputs: the classes that have values, or the name of a numeric target.
+        intercept: for each output, the value to which the terms are added.
     """
 
     target: str
     scale: str
     unit: str
     outputs: list[str]
+    intercept: list[float]
     curves: list[Curve]
     pairs: list[Surface]
 
@@ -112,7 +154,7 @@ class _Grid:
 
 def ranked_terms(model: Tensors, schema: Schema) -> list[Term]:
     """All terms, the most important first. Raises `ValueError` if the model is untrained or has other columns."""
-    return sorted(_terms(_on_outputs(model, schema), schema), key=lambda term: -term["spread"])
+    return sorted(_terms(_on_outputs(model, schema)[0], schema), key=lambda term: -term["spread"])
 
 
 def column_importances(model: Tensors, schema: Schema) -> dict[str, float]:
@@ -126,12 +168,12 @@ def column_importances(model: Tensors, schema: Schema) -> dict[str, float]:
 
 def model_curves(model: Tensors, schema: Schema) -> Curves:
     """The values of all terms. Raises as `ranked_terms`."""
-    gam = _on_outputs(model, schema)
+    gam, intercept = _on_outputs(model, schema)
+    weight = _on_scale(model["decision.weight"])
     terms = _terms(gam, schema)
     grids = [_grid(column, shares, schema.clip) for column, shares in zip(schema.columns, gam.shares, strict=True)]
     curves: list[Curve] = []
-    for term, column, grid, values in zip(terms, schema.columns, grids, gam.curves, strict=False):
-        is_number = isinstance(column, NumberColumn)
+    for term, column, part, grid, values in zip(terms, schema.columns, schema.parts, grids, gam.curves, strict=False):
         curves.append(
             {
                 **term,
@@ -139,35 +181,46 @@ def model_curves(model: Tensors, schema: Schema) -> Curves:
                 "borders": grid.borders,
                 "levels": [] if isinstance(column, NumberColumn) else list(column.levels),
                 "values": values[grid.cells].T.tolist(),
-                "missing": values[CELLS // 2 if is_number and not column.has_indicator else -1].tolist(),
+                "missing": values[_missing_cell(column)].tolist(),
                 "expects_missing": column.has_indicator or bool(column.missing),
                 "shown": grid.shown.tolist(),
+                "missing_codes": list(column.missing),
+                "limits": [column.low, column.high] if isinstance(column, NumberColumn) else [],
+                "linear": _linear(column, weight[:, part.start], grid.cells, schema.clip),
             }
         )
     pairs: list[Surface] = []
     for term, pair in zip(terms[len(curves) :], gam.pairs, strict=True):
         first, second = (grids[column].cells[grids[column].shown] for column in pair.columns)
-        pairs.append({**term, "values": pair.at(first[:, None], second).transpose(2, 0, 1).tolist()})
+        listed = ([*grids[column].cells, _missing_cell(schema.columns[column])] for column in pair.columns)
+        pairs.append(
+            {
+                **term,
+                "values": pair.at(first[:, None], second).transpose(2, 0, 1).tolist(),
+                "bases": [basis[cells].tolist() for basis, cells in zip(pair.bases, listed, strict=True)],
+                "core": pair.core.transpose(2, 0, 1).tolist(),
+            }
+        )
     names = schema.class_names
     return {
         "target": schema.target,
         "scale": {1: "value", 2: "log-odds"}.get(len(names), "logit"),
         "unit": schema.numeric_target.unit if schema.numeric_target else "",
         "outputs": list(names[1:] if len(names) == 2 else names),
+        "intercept": intercept.tolist(),
         "curves": sorted(curves, key=lambda term: -term["spread"]),
         "pairs": sorted(pairs, key=lambda term: -term["spread"]),
     }
 
 
-def _on_outputs(model: Tensors, schema: Schema) -> Gam:
-    """The terms after the decision layer, so also with a site's fine-tuning. Each curve has the mean 0."""
-    gam, weight = Gam.of(model), model["decision.weight"].astype(np.float64)
+def _on_outputs(model: Tensors, schema: Schema) -> tuple[Gam, Array]:
+    """The terms and the intercept after the decision layer, so also with a site's fine-tuning. Curves have mean 0."""
+    gam = Gam.of(model)
     if not gam.columns:
         raise ValueError("it has no terms yet: wait for the task's first rounds")
-    if tuple(gam.columns) != gam_columns(schema) or len(weight) != len(schema.class_names):
+    if tuple(gam.columns) != gam_columns(schema) or len(model["decision.weight"]) != len(schema.class_names):
         raise ValueError("its columns are not those of its schema: get the model again")
-    if len(weight) > 1:
-        weight = weight[1:] - weight[:1] if len(weight) == 2 else weight - weight.mean(axis=0)
+    weight, intercept = _on_scale(model["decision.weight"]), _on_scale(model["decision.bias"])
     mixing = weight[:, schema.features :].T
     counts = [np.maximum(one, MIN_SHARE) for one in gam.shares]
     shares: list[Array] = [one / one.sum() for one in counts]
@@ -175,7 +228,33 @@ def _on_outputs(model: Tensors, schema: Schema) -> Gam:
     for column, part, curve, share in zip(schema.columns, schema.parts, gam.curves, shares, strict=True):
         values = curve @ mixing + _cell_inputs(column, schema.clip) @ weight[:, part].T
         curves.append(values - share @ values)
-    return Gam(gam.columns, curves, [replace(pair, core=pair.core @ mixing) for pair in gam.pairs], shares)
+        intercept = intercept + share @ values
+    return Gam(gam.columns, curves, [replace(pair, core=pair.core @ mixing) for pair in gam.pairs], shares), intercept
+
+
+def _on_scale(by_class: NDArray[Any]) -> Array:
+    """Weights of the decision layer for `Curves.scale`."""
+    found: Array = by_class.astype(np.float64)
+    if len(found) > 1:
+        found = found[1:] - found[:1] if len(found) == 2 else found - found.mean(axis=0)
+    return found
+
+
+def _missing_cell(column: SchemaColumn) -> int:
+    return CELLS // 2 if isinstance(column, NumberColumn) and not column.has_indicator else -1
+
+
+def _linear(column: SchemaColumn, slopes: Array, cells: Cells, clip: float) -> Linear | None:
+    if not isinstance(column, NumberColumn) or not slopes.any():
+        return None
+    return Linear(
+        centre=column.centre,
+        scale=column.scale,
+        transform=column.transform,
+        clip=clip,
+        middles=_cell_inputs(column, clip)[cells, 0].tolist(),
+        slopes=slopes.tolist(),
+    )
 
 
 def _cell_inputs(column: SchemaColumn, clip: float) -> Array:
@@ -213,28 +292,52 @@ def _grid(column: SchemaColumn, shares: Array, clip: float) -> _Grid:
     inputs = np.zeros((2, len(column.features)), np.float32)
     fill_inputs(inputs, column, ends, clip)
     first, last = EDGES.searchsorted(inputs[:, 0], side="right")
-    inner = _in_units(column, EDGES[first:last].astype(np.float64)).clip(*ends)
+    # The model rounds an encoded value to float32, so a value reaches an edge from halfway below it.
+    reaching = (EDGES.astype(np.float64) + np.nextafter(EDGES, -np.inf)) / 2
+    inner = _in_units(column, reaching[first:last]).clip(*ends)
     reached = np.arange(first, last + 1)
     low, high = np.clip(_axis_cells(column, shares[:CELLS]), first, last)
     return _Grid(reached, [float(ends[0]), *inner.tolist(), float(ends[1])], np.arange(low, high + 1) - first)
 
 
 def _axis_cells(column: NumberColumn, shares: Array) -> tuple[int, int]:
-    """The first and the last cell of a number's axis. Only tails that clearly exceed their noise extend it."""
-    floor = shares.min()
-    excess = shares - EMPTY_SHARE * floor
-    margins = TAIL + CLEAR_EXCESS * floor * np.sqrt(np.arange(1, CELLS + 1))
-    below, above = np.cumsum(excess), np.cumsum(excess[::-1])
-    reach = HEAVY_TAIL_REACH if column.transform else USUAL_REACH
-    low, high = EDGES.searchsorted([-reach, reach]).tolist()
-    low = min([low, *np.flatnonzero(below > margins).tolist()])
-    high = max([high, *(CELLS - 1 - np.flatnonzero(above > margins)).tolist()])
-    negative = int(_in_units(column, EDGES.astype(np.float64)).searchsorted(0, side="right"))
-    if column.centre >= 0 and negative > low and (column.low is None or column.low >= 0):
-        needed = margins if column.centre else np.minimum(margins, ZERO_CENTRE_EXCESS)
-        if (below <= needed)[:negative].all():
-            low = negative
-    return low, high
+    """The first and the last cell of a number's axis, from the noisy shares, which the privacy guarantee covers."""
+    noise = shares.min() / EMPTY_CELL
+    counts = shares - shares.min()
+    # The shares were normalised together with the floor and the positive noise of all cells.
+    total = max(shares.sum() - CELLS * EMPTY_SHARE * noise, MIN_TOTAL * shares.sum())
+    normal = total * np.diff([0, *(NormalDist().cdf(edge) for edge in EDGES.tolist()), 1])
+    reach = int(EDGES.searchsorted(HEAVY_TAIL_REACH if column.transform else USUAL_REACH))
+    zero = int(_in_units(column, EDGES.astype(np.float64)).searchsorted(0, side="right"))
+    middle = CELLS // 2
+    ends = [
+        _axis_end(counts[middle::step] / noise, normal[middle::step] / noise, reach - middle, likely)
+        for step, likely in ((-1, middle - zero if column.low is None else -1), (1, -1))
+    ]
+    return middle - ends[0], middle + ends[1]
+
+
+def _axis_end(counts: Array, normal: Array, reach: int, likely: int) -> int:
+    """The last drawn cell on one side of the centre, which is cell 0.
+
+    Args:
+        counts: each cell's noisy count in standard deviations of the noise; negative ones are 0.
+        normal: the counts that a normal distribution with the schema's centre and scale would have.
+        reach: the result unless the counts are evidence against it.
+        likely: the cell with the value 0, where many columns end; negative if it is not on this side.
+    """
+    counts = np.where(counts > 0, counts, NEGATIVE_NOISE)
+    cells = np.arange(len(counts))
+    # The log-likelihood ratio of a cell with rows against an empty one (Page 1954, cumulative sums).
+    expected = np.where(cells <= reach, np.minimum(normal, CLEAR_COUNT), CLEAR_COUNT)
+    scores = np.cumsum(expected * (counts - expected / 2))
+    costs = np.where((cells == reach) | ((cells == likely) & (cells < reach)), 0, CHANGE_COST)
+    costs[:reach] += HIDING_COST * (1 - np.cumsum(normal[:reach]) / normal.sum())
+    # Gaps between whole numbers look empty too, so the omitted cells must also be empty in sum.
+    omitted = counts[: reach + 1].sum() - np.cumsum(counts[:reach])
+    costs[:reach][omitted > 2 * np.sqrt(reach - cells[:reach])] = np.inf
+    has_rows = counts > np.where(cells == likely, CLEAR_COUNT, CERTAIN_COUNT)
+    return int(max([(scores - costs).argmax(), *np.flatnonzero(has_rows)]))
 
 
 def _in_units(column: NumberColumn, encoded: Array) -> Array:

@@ -83,7 +83,7 @@ def raw_images(inputs: Any, shape: tuple[int, ...], warn: Callable[[str], object
     """
     whole = (shape[0], shape[1], shape[2]) if len(shape) == 3 else (shape[0], 0, 0)
     if _is_array(inputs, 3) and inputs.dtype == np.uint8:
-        images = _one_or_grey_images(inputs, whole, warn, is_grey=is_grey)
+        images: list[Any] = _one_or_grey_images(inputs, whole, warn, is_grey=is_grey)
     else:
         images = _single_images(inputs, whole)
     if not images or any(isinstance(one, np.ndarray) and one.dtype != np.uint8 for one in images):

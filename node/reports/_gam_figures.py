@@ -8,6 +8,7 @@ from math import copysign, sqrt
 from typing import TYPE_CHECKING
 
 from bflnode.fl.tables.schemas.columns import DATE
+from bflnode.fl.tables.values.units import split_unit, unit_key
 
 from .drawing import ACCENT, FAINT, MARGIN, MIDDLE, SMALL_SIZE, Axis, Drawing, linear_ticks, shortened, text_width
 
@@ -30,9 +31,9 @@ CAUTION = (
 )
 
 RANGE_NOTE = (
-    "A number's axis is not the range of the data. It spans the schema's centre plus and minus about twice its scale "
-    "(six times with asinh), within any low and high. It goes further where noisy counts clearly show rows, and can "
-    "stop near 0 if they show no negative values. It can omit real values and include impossible ones."
+    "A number's axis spans the rows as far as the task's noisy counts show them. Where those are unclear, it spans the "
+    "schema's centre plus and minus about twice its scale (six times with asinh), within any low and high. It can omit "
+    "a thin tail and include impossible values."
 )
 
 PAIR_NOTE = (
@@ -275,7 +276,9 @@ def _strongest(pair: "Surface") -> int:
 
 
 def _with_unit(curve: "Curve") -> str:
-    return curve["columns"][0] + (f" ({curve['unit']})" if curve["unit"] not in ("", DATE) else "")
+    (name,), unit = curve["columns"], curve["unit"]
+    is_named = unit_key(split_unit(name)[1]) == unit_key(unit)
+    return name if unit in ("", DATE) or is_named else f"{name} ({unit})"
 
 
 def _axis(curve: "Curve", start: float, end: float) -> Axis:

@@ -8,8 +8,8 @@ import click
 from bflnode.node.commands.console.options import CommandError, OwnPath, examples, reading_options, require_free
 from bflnode.node.commands.console.output import emit, printable
 
-from .chosen_model import announce_model, choice_options, model_task_option
-from .importance import _inspected, _table_model
+from ._inspected_model import model_file_option, table_model
+from .chosen_model import choice_options, model_task_option
 
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home
@@ -22,9 +22,10 @@ DEFAULT_OUTPUT = Path("curves.svg")
     epilog=examples(
         "bflnode model curves",
         "bflnode model curves --task heart --column age --column pain -o age.svg",
-        "bflnode model curves --json",
+        "bflnode model curves --model model.safetensors --json",
     ),
 )
+@model_file_option
 @click.option(
     "-o", "--output", type=OwnPath(), help=f"SVG file to write. Default: {DEFAULT_OUTPUT}, or none with --json."
 )
@@ -40,16 +41,21 @@ DEFAULT_OUTPUT = Path("curves.svg")
 @reading_options
 @model_task_option
 def model_curves(
-    home: "Home", as_json: bool, output: Path | None, force: bool, columns: tuple[str, ...], **choice: Any
+    home: "Home",
+    as_json: bool,
+    output: Path | None,
+    force: bool,
+    columns: tuple[str, ...],
+    model_file: Path | None,
+    **choice: Any,
 ) -> None:
     """Draw each column's curve, and the strongest pairs, of a gam model.
 
-    The figure shows the shared model, in each column's own units. It describes a prediction model with privacy noise,
-    not causal effects. --json prints the values of all curves and pairs.
+    The figure shows the shared model, or the --model file, in each column's own units. It describes a prediction model
+    with privacy noise, not causal effects. --json prints all terms, from which a prediction can be reproduced.
     """
     from bflnode.fl.models._gam import GAM
     from bflnode.fl.serving import _gam_terms
-    from bflnode.node.data.model_identity import origin_text
     from bflnode.node.reports._gam_figures import CAUTION, Figures
     from bflnode.storage.durable import write_durably
 
@@ -57,23 +63,23 @@ def model_curves(
         if output.suffix.lower() != ".svg":
             raise click.UsageError(f"the figure is SVG: end {printable(output)} with .svg.")
         require_free(output, force)
-    found = _table_model(home, "drawing curves", (GAM,), choice)
-    terms = _inspected(found, _gam_terms.model_curves)
+    found = table_model(home, "drawing curves", (GAM,), model_file, choice)
+    terms = found.inspect(_gam_terms.model_curves)
     known = [curve["columns"][0] for curve in terms["curves"]]
     if unknown := [name for name in columns if name not in known]:
         raise CommandError(printable(f"the model has no column {unknown[0]!r}: `bflnode model importance` lists them"))
     figures = Figures(terms, columns)
     if output is not None:
-        sheet = figures.sheet(f"Curves of task {found['task_name']}", [f"From the {origin_text(found)}."])
+        sheet = figures.sheet(f"Curves of {found.title}", [f"From the {found.source}."])
         try:
             write_durably(output, sheet.encode())
         except OSError as error:
             raise CommandError(printable(f"cannot write {output} ({error.strerror}): choose another -o")) from error
-    announce_model(found, as_json)
+    found.announce(as_json)
     pairs = [pair for pair in terms["pairs"] if not columns or {*pair["columns"]} & {*columns}]
     paired = {*columns, *(name for pair in pairs for name in pair["columns"])}  # their curves hold the pairs' axes
     curves = [curve for curve in terms["curves"] if not columns or curve["columns"][0] in paired]
-    answer = {"id": found["id"], "task": found["task"], "origin": found["origin"], "caution": CAUTION, **terms}
+    answer = {**found.identity, "caution": CAUTION, **terms}
     counts = f"{len(figures.curves)} of {len(known)} curves, and {len(figures.pairs)} of {len(terms['pairs'])} pairs"
     emit(
         {**answer, "curves": curves, "pairs": pairs, "output": output and str(output)},

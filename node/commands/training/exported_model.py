@@ -29,7 +29,7 @@ def open_export(path: Path, class_rates: str, trust: str = "") -> "LoadedModel":
     from bflnode.node.data.model_files import load_model
     from bflnode.node.task_profile import defines_inputs
 
-    _refuse_home_options()
+    refuse_home_options()
     trust = checked_trust(trust)
     if path.is_dir():
         raise CommandError(f"{path} is a folder: give a file from `bflnode model export`, or a node's home as --home")
@@ -73,7 +73,8 @@ def _require_trust(path: Path, description: "ModelDescription", trust: str) -> N
         )
 
 
-def _refuse_home_options() -> None:
+def refuse_home_options() -> None:
+    """Refuse the options that choose among a home's models, which `--model` replaces."""
     context = click.get_current_context()
     given = [
         option.opts[0]

@@ -1,16 +1,34 @@
 """`model curves`, `model importance` and the dashboard, on a stored `gam` model."""
 
+import re
+import subprocess
+import sys
 from pathlib import Path
 from xml.etree import ElementTree
 
+import numpy as np
 import pytest
 
+import bflnode
+from bflnode.fl.tables.schemas.columns import CategoryColumn
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.commands.training import importance
+from bflnode.node.commands.training import _inspected_model
 from bflnode.node.pages._curves import CurveSections
 from bflnode.node.pages.site import Pages
-from tests.fl.models.gam_models import COLUMNS, MARKUP, network_of, random_model, schema_of
+from tests.fl.models.gam_models import (
+    COLUMNS,
+    MARKUP,
+    described,
+    network_of,
+    random_model,
+    schema_of,
+    untidy_values,
+    with_linear_terms,
+)
+from tests.fl.serving.table_files import write_model
+from tests.installation import ROOT
 from tests.node.command_line import complaint, read, run
+from tests.node.reports.test_gam_figures import on_scale
 
 
 @pytest.fixture
@@ -23,7 +41,7 @@ def found(tmp_path, monkeypatch):
     answer = {"id": "ab" * 32, "task": "cd" * 32, "task_name": MARKUP, "round": 10, "origin": "global model"}
     answer |= {"architecture": network_of(schema).id, "is_initial": False, "needs_code_approval": False}
     answer |= {"path": "model", "schema": "ef" * 32, "schema_path": "schema"}
-    monkeypatch.setattr(importance, "find_model", lambda *_, **__: answer)
+    monkeypatch.setattr(_inspected_model, "find_model", lambda *_, **__: answer)
     return answer
 
 
@@ -79,3 +97,78 @@ async def test_the_page_says_why_it_has_no_figures(found):
     assert "start the node, which will fetch it" in await page(found | {"schema_path": None})
     Path("model").write_bytes(b"damaged")
     assert "the model cannot be read" in await page(found)
+
+
+@pytest.fixture
+def no_home(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("BFLNODE_HOME", "nowhere")
+
+
+@pytest.mark.usefixtures("no_home")
+@pytest.mark.parametrize("is_personalised", [False, True])
+@pytest.mark.parametrize("classes", [1, 2, 3])
+def test_the_manuals_code_reproduces_predictions_from_a_files_json(classes, is_personalised):
+    schema = schema_of(classes, (*COLUMNS, CategoryColumn(name="ward", levels=("a", "b", "other"), missing=("c",))))
+    model = with_linear_terms(random_model(schema)) if is_personalised else random_model(schema)
+    Path("gam.safetensors").write_bytes(described(model, schema))
+    Path("curves.json").write_text(run("model", "curves", "--model", "gam.safetensors", "--json").stdout)
+    manual = (ROOT / "docs/how-to/models.md").read_text().partition("### Reproducing a prediction")[2]
+    exec(re.search(r"```python\n(.*?)```", manual, re.DOTALL)[1], names := {})  # noqa: S102 - the manual's example
+
+    def cell(column, value):
+        if np.isnan(value):
+            return None
+        if isinstance(column, CategoryColumn):
+            return (*column.levels, "c" if column.missing else "unlisted")[int(value)]
+        return float(round(value)) if column.unit == "date" else value
+
+    rows = [
+        {column.name: cell(column, value) for column, value in zip(schema.columns, row, strict=True)}
+        for row in untidy_values(schema, 300).tolist()
+    ]
+    rows[0]["ward"] = "unlisted"
+    dates = [row["admitted"] and np.datetime64(int(row["admitted"]), "D") for row in rows]
+    table = [row | {"admitted": date} for row, date in zip(rows, dates, strict=True)]
+    expected = on_scale(bflnode.load_model("gam.safetensors").outputs(table))
+    found = [names["predict"](row) for row in rows]
+    np.testing.assert_allclose(found, expected, atol=1e-5 * np.abs(expected).max())
+    assert not Path("nowhere").exists()
+
+
+@pytest.mark.usefixtures("no_home")
+def test_a_file_has_the_importances_of_its_loaded_model():
+    for name in "gam", "trees":
+        write_model(Path(f"my {name}"), name, schema_of(2, COLUMNS[2:3]), unfinished="round 2 of 8")
+        assert "round 2 of 8" in run("model", "importance", "--model", f"my {name}").stderr
+    columns = read("model", "importance", "--model", "my trees")["columns"]
+    assert {one["name"]: one["gain"] for one in columns} == bflnode.load_model("my trees").feature_importance()
+    assert "`bflnode model curves --model 'my gam'`" in run("model", "importance", "--model", "my gam").stdout
+
+
+@pytest.mark.usefixtures("no_home")
+def test_an_unfit_file_or_option_is_refused_with_the_reason():
+    content = write_model(Path("gam"), "gam", schema := schema_of(2)).read_bytes()
+    write_model(Path("trees"), "trees", schema)
+    Path("damaged").write_bytes(content[:-1] + b"x")
+    Path("bare").write_bytes(serialize(random_model(schema)))
+    Path("m.onnx").write_bytes(b"a graph")
+    faults = {"trees": "is a trees model", "damaged": "is damaged", "bare": "has only weights", ".": "is a folder"}
+    for file, fault in (faults | {"m.onnx": "is for ONNX Runtime", "absent": "No such file"}).items():
+        assert fault in complaint(run("model", "curves", "--model", file), 1)
+    for option, value in ("--round", 2), ("--task", 1), ("--home", "."), ("--rpc", "http://127.0.0.1:1"):
+        assert f"leave out {option}" in complaint(run("model", "importance", "--model", "gam", option, value), 2)
+
+
+@pytest.mark.usefixtures("no_home")
+def test_inspecting_a_file_imports_no_torch():
+    write_model(Path("gam"), "gam", schema_of(2))
+    code = """
+import sys
+from bflnode.node.commands.training import _curves, importance
+for command in _curves.model_curves, importance.model_importance:
+    command(["--model", "gam"], standalone_mode=False)
+sys.exit("torch" in sys.modules)
+"""
+    subprocess.run([sys.executable, "-c", code], check=True, capture_output=True, timeout=120)
+    assert ElementTree.parse("curves.svg").getroot()[0].text == "Curves of gam"

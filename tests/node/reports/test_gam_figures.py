@@ -9,7 +9,8 @@ import numpy as np
 import pytest
 
 from bflnode.fl.models._gam import CELLS, MIDDLES, Gam, Pair, cells, gam_outputs
-from bflnode.fl.serving._gam_terms import model_curves, ranked_terms
+from bflnode.fl.serving._gam_terms import EMPTY_CELL, model_curves, ranked_terms
+from bflnode.fl.sums._gam import first_step
 from bflnode.fl.sums._gam.first_step import _shares
 from bflnode.fl.tables._gam_columns import gam_columns
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
@@ -72,8 +73,8 @@ def test_a_curve_is_drawn_against_its_axes_where_the_noisy_counts_lie():
     texts = {one.text: (float(one.get("x")), float(one.get("y"))) for one in [*root.iter(f"{SVG}text")][::-1]}
     line = max((one.get("points") for one in root.iter(f"{SVG}polyline")), key=len)
     xs, ys = np.array([point.split(",") for point in line.split()], float).T
-    drawn = 50_000 + 50_000 * (xs - texts["50000"][0]) / (texts["100000"][0] - texts["50000"][0])
-    assert drawn[[0, np.abs(np.diff(ys)).argmax(), -1]] == pytest.approx([0, 40_000, 120_000], rel=0.1, abs=4000)
+    drawn = 60_000 + 40_000 * (xs - texts["60000"][0]) / (texts["100000"][0] - texts["60000"][0])
+    assert drawn[[0, np.abs(np.diff(ys)).argmax(), -1]] == pytest.approx([20_000, 40_000, 120_000], rel=0.1, abs=4000)
     assert 100 * (ys[-1] - ys[0]) / (texts["100"][1] - texts["0"][1]) == pytest.approx(200, rel=0.01)
     assert {"EUR", "income", "missing"} <= set(texts)
 
@@ -92,12 +93,14 @@ def drawn_range(column, values, noise, seed):
 @pytest.mark.parametrize(
     ("settings", "data", "noise", "ends"),
     [
-        ({"centre": 20, "scale": 20}, (0, 64), 0.015, (0, 62)),
+        ({"centre": 20, "scale": 20}, (0, 64), 0.005, (0, 68)),
         ({"centre": 80, "scale": 20, "high": 100}, (40, 100), 0.015, (38, 100)),
         ({"centre": 0, "scale": 10}, (-20, 20), 0.015, (-21, 21)),
         ({"centre": 0, "scale": 10}, (0, 20), 0.001, (0, 21)),
-        ({"centre": 5, "scale": 10, "low": -10}, (0, 20), 0.015, (-10, 26)),
+        ({"centre": 5, "scale": 10, "low": -10}, (0, 20), 0.015, (-5, 24)),
         ({"centre": 5, "scale": 10}, (-35, 45), 0.001, (-35, 45)),
+        ({"centre": 14, "scale": 14}, (-8, 36), 0.015, (-10, 39)),
+        ({"centre": 80, "scale": 50}, (40, 130), 0.001, (40, 130)),
     ],
 )
 def test_an_axis_follows_the_schema_and_only_clear_counts(settings, data, noise, ends):
@@ -105,6 +108,22 @@ def test_an_axis_follows_the_schema_and_only_clear_counts(settings, data, noise,
     for seed in range(5):
         found = drawn_range(column, np.linspace(*data, 1000), noise, seed)
         assert found == pytest.approx(ends, abs=0.5 * column.scale)
+
+
+def test_the_axis_of_hours_mostly_ends_with_the_day_and_never_earlier():
+    column, hours = NumberColumn(name="hour", centre=12, scale=9), np.arange(2400.0) % 24
+    lows, highs = np.array([drawn_range(column, hours, 0.005, seed) for seed in range(20)]).T
+    assert (lows.max() <= 0, highs.min() >= 23, np.median(highs) < 25) == (True, True, True)
+
+
+def test_axes_assume_the_floor_that_the_first_round_adds():
+    assert EMPTY_CELL == first_step.EMPTY_CELL
+
+
+def test_a_label_does_not_repeat_the_unit_in_its_name():
+    schema = schema_of(2, (NumberColumn(name="Humidity(%)", unit="%"), NumberColumn(name="time", unit="m")))
+    sheet = Figures(model_curves(random_model(schema), schema)).sheet("x")
+    assert (">Humidity(%)<" in sheet, "(%) (%)" in sheet, ">time (m)<" in sheet) == (True, False, True)
 
 
 @pytest.mark.parametrize(("size", "drawn"), [(0.002, 0), (0.2, 1)])

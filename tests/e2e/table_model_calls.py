@@ -72,7 +72,10 @@ def results(folder):
     )
     found["home"] = python_results(bflnode.load_model(folder / "11/gam/south", task=0, which="personalised"))
     for file in sorted(folder.glob("random-*")):
-        found[f"predict {file.name}"] = command_result("predict", folder / "untidy.csv", "--model", file)
+        found[f"command predict {file.name}"] = command_result("predict", folder / "untidy.csv", "--model", file)
+    gam = folder / "random-gam-2.safetensors"
+    found["command importance"] = command_result("importance", "--model", gam)
+    found["command curves"] = command_result("curves", "--model", gam, "-o", folder / "curves.svg", "--force")
     return found
 
 

@@ -86,7 +86,7 @@ def test_files_of_every_kind_and_release_predict_as_with_torch(small, tmp_path):
     ours, expected = leaves(found), leaves(table_model_calls.results(tmp_path))
     assert ours.keys() == expected.keys()
     assert {place: (ours[place], one) for place, one in expected.items() if not is_same(ours[place], one)} == {}
-    assert all(isinstance(one["pickled"], list) for name, one in found.items() if not name.startswith("predict"))
+    assert all(isinstance(one["pickled"], list) for name, one in found.items() if not name.startswith("command"))
 
 
 def test_what_needs_torch_says_so(small, tmp_path):

@@ -75,7 +75,13 @@ from bflnode.node.state.next_step import finished_task, with_next_step
 from bflnode.node.state.participation import task_notes
 from bflnode.node.state.result_groups import last_group_cautions, result_groups
 from bflnode.node.state.results import attendance_cautions
-from bflnode.node.state.served_task import last_successful_round, read_choice, served_task, was_cancelled
+from bflnode.node.state.served_task import (
+    has_stopped_training,
+    last_successful_round,
+    read_choice,
+    served_task,
+    was_cancelled,
+)
 from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.state.verdicts import running_verdict
 from bflnode.node.task_profile import profile_of
@@ -804,7 +810,8 @@ class Inspector:
             participant = PARTICIPANTS.get(self._state, participant_key(owner.id, self.account_id))
             reached = replace(owner, round=settled_rounds(self._state, owner) + 1)  # also where there is no next one
             base = newcomers_base(self._state, reached) if participant is None else participant.base
-            found, origin = base.hex(), "model that this node trains from next"
+            found = base.hex()
+            origin = f"model that this node {'received last' if has_stopped_training(owner) else 'trains from next'}"
             made_in = inspection_models.output_round(self._state, owner, base)
             home = self._sources.home
             last = last_part(self._state, owner, self.account_id)

@@ -9,9 +9,9 @@ from bflnode.consensus.chain.screen_records import SumMeasurement
 from bflnode.consensus.rounds._sum_bounds import vector_verdict
 from bflnode.node.config.home import Home
 from bflnode.node.queries.rounds import round_json
-from bflnode.node.queries.task_remarks import task_remarks
+from bflnode.node.queries.task_remarks import earlier_remarks, task_remarks
 from bflnode.node.runtime.screening_health import ScreeningLog
-from bflnode.node.state._round_findings import own_sums_finding
+from bflnode.node.state._round_findings import own_sums_finding, task_warnings
 from bflnode.node.state._site_findings import SiteFinding, record_finding, rounds_text, stored_findings
 from tests.consensus.economy.contract_harness import TERMS, ordered
 from tests.consensus.rounds.test_convergence import explained
@@ -63,7 +63,8 @@ def test_a_task_names_the_rounds_that_left_a_repaired_site_out():
     for number in range(1, 7):
         play(harness, FAULTY if number in (2, 3) else (100,) * 4)
 
-    (remark,) = task_remarks(harness.tree, harness.task)
+    assert task_remarks(harness.tree, harness.task) == []
+    (remark,) = earlier_remarks(harness.tree, harness.task, task_warnings(harness.tree, harness.task))
     assert remark.startswith(f"The update of {harness.account(0).hex()[:12]} was left out in rounds 2 and 3. ")
 
 

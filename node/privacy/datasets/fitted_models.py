@@ -28,6 +28,6 @@ def kept_model_warnings(store: DatasetStore, name: str) -> list[str]:
         return []
     return [
         f"the personalised and local-only models that were fitted to the earlier records of dataset {name} stay on "
-        "this machine. A running node may fit them again to the new records, so check `bflnode model` before you "
+        "this machine. A running node may fit them again to the new records, so check their scores before you "
         f"predict. If people must be erased, stop the node and run `rm -f {' '.join(files)}`"
     ]

@@ -79,7 +79,7 @@ class Query(TypedDict):
     model_origin: NotRequired[str]
     """Where the weights come from, if the open task scores a model that its requester supplied."""
     visibility: NotRequired[str]
-    """What members can read in this site's noisy sums, if the task does not mask them."""
+    """The disclosure notice for this site's noisy sums, if the task does not mask them."""
     risks: NotRequired[list[QueryRisk]]
     """All risks for this dataset, as on the steward's page; empty if no consent allows the task."""
     warnings: list[str]

@@ -27,7 +27,8 @@ from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
 MAX_SHARE = 1 / 3
-"""Of a task's privacy budget. The default limit holds 3.4 default tasks, so one cancellation leaves three."""
+"""The largest share of a task's privacy budget that a cancellation may cost. The default limit holds 3.4 default tasks,
+so one cancellation leaves three."""
 
 
 def spent_share(specification: TaskSpecification, terms: Terms | None, rounds: int, count: int = 1) -> float:

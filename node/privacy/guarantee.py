@@ -334,7 +334,7 @@ def metrics_text(terms: Terms | None) -> str:
 
 
 def site_sums_text(terms: Terms | None) -> str:
-    """What a site's noisy sums show; empty under masks, and for exact sums, which have their own warning."""
+    """The disclosure notice for noisy sums; empty under masks, and for exact sums, which have their own warning."""
     is_shown = sends_statistics(terms) and epsilon_asked(terms) > 0 and not is_masked(terms)
     return "members can read each site's approximate outcome rate (or mean) from its sums" * is_shown
 

@@ -434,7 +434,7 @@ class Inspector:
         }
 
     def _private_findings(self, task: Task, number: int | None = None) -> list[learning_types.SiteFinding]:
-        """Of one round, or of all. The RPC removes them from its answers to others than the owner."""
+        """The private findings of one round or of all rounds. The RPC gives them only to the owner."""
         found = private_findings(self._state, task, self._sources.home)
         return [one.to_json() for one in found if number in (None, one.round)]
 

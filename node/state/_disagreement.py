@@ -25,7 +25,7 @@ LIMIT = -3.0
 """The agreement below which the lowest site is named. Noise alone takes a site below it in 0.1 % of the tasks."""
 
 MIN_SITES = 3
-"""Of two sites that disagree, either may be wrong."""
+"""The minimum for a comparison: if only two sites disagree, either may be wrong."""
 
 BLIND_SPOTS = "it misses small sites, weak predictors, and mistakes other than a reversed outcome"
 

@@ -21,7 +21,7 @@ class Consortium:
 
     @property
     def sites(self) -> str:
-        """Of a drawn layout."""
+        """Whether the sites of a drawn layout are equal, unequal or in groups."""
         if self.layout.shift != "none":
             return "groups"
         return "equal" if len(set(self.layout.sizes)) == 1 else "unequal"

@@ -37,6 +37,7 @@ from .released import (
     FORMAT_9,
     FORMAT_10,
     FORMAT_11,
+    FORMAT_12,
     RELEASES,
 )
 
@@ -212,6 +213,7 @@ ADDED: dict[str, tuple[tuple[tuple[str, dict[str, Any]], ...], tuple[str, ...], 
     FORMAT_9: (METHODS_OF_FORMAT_9, VERBS_OF_FORMAT_9, ()),
     FORMAT_10: (METHODS_OF_FORMAT_10, VERBS_OF_FORMAT_10, ()),
     FORMAT_11: ((), VERBS_OF_FORMAT_11, ()),
+    FORMAT_12: ((), (), ()),
 }
 """The RPC methods, commands and routes that each release added."""
 

@@ -42,7 +42,22 @@ FORMAT_10 = "ce23efda"
 FORMAT_11 = "6ae2c01e"
 """Version 0.10.0, whose new chains have edition 11."""
 
-RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11)
+FORMAT_12 = "34364b80"
+"""Version 0.11.0, whose new chains have edition 12."""
+
+RELEASES = (
+    FORMAT_1,
+    FORMAT_3,
+    FORMAT_4,
+    FORMAT_5,
+    FORMAT_6,
+    FORMAT_7,
+    FORMAT_8,
+    FORMAT_9,
+    FORMAT_10,
+    FORMAT_11,
+    FORMAT_12,
+)
 """Oldest first. Each has its formats and its surface in `releases/`."""
 
 PACKAGES = ("node", "consensus", "fl", "storage")

@@ -6,6 +6,7 @@ two neighbouring entries of the state, which may belong to any task.
 
 from collections.abc import Iterator
 from dataclasses import fields
+from inspect import get_annotations
 
 from bflnode.consensus.chain.genesis import MAX_GENESIS_BYTES, Genesis
 from bflnode.consensus.chain.task import Task
@@ -72,7 +73,7 @@ def fields_of(item: Item) -> set[tuple[str, str]]:
 
 def declared_fields(kind: type[Record]) -> tuple[tuple[str, str], ...]:
     """A record's fields, each with the name of the class that declares it."""
-    owners = {name: base.__name__ for base in kind.__mro__ for name in vars(base).get("__annotations__", ())}
+    owners = {name: base.__name__ for base in kind.__mro__ for name in get_annotations(base)}
     return tuple((owners[field.name], field.name) for field in fields(kind))  # type: ignore[arg-type]  # a dataclass
 
 

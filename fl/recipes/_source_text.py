@@ -6,7 +6,6 @@ Python reads a file in the encoding that a comment in its first two lines declar
 
 import codecs
 import re
-import tokenize
 import unicodedata
 import warnings
 from collections.abc import Iterator
@@ -18,6 +17,12 @@ _LINE = re.compile(r"[^\r\n]*(?:\r\n?|\n)|[^\r\n]+")
 """Python ends a line at CR, LF or both, and unlike `str.splitlines` at nothing else."""
 
 _RESET_INDENTATION = re.compile(r"[ \t\f]*[ \t]\f")
+
+_DECLARATION = re.compile(rb"(?:[ \t\f]*(?:#.*)?\n)??[ \t\f]*#.*?coding[:=][ \t]*([-\w.]+)")
+"""PEP 263. `tokenize` is no substitute: it refuses declarations that an import follows, and differs between Pythons."""
+
+_SUFFIXED_NAME = re.compile(r"(utf-8|latin-1|iso-8859-1|iso-latin-1)(?:-.*)?")
+"""Python ignores a suffix of these names, as in Emacs's `utf-8-unix`."""
 
 
 def source_text(name: str, content: bytes, errors: str = "strict") -> str:
@@ -68,15 +73,17 @@ def encoding_warnings(folder: Path) -> Iterator[str]:
 
 def _other_encoding(content: bytes) -> str:
     """The declared encoding; empty if it gives the same text as UTF-8, or if Python refuses the declaration."""
-    mark = codecs.BOM_UTF8 if content.startswith(codecs.BOM_UTF8) else b""
-    first = b"\n".join(_with_line_feeds(content.removeprefix(mark)).split(b"\n", 2)[:2])
-    # `tokenize` refuses first lines that are not UTF-8, whereas an import finds the declaration in them.
-    lines = (mark + re.sub(rb"[\x80-\xff]", b"?", first)).splitlines(keepends=True)
-    try:
-        encoding, _ = tokenize.detect_encoding(iter(lines).__next__)
-    except SyntaxError:
+    declaration = _DECLARATION.match(_with_line_feeds(content))  # none after a byte order mark, which means UTF-8
+    if declaration is None:
         return ""
-    if encoding in ("utf-8", "utf-8-sig"):
+    encoding = declaration[1].decode()
+    if known := _SUFFIXED_NAME.fullmatch(encoding.lower().replace("_", "-")):
+        if known[1] == "utf-8":
+            return ""
+        encoding = "iso-8859-1"
+    try:
+        codecs.lookup(encoding)
+    except LookupError:
         return ""
     plain = _decoded(content, "utf-8")
     return "" if plain is not None and plain == _decoded(content, encoding) else encoding

@@ -14,6 +14,7 @@ from ._carried_code import read_files
 from ._pickling import Source
 from .folder import recipe_digest
 from .installation import RecipeError
+from .runner._start_method import forking_by_default
 
 
 def defined_names(folder: Path) -> frozenset[str]:
@@ -61,7 +62,7 @@ def running(code: ModuleType, *passed: type[Exception]) -> Iterator[None]:
 @contextmanager
 def _inside(folder: Path, passed: tuple[type[Exception], ...]) -> Iterator[None]:
     try:
-        with chdir(folder):
+        with chdir(folder), forking_by_default():
             yield
     except (Exception, SystemExit) as error:
         if isinstance(error, (RecipeError, MemoryError, *passed)):

@@ -18,6 +18,7 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
+from ._start_method import forking_by_default
 from .adapter import Adapter, Config, exchanged, seed_all
 from .apps import is_nvflare
 from .channel import MAX_MODELS, MISSING_PREFIX, Arrays, Channel, Failure, Fault, NoEvaluation, OnSteps, OwnedArrays
@@ -287,4 +288,5 @@ def _fault(error: BaseException) -> Fault:
 
 
 if __name__ == "__main__":
-    main(float(sys.argv.pop()))
+    with forking_by_default():
+        main(float(sys.argv.pop()))

@@ -5,6 +5,7 @@ import os
 import sys
 from pathlib import Path
 
+from ._start_method import forking_by_default
 from .adapter import Config, seed_all
 from .confinement import confine, diverted_writes
 from .flower_probe import RESULT_FILE
@@ -28,4 +29,5 @@ def _main(scratch: Path) -> None:
 
 
 if __name__ == "__main__":
-    _main(Path(sys.argv.pop()).resolve())
+    with forking_by_default():
+        _main(Path(sys.argv.pop()).resolve())

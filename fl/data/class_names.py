@@ -8,6 +8,8 @@ import unicodedata
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
 
+from bflnode.fl.support.characters import fold_case, normalise
+
 _UMLAUT = "\N{COMBINING DIAERESIS}"
 
 _MINUS = str.maketrans("\N{MINUS SIGN}\N{EN DASH}", "--")
@@ -41,7 +43,7 @@ def number_of(name: str, class_names: Sequence[str]) -> int | None:
 
 def label_key(name: str) -> str:
     """A label without letter case, surrounding spaces, Unicode variants and the notation of a whole number."""
-    text = unicodedata.normalize("NFC", unicodedata.normalize("NFC", name).strip().casefold()).translate(_MINUS)
+    text = normalise("NFC", fold_case(normalise("NFC", name).strip())).translate(_MINUS)
     return whole_number(text) or text
 
 

@@ -12,6 +12,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
+from bflnode.fl.support.characters import is_printable
+
 from .folder import MAX_DEPTH, MAX_FILES, recipe_digest, recipe_files
 from .installation import RecipeError
 
@@ -88,7 +90,7 @@ def temporary_folder(files: Mapping[str, bytes]) -> Iterator[Path]:
 
 def _is_safe(name: str) -> bool:
     parts = name.split("/")
-    is_plain = name.isprintable() and "\\" not in name and ":" not in name
+    is_plain = is_printable(name) and "\\" not in name and ":" not in name
     are_names = is_plain and all(part not in ("", ".", "..") and len(part.encode()) <= 255 for part in parts)
     return are_names and len(parts) <= MAX_DEPTH + 1 and len(name.encode()) <= 2048  # within the limits of a path
 

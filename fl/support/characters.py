@@ -1,12 +1,18 @@
 """Character properties that are the same on every supported Python, for names on which nodes must agree.
 
-Python 3.11 has Unicode 14.0, 3.12 has 15.0 and 3.13 has 15.1. `str.isprintable` and regular expressions treat a
-character of a later version as unassigned. Names follow Unicode 15.1, which includes every name that a node may have
-stored. The tables list the printable characters added since 14.0.
+Python 3.11 has Unicode 14.0, 3.12 has 15.0, 3.13 has 15.1 and 3.14 has 16.0. `str.isprintable` and regular expressions
+treat a character of a later version as unassigned. Names follow Unicode 15.1, which includes every name that a node may
+have stored. The tables list the printable characters added between 14.0 and 15.1. Characters added after 15.1 count as
+unassigned, also on a Python that knows them.
 """
 
 import re
 import unicodedata
+from collections.abc import Callable
+from functools import cache, partial
+from typing import Literal
+
+from ._assigned_characters import ASSIGNED_RANGES
 
 _LETTERS = (
     "\U0001123f-\U00011240\U00011f02\U00011f04-\U00011f10\U00011f12-\U00011f33\U0001342f"
@@ -43,16 +49,43 @@ def substitute_new_characters(text: str) -> str:
 
 def is_printable(text: str) -> bool:
     """`str.isprintable` according to Unicode 15.1."""
-    return text.isprintable() or substitute_new_characters(text).isprintable()
+    if text.isascii():
+        return text.isprintable()
+    return bool(_assigned_run().fullmatch(text)) and (
+        text.isprintable() or substitute_new_characters(text).isprintable()
+    )
 
 
 def is_visible(character: str) -> bool:
     """Whether a reviewer of code can see a character as it is. Spaces and tabs count."""
-    return character == "\t" or (character.isprintable() and not _BLANK.match(character))
+    return character == "\t" or (character.isprintable() and is_printable(character) and not _BLANK.match(character))
 
 
 def compose(text: str) -> str:
     """Normalisation form C, except that new combining marks stay in place: Python 3.11 cannot order them."""
     if text.isascii():
         return text
-    return _BETWEEN_NEW_MARKS.sub(lambda run: unicodedata.normalize("NFC", run[0]), text)
+    return _BETWEEN_NEW_MARKS.sub(lambda run: normalise("NFC", run[0]), text)
+
+
+def normalise(form: Literal["NFC", "NFKC"], text: str) -> str:
+    """`unicodedata.normalize`, which leaves characters added after Unicode 15.1 as they are."""
+    return text if text.isascii() else _convert_assigned(partial(unicodedata.normalize, form), text)
+
+
+def fold_case(text: str) -> str:
+    """`str.casefold` according to Unicode 15.1."""
+    return text.casefold() if text.isascii() else _convert_assigned(str.casefold, text)
+
+
+def _convert_assigned(convert: Callable[[str], str], text: str) -> str:
+    if _assigned_run().fullmatch(text):
+        return convert(text)
+    return _assigned_run().sub(lambda run: convert(run[0]), text)
+
+
+@cache
+def _assigned_run() -> re.Pattern[str]:
+    """Compiled on first use: that takes milliseconds, and most commands see only ASCII."""
+    ranges = re.sub(r"\w+", lambda code: rf"\U{code[0]:0>8}", ASSIGNED_RANGES)
+    return re.compile(f"[{''.join(ranges.split())}]+")

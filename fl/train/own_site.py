@@ -27,6 +27,7 @@ from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwo
 from bflnode.fl.models.own_scores import ClassScores, as_logits, class_labels, scores_in
 from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluation_of
 from bflnode.fl.scoring.metrics import Metrics, metrics_of
+from bflnode.fl.support.characters import is_printable
 from bflnode.fl.support.devices import FIXED_BATCHING, batching
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import Tensors
@@ -324,7 +325,7 @@ def _logged(site: OwnSite, module: OwnClassifier) -> Metrics:
     means = module.trainer().logged_means()
     if not 0 <= means.get("accuracy", 0) <= 1:
         means["accuracy_percent"] = means.pop("accuracy")
-    kept = [name for name in means if name.isprintable() and 0 < len(name) <= MAX_LOGGED_NAME][:MAX_LOGGED]
+    kept = [name for name in means if is_printable(name) and 0 < len(name) <= MAX_LOGGED_NAME][:MAX_LOGGED]
     if len(kept) < len(means):
         site.warn(
             f"of self.log, only {MAX_LOGGED} values with names of up to {MAX_LOGGED_NAME} characters are reported"

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from bflnode.fl.data.samples import MAX_CLASS_NAME, DatasetError, printable
-from bflnode.fl.support.characters import compose, is_printable
+from bflnode.fl.support.characters import compose, fold_case, is_printable
 
 from .derived import operands
 
@@ -275,7 +275,7 @@ def plain_number(value: float) -> int | float:
 
 def comparable(text: str) -> str:
     """A name or value without what people write differently: letter case, and how accents are encoded."""
-    return compose(compose(text).casefold())
+    return compose(fold_case(compose(text)))
 
 
 def check_name(name: str, longest: int = MAX_NAME) -> None:

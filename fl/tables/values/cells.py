@@ -2,10 +2,11 @@
 
 import datetime
 import re
-import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Any
+
+from bflnode.fl.support.characters import fold_case, normalise
 
 from .numerals import numeral
 
@@ -38,7 +39,7 @@ _BATCH_CELLS = 1024
 
 def plain(text: str) -> str:
     """A text with one form for each letter, minus sign and space."""
-    return " ".join(unicodedata.normalize("NFKC", text).replace("\u2212", "-").replace("\0", "").split())
+    return " ".join(normalise("NFKC", text).replace("\u2212", "-").replace("\0", "").split())
 
 
 def as_text(cell: Cell) -> str:
@@ -46,12 +47,12 @@ def as_text(cell: Cell) -> str:
     if isinstance(cell, float) and cell.is_integer():
         return str(int(cell))
     # Programs with fixed widths leave zeros behind texts.
-    return " ".join(unicodedata.normalize("NFC", str(cell)).replace("\0", "").split())
+    return " ".join(normalise("NFC", str(cell)).replace("\0", "").split())
 
 
 def match_key(cell: Cell) -> str:
     """Normalise a cell for comparison: letter case, Unicode forms and a final full stop are ignored."""
-    return plain(as_text(cell)).casefold().rstrip(".")
+    return fold_case(plain(as_text(cell))).rstrip(".")
 
 
 def tidy_batches(cells: Sequence[Cell]) -> Iterator[tuple[Sequence[Cell], list[str] | None]]:

@@ -4,7 +4,6 @@ Here belong the types that everything about tables takes and gives. How a file b
 """
 
 import enum
-import unicodedata
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
@@ -15,6 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import DatasetError, printable
+from bflnode.fl.support.characters import fold_case, normalise
 
 from .cells import Cell
 from .raw import Distinct, IndexedCells, NumericCells, RawCells, cell_text
@@ -347,7 +347,7 @@ def setting_for(name: str, settings: Mapping[str, _Setting]) -> _Setting | None:
 
 def name_key(name: str) -> str:
     """A column's name as it is compared: without letter case, spaces, underscores, hyphens and forms of one letter."""
-    kept = unicodedata.normalize("NFKC", name).casefold()
+    kept = fold_case(normalise("NFKC", name))
     return "".join(letter for letter in kept if not letter.isspace() and letter not in "_-")
 
 

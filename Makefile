@@ -8,9 +8,9 @@ ifneq ($(shell uname -s),Linux)
 $(error bflnode supports only Linux: use a Linux container or virtual machine, or WSL 2 on Windows)
 endif
 
-# The first of these that really is Python 3.11, 3.12 or 3.13 (a pyenv shim may exist without its Python).
-IS_SUPPORTED := (3, 11) <= sys.version_info[:2] <= (3, 13)
-PYTHON ?= $(firstword $(foreach candidate,python3.11 python3.12 python3.13 python3,\
+# The first of these that really is Python 3.11 to 3.14 (a pyenv shim may exist without its Python).
+IS_SUPPORTED := (3, 11) <= sys.version_info[:2] <= (3, 14)
+PYTHON ?= $(firstword $(foreach candidate,python3.11 python3.12 python3.13 python3.14 python3,\
   $(if $(shell $(candidate) -c 'import sys; print($(IS_SUPPORTED) or "")' 2>/dev/null),$(candidate))))
 VENV ?= .venv
 BIN := $(VENV)/bin
@@ -31,10 +31,10 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start hundreds of processes, each of which would compile the sources anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-text test-slow test-release durations coverage test-lowest test-lowest-torch lint docs site serve-site check bench simulate reliability fuzz interop deployment test-arm bundle pictures view install install-small install-validator install-dev compile system-check clean
+.PHONY: help demo test test-text test-slow test-release test-python314 durations coverage test-lowest test-lowest-torch lint docs site serve-site check bench simulate reliability fuzz interop deployment test-arm bundle pictures view install install-small install-validator install-dev compile system-check clean
 
 help:  ## list the targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## */\1\t/' | expand -t 20
+	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## */\1\t/' | expand -t 20
 
 demo: $(VENV)/.installed  ## install, then run federated learning on five local nodes and verify the result
 	$(BIN)/bflnode testnet run --rule paa --faulty 1
@@ -54,9 +54,15 @@ test-text: $(VENV)/.installed-dev  ## check the manual and the source against ea
 test-slow: install-dev  ## run CI's other tests; TESTS=files. RESUME=1 omits the passed tests of any tier
 	$(call run_tests,not quick and not release$(if $(TESTS),, and not text))
 
-test-release: install-dev  ## run the tests that CI leaves out (tests/release.txt), then those with the lowest dependencies; TESTS=files
+test-release: install-dev  ## run the tests that CI leaves out (tests/release.txt), then test-lowest and test-python314; TESTS=files
 	$(call run_tests,release)
 	$(if $(TESTS),,$(MAKE) test-lowest QUICK=1)
+	$(if $(TESTS),,$(MAKE) test-python314)
+
+# .ci/install-tools provides conda-python3.14.
+PYTHON314 ?= $(realpath $(shell for name in conda-python3.14 python3.14; do $$name -c '' 2>/dev/null && command -v $$name && break; done))
+test-python314:  ## run the quick tier on Python 3.14, in an environment of its own (6 GB, not in CI); PYTHON314=/path/to/python
+	$(if $(PYTHON314),$(MAKE) test VENV=$(VENV)/python314 PYTHON=$(PYTHON314) TESTS=,@echo 'Skipped, since Python 3.14 is not installed: run .ci/install-tools test, or set PYTHON314')
 
 durations: $(VENV)/.installed-dev  ## store the durations of this checkout's last test runs, which order the test files
 	PYTHONPATH=. $(BIN)/python -m tests.durations
@@ -220,10 +226,17 @@ $(BIN)/python: | system-check
 # plyvel has wheels only up to Python 3.12 on x86-64; elsewhere it is compiled against the system's LevelDB.
 CHECKED = $(or $(wildcard $(BIN)/python),$(PYTHON))
 bundle: CHECKED = $(PYTHON)
+GET_PYTHON = bflnode needs Python 3.11 to 3.14. Name one with PYTHON=, or get one from conda-forge (conda works like micromamba):\
+  \n  micromamba create -y -p ~/python3.14 -c conda-forge python=3.14\
+  $(if $(filter $(BIN)/python,$(CHECKED)),\n  make clean$(CHOSEN_VENV))\
+  \n  make $(MAKECMDGOALS)$(CHOSEN_VENV) PYTHON=~/python3.14/bin/python
+CHOSEN_VENV = $(if $(filter-out .venv,$(VENV)), VENV=$(VENV))
 system-check:
-	@fail() { printf '\nbflnode: %s\n' "$$1" >&2; exit 1; }; \
-	[ -n "$(CHECKED)" ] || fail 'no Python 3.11, 3.12 or 3.13 found. Install one (Debian 12, Ubuntu 24.04: apt install python3 python3-venv python3-dev) or name it: make PYTHON=/path/to/python3.11'; \
-	$(CHECKED) -c 'import sys; sys.exit(not $(IS_SUPPORTED))' || fail '$(CHECKED) is not Python 3.11, 3.12 or 3.13: $(if $(filter $(BIN)/python,$(CHECKED)),run make clean and )name one with make PYTHON=/path/to/python3.11'; \
+	@fail() { printf '\nbflnode: %b\n' "$$1" >&2; exit 1; }; \
+	[ -n "$(CHECKED)" ] || found=$$(python3 --version 2>/dev/null) || fail 'no Python found: apt install python3 python3-venv python3-dev, or name one with make PYTHON=/path/to/python'; \
+	[ -n "$(CHECKED)" ] || fail "python3 is $$found, but $(GET_PYTHON)"; \
+	found=$$($(CHECKED) --version) || fail 'cannot run $(CHECKED): name another Python with make PYTHON=/path/to/python'; \
+	$(CHECKED) -c 'import sys; sys.exit(not $(IS_SUPPORTED))' || fail "$(CHECKED) is $$found, but $(GET_PYTHON)"; \
 	$(CHECKED) -c 'import ensurepip, venv' 2>/dev/null || fail '$(CHECKED) lacks venv: apt install python3-venv'; \
 	command -v cc >/dev/null || fail 'no C compiler found: apt install build-essential'; \
 	include=$$($(CHECKED) -c 'import sysconfig; print(sysconfig.get_path("include"))'); \

@@ -130,7 +130,9 @@ def test_constraints_pin_every_direct_dependency() -> None:
     assert names - pinned == set()
 
 
-def test_constraints_name_no_local_path() -> None:
+def test_constraints_name_no_local_path_but_that_of_the_stand_in() -> None:
     lines = (ROOT / "constraints.txt").read_text().splitlines()
 
-    assert [line for line in lines if not line.startswith("#") and ("/" in line or "@" in line)] == []
+    assert [line for line in lines if not line.startswith("#") and ("/" in line or "@" in line)] == [
+        "--find-links contrib/coincurve"
+    ]

@@ -6,7 +6,7 @@ ARG PYTHON_VERSION=3.12
 # Any Debian 12 image with `python`, its venv module and its headers.
 ARG BASE_IMAGE=python:${PYTHON_VERSION}-slim-bookworm
 FROM ${BASE_IMAGE} AS build
-# plyvel has no wheel for ARM or Python 3.13, where it is compiled against Debian's LevelDB.
+# plyvel has no wheel for ARM or for Python 3.13 and later, where it is compiled against Debian's LevelDB.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends build-essential libgmp-dev libleveldb-dev
 RUN python -m venv /opt/bflnode
@@ -14,6 +14,7 @@ ENV PATH=/opt/bflnode/bin:$PATH PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK
 WORKDIR /source
 # Slow steps come first, so that later builds reuse their cached layers.
 COPY constraints.txt .
+COPY contrib/coincurve contrib/coincurve
 ARG TORCH_INDEX=
 RUN test -z "$TORCH_INDEX" \
  || pip install --index-url "$TORCH_INDEX" $(grep -E '^(torch|torchvision)==' constraints.txt)

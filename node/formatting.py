@@ -2,8 +2,9 @@
 
 import re
 import unicodedata
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
+from typing import Any
 
 from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, Amount
 
@@ -57,8 +58,19 @@ def short(identifier: str | None) -> str:
 
 
 def task_label(name: str, identifier: str) -> str:
-    """A task's name and short id. Commands accept either, or both as they are written here."""
+    """A task's name and short id, where its number is unknown. Commands accept this text too."""
     return f"{name} ({short(identifier)})"
+
+
+def task_title(number: int, name: str) -> str:
+    """A task as all screens name it after the word "task", such as `1 (digits)`. Commands accept this text too."""
+    return f"{number} ({name})"
+
+
+def title_of_task_in(record: Mapping[str, Any]) -> str:
+    """The title of the task that a round, model or other record belongs to. Nodes before 0.12.0 send no number."""
+    name = record["task_name"] if "task_name" in record else record["name"]
+    return task_title(record["task_number"], name) if "task_number" in record else task_label(name, record["task"])
 
 
 def percent(fraction: float | None) -> str:

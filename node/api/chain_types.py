@@ -199,6 +199,7 @@ class RunningRoundLine(RoundProgress):
     """One of the learning rounds that run concurrently."""
 
     task_name: str
+    task_number: NotRequired[int]
     is_cancelled: NotRequired[bool]
     """Whether the task was cancelled, which makes this round its last."""
 
@@ -618,6 +619,7 @@ class Participation(TypedDict):
 
     task: str
     name: str
+    task_number: NotRequired[int]
     samples: int
     histogram: list[int]
     base: str

@@ -435,6 +435,7 @@ class RoundDetails(TypedDict):
 
     task: str
     task_name: str
+    task_number: NotRequired[int]
     number: int
     rounds: int
     rule: str
@@ -749,6 +750,7 @@ class Step(BookEntry):
 
     task: str
     name: str
+    task_number: NotRequired[int]
     shown: str | None
     standing: float
 
@@ -796,6 +798,7 @@ class Model(Consequences):
     id: str
     task: str
     task_name: str
+    task_number: NotRequired[int]
     architecture: str
     class_names: list[str]
     schema: str

@@ -5,7 +5,7 @@
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import Literal, TypeAlias, TypedDict
+from typing import Literal, NotRequired, TypeAlias, TypedDict
 
 from bflnode.node.formatting import listed, plain_tokens, short
 
@@ -111,6 +111,7 @@ class RoundView(TypedDict):
 
     task: str
     task_name: str
+    task_number: NotRequired[int]
     repetition: int | None
     """The task's number if it is one of a testnet's repeating tasks, which share their name; else None."""
     number: int
@@ -138,6 +139,7 @@ class BlockRound(TypedDict):
 
     task: str
     task_name: str
+    task_number: NotRequired[int]
     number: int
     view: RoundView | None
     """Only if the block has the round's aggregation."""

@@ -2,9 +2,9 @@
 
 import re
 from collections.abc import Callable
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
-from bflnode.node.formatting import duration, listed, size_text
+from bflnode.node.formatting import duration, listed, size_text, title_of_task_in
 
 MAX_LISTED = 5
 """Members, and downloads, that a text names for one round."""
@@ -99,6 +99,7 @@ class Wait(TypedDict):
 
     task: str
     task_name: str
+    task_number: NotRequired[int]
     round: int
     phase: str
     awaited: list[str]
@@ -126,6 +127,7 @@ class TaskProgress(TypedDict):
 
     task: str
     task_name: str
+    task_number: NotRequired[int]
     round: int
     phase: str
     sites: int
@@ -204,7 +206,7 @@ def wait_texts(wait: Wait, label: Callable[[str], str]) -> list[str]:
         return []
     if len(names) > MAX_LISTED:
         names[MAX_LISTED:] = [f"{len(names) - MAX_LISTED} more"]
-    title = f"Round {wait['round']} of {wait['task_name']}"
+    title = f"Round {wait['round']} of task {title_of_task_in(wait)}"
     if downloads:  # other validators may have these updates already
         texts = [f"{title}: this node waits for the update{'s' * (len(downloads) > 1)} of {listed(names)}"]
     else:

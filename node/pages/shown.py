@@ -23,7 +23,7 @@ from bflnode.node.api.comparison_text import worth as worth
 from bflnode.node.api.learning_types import OPEN, Clusters, JournalEntry, TaskLine
 from bflnode.node.api.named_metrics import metric_names, stage_metrics
 from bflnode.node.api.site_model_types import Verdict
-from bflnode.node.formatting import duration, percent, plain_tokens, short
+from bflnode.node.formatting import duration, percent, plain_tokens, short, task_title, title_of_task_in
 from bflnode.node.privacy.disclosure.on_chain import items_text
 from bflnode.node.privacy.guarantee import budget_text, cost_text, told_text
 
@@ -140,6 +140,11 @@ def ranked(tasks: Sequence[TaskLine]) -> dict[str, Any]:
     return {"tasks": found, "best": found[0] if found and rank(found[0])[:2] == (False, False) else None}
 
 
+def titled(record: Mapping[str, Any]) -> str:
+    """The title of a task, or of the task that a record belongs to."""
+    return title_of_task_in(record) if "task" in record else task_title(record["number"], record["name"])
+
+
 def task_state(task: TaskLine) -> str:
     """What a task does, in words."""
     status = task["status"]
@@ -200,5 +205,6 @@ FILTERS: Mapping[str, Callable[..., str]] = {
     "short": short,
     "sentence": sentence,
     "task_state": task_state,
+    "task_title": titled,
     "tokens": tokens,
 }

@@ -192,17 +192,24 @@ class Pages:
         now = context["status"] if "status" in context else await self._ask(Questions.status)
         user = request.scope.get(USER)
         frame: dict[str, Any] = {
-            "status": now,
             "own": now["account"],
             "path": request.scope["path"],
             "root": _root(request),
         }
         frame |= {"user": user.name if user else "", "has_session": bool(user and user.session)}
         frame["has_login"] = USER in request.scope
-        page = self._templates.get_template(template).render({**frame, "task": "", **context})
+        values = {**frame, "task": "", **context, "status": await self._with_task_numbers(now)}
+        page = self._templates.get_template(template).render(values)
         # Under no-referrer, a browser sends a form with `Origin: null`.
         headers = HEADERS | {"referrer-policy": "same-origin"} if user or template == "login.html" else HEADERS
         return Response(page, status, headers, "text/html; charset=utf-8")
+
+    async def _with_task_numbers(self, status: Context) -> Context:
+        """The status, whose pending tasks have their numbers for their titles."""
+        if not (pending := status.get("pending_tasks")):
+            return status
+        numbers = {task["id"]: task["number"] for task in await self._ask(Questions.tasks)}
+        return {**status, "pending_tasks": [{**one, "task_number": numbers[one["task"]]} for one in pending]}
 
     async def refuse_foreign(self, request: Request, fault: str) -> Response:
         """The answer to a form that did not come from this dashboard."""
@@ -443,7 +450,7 @@ class Pages:
     async def _transaction(self, request: Request) -> Context:
         found = await self._ask(lambda node: node.tx(request.path_params["transaction"]))
         accounts = {one["account"]: self._name(one["account"]) for one in await self._ask(Questions.accounts)}
-        tasks = {task["id"]: task["name"] for task in await self._ask(Questions.tasks)}
+        tasks = {task["id"]: shown.titled(task) for task in await self._ask(Questions.tasks)}
         return {"transaction": found, "content": linked_content(found["body"], accounts, tasks)}
 
     async def _search(self, request: Request) -> Response:

@@ -87,7 +87,7 @@ class StewardPages:
             DECISIONS: partial(self._show, "decisions", views.decisions),
             decision: self._decision,
             f"{decision}/file": partial(self._download, views.decision_copy),
-            f"{INBOX_PATH}/audit": partial(self._show, "audit", views.audit),
+            f"{INBOX_PATH}/audit": partial(self._show, "audit", views.audit_page),
             f"{INBOX_PATH}/audit/report.json": partial(self._download, views.audit_file),
         }
         forms: dict[str, Handler] = {

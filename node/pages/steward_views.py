@@ -18,7 +18,7 @@ from bflnode.node.api.selection_types import BEST
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import summary
-from bflnode.node.formatting import short
+from bflnode.node.formatting import short, task_title
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.disclosure.objections import own_objections
 from bflnode.node.privacy.gate import Gate
@@ -134,6 +134,11 @@ class StewardViews:
         """The signed audit report."""
         gate, context = load_gate(self._home, self._reader, is_writing=False)
         return signed_report(gate, context, self._home.load_account_key(), self._home.load_genesis().chain_id)
+
+    def audit_page(self) -> Content:
+        """The report, with the title of each task by its id."""
+        titles = {task["id"]: task_title(task["number"], task["name"]) for task in self._reader.tasks()}
+        return {**self.audit(), "titles": titles}
 
     def audit_file(self) -> tuple[str, bytes]:
         """The file of `data report -o`."""

@@ -185,6 +185,7 @@ def model_json(
         "id": identifier,
         "task": task.id.hex(),
         "task_name": task.specification.name,
+        "task_number": task.number,
         "round": number,
         "architecture": task.specification.architecture,
         "class_names": task_class_names(task, model),

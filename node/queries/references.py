@@ -8,7 +8,7 @@ from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.config.account_names import matching_accounts, named_account
 from bflnode.node.formatting import MIN_PREFIX as MIN_PREFIX
-from bflnode.node.formatting import moment, short, task_label
+from bflnode.node.formatting import moment, short, task_label, task_title
 
 MAX_LISTED_TASKS = 4
 """Tasks that the one-line error about an ambiguous reference lists."""
@@ -87,8 +87,7 @@ def find_task(
     found = [
         task
         for task in tasks
-        if reference in (str(task.number), task.specification.name, task_label(task.specification.name, task.id.hex()))
-        or (len(digits) >= MIN_PREFIX and task.id.hex().startswith(digits))
+        if reference in _spellings(task) or (len(digits) >= MIN_PREFIX and task.id.hex().startswith(digits))
     ]
     if not found:
         return by_id[by_prefix(reference, [task.id for task in tasks], "task", ", its name or its number").hex()]
@@ -101,6 +100,11 @@ def find_task(
     newest = "; ".join(_choice(task, taken, names or {}) for task in reversed(found[-MAX_LISTED_TASKS:]))
     rest = ". `bflnode task list` has the others" * (len(found) > MAX_LISTED_TASKS)
     raise InspectionError(f"{_shown(reference)} matches {len(found)} tasks. Give one of these instead: {newest}{rest}")
+
+
+def _spellings(task: Task) -> tuple[str, ...]:
+    name, title = task.specification.name, task_title(task.number, task.specification.name)
+    return str(task.number), name, title, f"task {title}", task_label(name, task.id.hex())
 
 
 def _choice(task: Task, taken: Collection[str], names: Mapping[str, str]) -> str:

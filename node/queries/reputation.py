@@ -91,6 +91,7 @@ def reputation_history(
             {
                 "task": step.task.id.hex(),
                 "name": step.task.specification.name,
+                "task_number": step.task.number,
                 "shown": None if step.shown is None else step.shown.value,
                 "standing": _standing(step.entry),
                 **_entry_json(step.entry),

@@ -102,7 +102,12 @@ def all_running_json(state: StateReader) -> list[RunningRoundLine]:
     """Every running learning round, in short."""
     running = ((current, _task_of(state, current)) for current in running_rounds(state))
     return [
-        {**_progress(current, task), "task_name": task.specification.name, "is_cancelled": task.is_cancelled}
+        {
+            **_progress(current, task),
+            "task_name": task.specification.name,
+            "task_number": task.number,
+            "is_cancelled": task.is_cancelled,
+        }
         for current, task in running
     ]
 
@@ -112,6 +117,7 @@ def wait_json(state: StateReader, wait: "RoundWait") -> Wait:
     return {
         "task": wait.slot.task.hex(),
         "task_name": _task_of(state, wait).specification.name,
+        "task_number": _task_of(state, wait).number,
         "round": wait.slot.number,
         "phase": wait.phase.name.lower(),
         "awaited": [account_text(account) for account in wait.awaited],
@@ -163,6 +169,7 @@ def round_json(
     common: learning_types.RoundDetails = {
         "task": task.id.hex(),
         "task_name": task.specification.name,
+        "task_number": task.number,
         "number": found.slot.number,
         "rounds": max(task.specification.rounds, found.slot.number),
         "rule": strategy_text(task),
@@ -423,6 +430,7 @@ def round_view(
     view: view_types.RoundView = {
         "task": task.id.hex(),
         "task_name": task.specification.name,
+        "task_number": task.number,
         "repetition": task.number if task.repeats else None,
         "number": found.slot.number,
         "status": round_status(found),

@@ -225,6 +225,7 @@ def participation(task: Task, entry: Participant) -> chain_types.Participation:
     return {
         "task": task.id.hex(),
         "name": task.specification.name,
+        "task_number": task.number,
         "samples": entry.samples,
         "histogram": list(entry.histogram),
         "base": entry.base.hex(),

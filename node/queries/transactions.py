@@ -110,8 +110,16 @@ def block_rounds(store: ChainStore, state: StateReader, block: Block, own: Accou
         if (task := TASKS.get(state, task_id)) is None:  # the store is a block ahead of this state
             continue
         view, note = _aggregated_view(store, state, task, number, transactions, own=own) if transactions else (None, "")
-        name = task.specification.name
-        rounds.append({"task": task_id.hex(), "task_name": name, "number": number, "view": view, "note": note})
+        rounds.append(
+            {
+                "task": task_id.hex(),
+                "task_name": task.specification.name,
+                "task_number": task.number,
+                "number": number,
+                "view": view,
+                "note": note,
+            }
+        )
     return rounds
 
 

@@ -93,6 +93,7 @@ def _progress(node: Node, task: Task, phase: str) -> TaskProgress:
     return {
         "task": task.id.hex(),
         "task_name": task.specification.name,
+        "task_number": task.number,
         "round": task.round,
         "phase": phase,
         "sites": 0,

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Any
 
-from bflnode.node.formatting import short
+from bflnode.node.formatting import short, title_of_task_in
 
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
@@ -224,12 +224,12 @@ def loss_text(use: dict[str, Any]) -> str:
     return f"epsilon {use['epsilon']:.3g}, delta {use['delta']:.2g}" if use["delta"] else "none"
 
 
-def action_text(action: dict[str, Any]) -> str:
-    """One of the audit report's `actions`, without its time and actor."""
+def action_text(action: dict[str, Any], title: str = "") -> str:
+    """One of the audit report's `actions`, without its time and actor. `title` is its task's, if that is known."""
     if "people" in action:
         verb = "confirmed the withdrawal list with" if action["action"] == "confirmed" else action["action"]
         return f"{verb.replace('withdrawn', 'withdrew')} {people_text(action['people'])}"
-    task, dataset, note = f"task {action['task_name']} ({short(action['task'])})", action["dataset"], action["note"]
+    task, dataset, note = f"task {title or title_of_task_in(action)}", action["dataset"], action["note"]
     consents = f", with consent to: {', '.join(action['consents'])}" if action["consents"] else ""
     return {
         "added": f"added dataset {dataset}",

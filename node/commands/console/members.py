@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from bflnode.node.config.account_labels import account_label, named_account, with_names
-from bflnode.node.formatting import short, task_label
+from bflnode.node.formatting import short, task_title
 
 from .advice import with_home
 from .options import CommandError
@@ -67,13 +67,13 @@ def chosen_task(reader: "Questions", reference: str) -> tuple[str, str]:
     if task["round"] == 1:
         with suppress(InspectionError, RpcError):  # no round is settled, which the caller's query reports
             task = reader.task(reference=reader.rewards(task=reference)["task"])
-    return task["id"], task_label(task["name"], task["id"])
+    return task["id"], task_title(task["number"], task["name"])
 
 
 def task_labels(reader: "Questions") -> dict[str, str]:
     """The label of each task, by id. It says if the task was cancelled."""
     return {
-        task["id"]: task_label(task["name"], task["id"])
+        task["id"]: task_title(task["number"], task["name"])
         + ", cancelled" * (task["status"] == "cancelled" or bool(task.get("is_cancelled")))
         for task in reader.tasks()
     }

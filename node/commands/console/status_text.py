@@ -8,7 +8,16 @@ from bflnode.node.api.comparison_text import score_and_baseline, verdict_label
 from bflnode.node.api.named_metrics import has_custom_metrics, metric_names
 from bflnode.node.api.site_model_types import Verdict
 from bflnode.node.api.wait_types import download_text, duty_text, job_text, phase_text, wait_texts
-from bflnode.node.formatting import duration, moment, natural_order, percent, plain_tokens, short, size_text
+from bflnode.node.formatting import (
+    duration,
+    moment,
+    natural_order,
+    percent,
+    plain_tokens,
+    short,
+    size_text,
+    title_of_task_in,
+)
 from bflnode.node.privacy.budget_text import APPROVALS, budget_text
 
 from .comparison import comparison_facts
@@ -117,7 +126,7 @@ class StatusText:
         answer, limit = self.answer, None if self.is_full else MAX_WAIT_LINES
         return [
             *(("learning round", self.label.in_text(text)) for text in self._round_texts()),
-            *(("progress", f"{one['task_name']}: {phase_text(one)}") for one in answer.get("progress", ())),
+            *(("progress", f"task {title_of_task_in(one)}: {phase_text(one)}") for one in answer.get("progress", ())),
             *(("waiting", text) for wait in answer.get("waits", ()) for text in wait_texts(wait, self.label)[:limit]),
             *(("downloading", download_text(one)) for one in answer.get("downloads", ())),
             *(("note", text) for text in answer.get("task_notes", ())),
@@ -127,7 +136,7 @@ class StatusText:
         if self.answer["round"] is None:
             return [f"none running, {self.answer['settled_rounds']} settled"]
         running = [
-            f"{one['task_name']} {self._round_text(one)}"
+            f"task {title_of_task_in(one)}: {self._round_text(one)}"
             + ("; cancelled after this round" if one.get("is_cancelled") else "")
             for one in self.answer.get("running_rounds", ())
         ]

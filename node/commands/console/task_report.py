@@ -12,7 +12,7 @@ from bflnode.node.api.attendance_types import absence_groups
 from bflnode.node.api.record_text import chain_facts, setting_facts
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_labels import named_account
-from bflnode.node.formatting import duration, moment, natural_order, plain_tokens, task_label
+from bflnode.node.formatting import duration, moment, natural_order, plain_tokens, short, task_title
 from bflnode.node.operations.quote import BY_CLUSTERS as BY_CLUSTERS
 from bflnode.node.operations.quote import PARTS, Plan, division_text, plan_text
 from bflnode.node.reports.statement import (
@@ -95,7 +95,7 @@ def render_task(
     remarks = [remark if is_full else _GROUP_ADVICE.sub("", remark) for remark in answer.get("remarks", ())]
     facts(
         [
-            ("task", f"{task_label(answer['name'], answer['id'])}, number {answer['number']}"),
+            ("task", f"{task_title(answer['number'], answer['name'])}, id {short(answer['id'])}"),
             ("status", _status_text(answer)),
             *([("reason", answer["status_reason"])] if answer.get("status_reason") else []),
             *(("note", label.in_text(remark)) for remark in (*remarks, *answer.get("earlier_remarks", ()))),

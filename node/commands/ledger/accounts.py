@@ -19,7 +19,7 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, notify, table
 from bflnode.node.commands.console.sending import emit_sent, new_option, require_running, send, sending_options
-from bflnode.node.formatting import task_label
+from bflnode.node.formatting import title_of_task_in
 
 from .round_text import STOPPED, task_command
 
@@ -217,10 +217,7 @@ def _render_account(answer: "chain_types.Account", label: Labels) -> None:
             ("stake", tokens_text(answer["stake"])),
             ("nonce", answer["nonce"]),
             ("proposer queue", "not queued" if position is None else f"position {position + 1}"),
-            *(
-                ("task", f"{task_label(task['name'], task['task'])}: {_participation_text(task)}")
-                for task in answer["tasks"]
-            ),
+            *(("task", f"{title_of_task_in(task)}: {_participation_text(task)}") for task in answer["tasks"]),
             *([("privacy budget", f"{told_text(told)}; {_FROM_THE_CHAIN}")] if told else []),
         ]
     )

@@ -17,7 +17,7 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import Facts, emit, facts, notify, paragraph, table
 from bflnode.node.commands.console.spellings import round_selector
-from bflnode.node.formatting import duration, moment, plain_tokens, short, task_label
+from bflnode.node.formatting import duration, moment, plain_tokens, short, title_of_task_in
 from bflnode.node.operations.waiting import long_step
 
 from .block_lines import follow_blocks, render_blocks
@@ -214,7 +214,7 @@ def _block_facts(answer: "chain_types.Block", label: Labels, is_full: bool) -> F
 
 
 def _round_title(entry: "BlockRound | RoundView") -> str:
-    return f"{entry['number']} of task {task_label(entry['task_name'], entry['task'])}"
+    return f"{entry['number']} of task {title_of_task_in(entry)}"
 
 
 @click.command(

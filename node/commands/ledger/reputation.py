@@ -9,7 +9,7 @@ import click
 from bflnode.node.commands.console.members import Labels, labels_of
 from bflnode.node.commands.console.options import examples, reading, reading_options
 from bflnode.node.commands.console.output import emit, facts, paragraph, table
-from bflnode.node.formatting import task_label
+from bflnode.node.formatting import title_of_task_in
 
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
@@ -108,7 +108,7 @@ def _render_history(answer: "learning_types.ReputationHistory", label: Labels) -
         ["task", "outcome", "good", "bad", "advance", "score after"],
         [
             (
-                task_label(step["name"], step["task"]),
+                title_of_task_in(step),
                 SHOWN[step["shown"]],
                 step["good"],
                 step["bad"],

@@ -20,7 +20,7 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, grid_lines, paragraph, progress_bar, table, terminal_width
 from bflnode.node.commands.console.spellings import round_selector
-from bflnode.node.formatting import short, task_label
+from bflnode.node.formatting import short, task_title
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types
@@ -85,7 +85,7 @@ def _render_statement(answer: "Statement", label: Labels) -> None:
         found = statement_table(answer, label, is_brief=True)
     facts(
         [
-            ("task", f"{task_label(answer['name'], answer['task'])}, number {answer['number']}"),
+            ("task", f"{task_title(answer['number'], answer['name'])}, id {short(answer['task'])}"),
             ("status", f"{answer['status']}, {answer['rounds']} round{'s' * (answer['rounds'] != 1)} settled"),
         ]
     )

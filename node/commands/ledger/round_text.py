@@ -22,7 +22,7 @@ from bflnode.node.formatting import (
     percent,
     plain_tokens,
     short,
-    task_label,
+    title_of_task_in,
     without_password,
 )
 
@@ -115,10 +115,7 @@ def _epsilons(answer: "Round") -> dict[str, str]:
 
 
 def _heading_facts(answer: "Round") -> Facts:
-    task = task_label(answer["task_name"], answer["task"])
-    if (view := answer.get("view")) is not None and view["repetition"] is not None:
-        task = f"{view['repetition']}, {task}"
-    text = f"{answer['number']} of {answer['rounds']} of task {task}"
+    text = f"{answer['number']} of {answer['rounds']} of task {title_of_task_in(answer)}"
     if answer["attempt"]:
         text += f", attempt {answer['attempt'] + 1}"
     if answer["status"] == "running":

@@ -11,7 +11,7 @@ from bflnode.node.commands.console.members import Labels, labels_of, task_labels
 from bflnode.node.commands.console.options import CommandError, examples, full_option, reading, reading_options, rpc_url
 from bflnode.node.commands.console.output import emit, paragraph, table
 from bflnode.node.commands.console.spellings import round_selector
-from bflnode.node.formatting import short, task_label
+from bflnode.node.formatting import short, title_of_task_in
 
 from ._model_code import model_code
 from ._model_export import model_export, model_get
@@ -109,9 +109,7 @@ def _list_scores(number: str, home: "Home", as_json: bool, task: str) -> None:
         raise CommandError("final scores stay at the site: use --home at a node of version 0.6.0 or later")
     if not as_json:
         rounds = unfinished_text(found)
-        paragraph(
-            f"task {task_label(found['task_name'], found['task'])}" + f", unfinished after {rounds}" * bool(rounds)
-        )
+        paragraph(f"task {title_of_task_in(found)}" + f", unfinished after {rounds}" * bool(rounds))
     emit(site, as_json, print_final_scores)
 
 

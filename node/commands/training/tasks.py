@@ -39,7 +39,7 @@ from bflnode.node.commands.console.sending import (
     wait_seconds,
 )
 from bflnode.node.commands.console.spellings import dataset_name
-from bflnode.node.formatting import moment, short, task_label
+from bflnode.node.formatting import moment, short, task_title
 
 from .task_result import task_result
 
@@ -96,11 +96,11 @@ def _list_tasks(home: "Home", as_json: bool) -> None:
 def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
     best_heading = ["best model"] * any("best_label" in entry for entry in tasks)
     table(
-        ["number", "task", "status", "model", "clients", "round", *best_heading],
+        ["task", "id", "status", "model", "clients", "round", *best_heading],
         [
             (
-                entry["number"],
-                task_label(entry["name"], entry["id"]),
+                task_title(entry["number"], entry["name"]),
+                short(entry["id"]),
                 entry["status"],
                 entry.get("model_label", entry["architecture"]),
                 entry["clients"],

@@ -64,7 +64,7 @@ def test_output_fits_80_columns_and_has_names(home, harness, line, monkeypatch):
             rf"(?<!hospital-{actor} )(?<!hospital-{actor} \(){key.account.hex()[:12]}\b", words(home, line)
         )
     if line in (*ABOUT_A_TASK, OTHERS[-1]):
-        assert f"order ({harness.task_id.hex()[:12]})" in text
+        assert "1 (order)" in text
 
 
 def test_printed_references_are_accepted(home, harness, tmp_path):
@@ -74,7 +74,8 @@ def test_printed_references_are_accepted(home, harness, tmp_path):
     assert read("tx", transaction, "--home", home)["height"] == int(height)
     for account in re.search(r"((hospital-1) \((\w+)\))", shown(home, "account list")).groups():
         assert read("account", account, "--home", home)["account"] == account_text(harness.account(1))
-    for task in re.search(r"((order) \((\w+)\))", shown(home, "rounds")).groups():
+    titles = re.search(r"(task ((1) \((order)\)))", shown(home, "rounds")).groups()
+    for task in (*titles, harness.task_id.hex()[:12], f"order ({harness.task_id.hex()[:12]})"):
         assert read("queue", "--task", task, "--home", home)["task"] == harness.task_id.hex()
     shown(home, f"proof tx {transaction} -o {tmp_path}/tx")
     proof = read("proof", "balance", "hospital-1", "-o", tmp_path / "balance", "--home", home)

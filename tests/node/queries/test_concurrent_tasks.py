@@ -28,7 +28,8 @@ def test_every_running_round_is_shown_and_the_journal_is_in_time_order(tmp_path)
     with visitor(home) as browser:
         assert browser.get("/").text.count("is in the commit phase") == 2
     journal = run("journal", *here).stdout
-    assert journal.index(ids[1][:12]) < journal.index(ids[0][:12])
+    numbers = {task["id"]: task["number"] for task in read("task", "list", *here)}
+    assert journal.index(f"task {numbers[ids[1]]} (") < journal.index(f"task {numbers[ids[0]]} (")
 
 
 def test_a_node_with_a_pending_task_is_not_called_idle():

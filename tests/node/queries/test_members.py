@@ -61,7 +61,7 @@ def test_a_round_awaits_the_uploading_site_and_not_the_validators():
     wait = wait_json(harness.tree, RoundWait(harness.slot, Phase.AVAILABLE, (harness.account(0),), (update,), 0))
 
     assert wait_texts(wait, {account_text(site): "south"}.get) == [
-        "Round 1 of order: this node waits for the update of south",
+        "Round 1 of task 1 (order): this node waits for the update of south",
         "Update of south: 2.0 MiB of 8.0 MiB, 4.00 Mbit/s, 13.0 s left",
     ]
 

@@ -407,8 +407,8 @@ def test_a_restarted_task_is_told_from_its_earlier_run(tmp_path, caplog):
     refusals = [complaint(run("round", number, "--home", home.root), 1) for number in (3, 4)]
     assert "restarted as task 1: for the earlier round 3, give --task 0" in refusals[0]
     assert "restarted" not in refusals[1]
-    assert "3 of 3 of task 0, " in shown(home, "round 3 --task 0")
-    assert "1 of 3 of task 1, " in shown(home, "round 1")
+    assert "3 of 3 of task 0 (" in shown(home, "round 3 --task 0")
+    assert "1 of 3 of task 1 (" in shown(home, "round 1")
 
 
 def test_the_finished_task_stays_the_default_and_a_newer_cancelled_one_is_announced(tmp_path):

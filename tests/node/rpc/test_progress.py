@@ -67,10 +67,11 @@ def test_an_unchanged_phase_is_repeated_ever_more_rarely_with_the_elapsed_time()
 
 def test_later_lines_name_the_awaited_member_unless_this_node_is_at_work():
     wait = {"task": "a", "task_name": "pets", "round": 1, "phase": "attest", "awaited": [GAMMA], "downloads": []}
+    wait["task_number"] = 2
     waits = [{**wait, "task": "b", "task_name": "other", "uploaded_bytes": 0}, {**wait, "uploaded_bytes": 0}]
     assert followed(21, VERIFYING, waits=waits) == [
         "round 1: verifying",
-        "round 1: verifying; 20.0 s so far. Round 1 of pets waits for gamma to verify the aggregation",
+        "round 1: verifying; 20.0 s so far. Round 1 of task 2 (pets) waits for gamma to verify the aggregation",
     ]
     at_work = {**VERIFYING, "jobs": [{"job": "AggregateJob", "fraction": 0, "note": ""}]}
     assert "gamma" not in followed(21, at_work, waits=waits)[1]

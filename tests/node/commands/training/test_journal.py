@@ -77,5 +77,5 @@ def test_the_journal_of_one_task_has_no_other_rounds():
     task = read("task", "list")[-1]
 
     assert [entry["task"] for entry in read("journal", "--task", task["number"])] == [task["id"]] * ROUNDS
-    assert run("journal", "--task", task["name"]).stdout.startswith(f"task {task['name']}")
+    assert run("journal", "--task", task["name"]).stdout.startswith(f"task 1 ({task['name']})")
     assert "absent" in complaint(run("journal", "--task", "absent"), 1)

@@ -36,8 +36,8 @@ unexport PYTHONDONTWRITEBYTECODE
 help:  ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## */\1\t/' | expand -t 20
 
-demo: $(VENV)/.installed  ## install, then run federated learning on five local nodes and verify the result
-	$(BIN)/bflnode testnet run --rule paa --faulty 1
+demo: $(VENV)/.installed  ## install, then run federated learning on six local nodes and verify the result
+	$(BIN)/bflnode testnet run --demo -v 6 --rule paa --faulty 1
 
 listed = $(shell grep ^tests tests/$(1).txt)
 define run_tests

@@ -21,7 +21,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.state.journal import Journal
 from bflnode.node.testnets.demo_summary import found_groups
 
-DEMO_OPTIONS = "--rule paa --faulty 1"
+DEMO_OPTIONS = "--demo -v 6 --rule paa --faulty 1"
 
 
 def run_seed(options: str, seed: int) -> dict[str, Any]:

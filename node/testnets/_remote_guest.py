@@ -11,7 +11,7 @@ from bflnode.fl.simulation.population import DIGITS_TEST_SHARE
 from bflnode.node.task_profile import profile_of
 
 from .demo import live_options
-from .homes import SPARE_SHARDS
+from .homes import SPARE_SHARDS, samples_per_node
 
 
 def follows_series(genesis: Genesis) -> bool:
@@ -25,15 +25,17 @@ def has_demo_task(genesis: Genesis) -> bool:
     return follows_series(genesis) and genesis.tasks[0].specification.name == live_options().dataset
 
 
-def write_demo_data(shard_file: Path, test_file: Path, account: AccountId, earlier_guests: int) -> str:
+def write_demo_data(shard_file: Path, test_file: Path, account: AccountId, earlier_guests: int, founders: int) -> str:
     """Write a guest's digits and the global test set, which repeat the host's partition. Returns their description.
 
     Guests take the spare shards in turn, so none has a digit of the host's nodes. Each draws its own training samples
     from its shard: two guests with the same samples would send the same update.
     """
-    options = live_options()
+    options = live_options(validators=founders)
     whole = load_digits(options.seed, DIGITS_TEST_SHARE)
-    shards, shared = plant_groups(whole, options.nodes, SPARE_SHARDS, options.seed)
+    shards, shared = plant_groups(
+        whole, options.nodes, SPARE_SHARDS, options.seed, node_samples=samples_per_node(options)
+    )
     index = options.nodes + earlier_guests % SPARE_SHARDS
     (own,), _ = plant_groups(shards[index], 0, 1, int.from_bytes(account[:8], "big"))
     save_shard(shard_file, own)

@@ -2,18 +2,29 @@
 
 from collections.abc import Collection
 from dataclasses import replace
+from typing import Any
 
-from bflnode.fl.data.planted_groups import group_of
+from bflnode.fl.data.planted_groups import GUEST_SAMPLES, NODE_SAMPLES, group_of
+from bflnode.node.config.home import HomeError
 from bflnode.node.tasks.task_file import DEFAULTS
 
-from .folder import TestnetOptions
+from .folder import SPARE_SHARDS, TestnetOptions
 
 TRAINING_SAMPLES = 240
-"""Thirty per shard, spares included. With all digits, a site alone is as accurate as the federation."""
+"""Of five nodes: thirty per shard, spares included. With all digits, a site alone is as accurate as the federation."""
+
+MIN_DEMO_NODES, MAX_DEMO_NODES = 2, 20
+"""One node per group, and the size of BFLN's evaluation. More nodes would leave too few of the digits for testing."""
 
 EPOCHS = {"paa": 100, "prior-rows": 30}
 """Local epochs by strategy. A site's samples are one batch, so the 5 epochs of BFLN's table 1 would give a task only 25
 steps. PAA has no momentum, and needs more. The learning rate stays the table's: higher ones weaken the baseline."""
+
+MASKED_TRAINING = {"rounds": 15, "epochs": 10, "learning_rate_micro": 10_000}
+"""Secure aggregation gives plain FedAvg, without momentum, a label prior or a minimum of steps. Under label skew, more
+rounds then help more than more epochs."""
+
+_MASKED_FIELDS = {"rounds": "rounds", "training.epochs": "epochs", "training.learning_rate": "learning_rate_micro"}
 
 COMPATIBLE_OPTIONS = frozenset(
     {"rounds", "seed", "faulty", "screen", "pay", "reward", "election", "control", "base_port"}
@@ -30,6 +41,12 @@ LIVE_VALIDATORS = 4
 LIVE_ROUNDS = 20
 """Rounds per task. Accuracy has levelled off by then, and reputation scores change only when a task ends."""
 
+LIVE_SHAPLEY_ROUNDS = 5
+"""Contributions are evaluated and paid only when a task ends, so a guest should see an end soon."""
+
+LIVE_SAMPLES = 800
+"""The most training samples of all founders together, so that each of twenty keeps twenty test samples."""
+
 LIVE_BLOCK_INTERVAL_MS = 400
 """A round takes five blocks: slow enough to watch, and fast enough that a guest sees two tasks in two minutes."""
 
@@ -40,18 +57,32 @@ FUNDED_TASKS = 10_000_000
 """Repetitions that the admission pool can pay for: more than ten years."""
 
 
-def live_options(rule: str = DEFAULTS.rule, election: str = DEFAULTS.election) -> TestnetOptions:
-    """The testnet that `testnet up` creates: successive tasks on two planted groups of sites."""
+def live_options(
+    rule: str = DEFAULTS.rule,
+    election: str = DEFAULTS.election,
+    *,
+    validators: int = LIVE_VALIDATORS,
+    faulty: int = 0,
+    pay: str = DEFAULTS.pay,
+) -> TestnetOptions:
+    """The testnet that `testnet up` creates: successive tasks on two planted groups of sites.
+
+    The chain cannot repeat a task with Shapley pay, so a node publishes those: see `task_series`.
+    """
+    samples = min(NODE_SAMPLES, LIVE_SAMPLES // validators)
     return TestnetOptions(
-        validators=LIVE_VALIDATORS,
-        rounds=LIVE_ROUNDS,
+        validators=validators,
+        faulty=faulty,
+        pay=pay,
+        samples=0 if samples == NODE_SAMPLES else samples * (validators + SPARE_SHARDS),
+        rounds=LIVE_SHAPLEY_ROUNDS if pay == "shapley" else LIVE_ROUNDS,
         alpha=0.0,
         rule=rule,
         consensus=election,
         epochs=DEFAULTS.training.epochs if rule == DEFAULTS.rule else EPOCHS.get(rule, DEFAULTS.training.epochs),
         agreed={"times": {"registration": LIVE_REGISTRATION_S}},
         is_live=True,
-        repeats=True,
+        repeats=pay != "shapley",
         has_planted_groups=True,
     )
 
@@ -61,9 +92,58 @@ def founders_in(group: str, nodes: int) -> list[str]:
     return [f"node{index}" for index in range(nodes) if group_of(index) == group]
 
 
+def check_demo_size(nodes: int) -> None:
+    """Raise `HomeError` if the digits cannot be divided into the demo's groups for so many nodes."""
+    if not MIN_DEMO_NODES <= nodes <= MAX_DEMO_NODES:
+        raise HomeError(
+            f"the demo's groups need {MIN_DEMO_NODES} to {MAX_DEMO_NODES} nodes, not {nodes}: change -v, or use "
+            "`bflnode testnet run` or `init` without --demo and --tasks"
+        )
+
+
 def with_demo_defaults(options: TestnetOptions, given: Collection[str]) -> TestnetOptions:
-    """The demo's planted groups and epochs, unless the user has given an option that describes another study."""
-    if not COMPATIBLE_OPTIONS.issuperset(given):
+    """`as_demo`, unless the user has given an option that describes another study.
+
+    Successive tasks exist only on the demo's data, so they keep it at any size.
+    """
+    sizes = {"validators"} if options.tasks > 1 else set()
+    return as_demo(options, given) if (COMPATIBLE_OPTIONS | sizes).issuperset(given) else options
+
+
+def as_demo(options: TestnetOptions, given: Collection[str]) -> TestnetOptions:
+    """The options with the demo's planted groups, and with its epochs unless `given` names the length of training."""
+    check_demo_size(options.nodes)
+    if _has_open_length(options, given):
+        options = replace(options, epochs=EPOCHS.get(options.agreed.get("rule", options.rule), options.epochs))
+    return replace(options, has_planted_groups=True, samples=GUEST_SAMPLES * (options.nodes + SPARE_SHARDS), alpha=0.0)
+
+
+def with_digits_training(options: TestnetOptions, given: Collection[str]) -> TestnetOptions:
+    """Enough training on the built-in digits for PAA and masked tasks, which have no default minimum of steps.
+
+    Args:
+        options: of a command.
+        given: the options and task settings that the user has stated. They stay as they are.
+    """
+    if not _trains_plainly_on_digits(options):
         return options
-    epochs = EPOCHS.get(options.agreed.get("rule", options.rule), options.epochs)
-    return replace(options, has_planted_groups=True, samples=TRAINING_SAMPLES, alpha=0.0, epochs=epochs)
+    fields: dict[str, Any] = {}
+    if options.agreed.get("secure_aggregation"):
+        fields = {field: MASKED_TRAINING[field] for key, field in _MASKED_FIELDS.items() if key not in given}
+    elif options.agreed.get("rule", options.rule) == "paa" and _has_open_length(options, given):
+        fields = {"epochs": EPOCHS["paa"]}
+    return replace(options, **fields)
+
+
+def _has_open_length(options: TestnetOptions, given: Collection[str]) -> bool:
+    return _trains_plainly_on_digits(options) and not {"training.epochs", "min_steps"} & set(given)
+
+
+def _trains_plainly_on_digits(options: TestnetOptions) -> bool:
+    """Whether a built-in network learns the built-in digits by gradient steps without noise."""
+    other_methods = ("epsilon", "encoder", "recipe", "analysis", "evaluate", "shared_noise")
+    has_other_method = any(map(options.agreed.get, other_methods)) or options.agreed.get("solver") not in (
+        None,
+        "gradient",
+    )
+    return options.dataset == "digits" and not (options.is_founded or has_other_method)

@@ -39,6 +39,9 @@ RUN_FOLDER = "run"
 PRIVATE_FOLDERS = ("spare", "blobs", RUN_FOLDER)
 """What is in them is for the owner of the testnet only: data for newcomers, samples of the task, the launcher's log."""
 
+SPARE_SHARDS = 3
+"""Shards kept for nodes that come later."""
+
 FIRST_PORT, LAST_PORT = 20_000, 32_000
 """Where ports are looked for: below the range that systems take outgoing connections' ports from."""
 

@@ -19,6 +19,7 @@ from bflnode.node.config.account_names import Names, known_names, namesakes
 from bflnode.node.config.home import Home, HomeError, read_genesis, read_seed
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.data.datasets import FOLDER, TABLE, kind_of
+from bflnode.node.formatting import listed
 from bflnode.node.founding.first_member import check_member_name
 from bflnode.node.founding.home_setup import HomeSetup
 from bflnode.node.founding.initialisation import Initialised, NewHome, initialise
@@ -92,7 +93,7 @@ def add_guest(testnet: Testnet, wanted: NewHome, progress: Progress = silent) ->
 def planted_guest_text(testnet: Testnet, home: Home) -> str:
     """The data and group of a new guest that has taken a spare shard."""
     name, group = load_configuration(home).name, _group_file(home).read_text("ascii")
-    peers = " and ".join(founders_in(group, testnet.options.nodes))
+    peers = listed(founders_in(group, testnet.options.nodes))
     return f"{name} has {GUEST_SAMPLES} {group} digits of its own, the same kind as {peers}."
 
 

@@ -120,6 +120,7 @@ from .folder import (
     settings_to_look_at,
     warn_of_memory,
 )
+from .folder import SPARE_SHARDS as SPARE_SHARDS
 from .models import (
     approve_recipe,
     fetch_if_missing,
@@ -131,7 +132,7 @@ from .models import (
 from .one_dataset import make_of_dataset
 from .sites import make_of_sites
 from .task import checked_settings, effective_options, flag_spelling, has_chosen, task_settings
-from .task_series import check_series, save_later_validation
+from .task_series import check_series, later_tasks, save_later_validation, validation_sets
 
 _log = logging.getLogger(__name__)
 
@@ -144,9 +145,6 @@ POCKET = 1 * TOKEN
 UNBONDING_MS = 12 * 3_600_000
 """Proofs verify against the genesis for two thirds of this, a working day. It stays below `absence.SHORTEST_BOND_MS`,
 so a node that was stopped for long rejoins without a trusted block."""
-
-SPARE_SHARDS = 3
-"""Shards kept for nodes that come later."""
 
 ADMISSION_POOL = 100 * STAKE
 """Newcomers that a testnet can admit: a hundred."""
@@ -378,7 +376,7 @@ def _load_data(
         return _Data(shards, test, settings, RecipeModel(spec, spec.table), app.weights, *files, total=total)
     own = samples_for(settings, Path(), network, names)
     probe = own.probe if own.probe and needs_probe_set(settings) else held.probe
-    validation, *later = split_evenly(held.validation, options.tasks)
+    validation, *later = split_evenly(held.validation, validation_sets(options))
     return _Data(
         shards,
         test,
@@ -499,9 +497,8 @@ def _plant(
 ) -> tuple[tuple[Shard, ...], partition.HeldOut]:
     """Every node gets the global test set, so it can be the probe set too, but not the sealed validation set."""
     samples = samples_per_node(options)
-    rest, validation = (
-        hold_out_validation(whole, options.tasks, options.seed) if settings.pay == "shapley" else (whole, None)
-    )
+    sets = validation_sets(options)
+    rest, validation = hold_out_validation(whole, sets, options.seed) if settings.pay == "shapley" else (whole, None)
     shards, shared = plant_groups(rest, options.nodes, SPARE_SHARDS, options.seed, node_samples=samples)
     return shards, partition.HeldOut(shared, validation or shared, shared, rest)
 
@@ -553,7 +550,7 @@ def _make_genesis(
     beacon, pool = tagged_hash("first-beacon", options.seed.to_bytes(8, "big")), ADMISSION_POOL
     if options.repeats:  # the pool pays for the successors, and gets the treasury's refunds
         task, pool = replace(task, requester=treasury_account(beacon), repeats=True), pool + FUNDED_TASKS * escrow
-    later_escrows = {requester.load_account(): (options.tasks - 1) * escrow}
+    later_escrows = {requester.load_account(): later_tasks(options) * escrow}
     for _, content in inputs.files:
         blobs.put(content)
     _save_test_set(directory / "test.npz", data.test)

@@ -1,25 +1,64 @@
-"""The successive tasks of `testnet run --tasks`. Reputation changes only when a task ends, so a race needs several.
+"""The successive tasks of `testnet run --tasks` and `testnet up --pay shapley`.
 
-The first task is in the genesis. Its requester publishes each later one as `task publish` does. A Shapley task reveals
-its validation set when it ends, so each task gets other samples.
+Reputation changes only when a task ends, so a race needs several. The first task is in the genesis. Its requester
+publishes each later one as `task publish` does. A Shapley task reveals its validation set when it ends, so each task
+of a run gets other samples. A live testnet has no end, and takes a few sets in turn.
 """
 
+import logging
+import os
+import time
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.planted_groups import split_evenly
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
+from bflnode.node.api.errors import QuestionError
+from bflnode.node.config.home import Home, HomeError
 from bflnode.node.operations.drafting import draft_task
 from bflnode.node.operations.publishing import publish_draft
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks.builder import OrderError, needs_probe_set
 from bflnode.node.tasks.task_file import TaskSettings
+from bflnode.node.workers.launcher_messages import StartProcess
+from bflnode.storage.errors import InUseError, StorageError
+from bflnode.storage.home_lock import HomeLock, running_pid
 
+from . import processes
 from .demo import MAX_TASKS
-from .folder import Testnet, TestnetOptions
+from .folder import Testnet, TestnetOptions, load_testnet
 from .task import task_settings
+
+_log = logging.getLogger(__name__)
+
+LIVE_VALIDATION_SETS = 4
+"""More would leave twenty nodes with too few test samples."""
+
+LIVE_TASKS = 10_000
+"""The tasks that the requester of a live testnet can pay for: several days of them."""
+
+PUBLISH_INTERVAL_S = 2.0
+"""Between two checks whether a live testnet's task has ended. A round takes about as long."""
+
+_PUBLISHER = "publisher"
+
+
+def is_endless(options: TestnetOptions) -> bool:
+    """Whether a process publishes the next task whenever one ends, because the chain cannot repeat it."""
+    return options.is_live and options.has_planted_groups and options.pay == "shapley"
+
+
+def later_tasks(options: TestnetOptions) -> int:
+    """The number of tasks that the requester pays for after the first."""
+    return (LIVE_TASKS if is_endless(options) else options.tasks) - 1
+
+
+def validation_sets(options: TestnetOptions) -> int:
+    """The number of validation sets that a testnet with Shapley pay holds out."""
+    return LIVE_VALIDATION_SETS if is_endless(options) else options.tasks
 
 
 def check_series(options: TestnetOptions) -> None:
@@ -30,8 +69,8 @@ def check_series(options: TestnetOptions) -> None:
         raise OrderError(f"--tasks is {options.tasks}: give 1 to {MAX_TASKS}")
     if not options.has_planted_groups:
         raise OrderError(
-            "--tasks needs the demo's data: leave out the options about data, model, training and size, or start the "
-            "testnet with `bflnode testnet init` and `up`, and add tasks with `bflnode task publish`"
+            "--tasks needs the demo's data: add --demo, or start the testnet with `bflnode testnet init` and `up`, "
+            "and add tasks with `bflnode task publish`"
         )
     if task_settings(options).probe_mode != "public":
         raise OrderError("a published task needs a public probe set: leave out --probe-mode or --tasks")
@@ -51,7 +90,7 @@ def _validation_file(directory: Path, number: int) -> Path:
 def published_tasks(testnet: Testnet) -> int:
     """How many tasks of the series are on the chain. Tasks that were published by hand do not count."""
     first = testnet.homes[0].load_genesis().tasks[0]
-    with open_reader(testnet.homes[0]) as reader:
+    with open_reader(_requester_home(testnet)) as reader:
         names = {task["name"] for task in reader.tasks() if task["requester"] == account_text(first.requester)}
     return next(number for number in count(1) if _task_name(first.specification.name, number) not in names)
 
@@ -69,29 +108,73 @@ def publish_task(testnet: Testnet, number: int) -> int:
     Raises:
         HomeError: the task cannot be drafted, or the chain refuses it.
     """
-    requester = testnet.homes[0].load_genesis().tasks[0].requester
-    home = next(home for home in testnet.homes if home.load_account() == requester)
+    home = _requester_home(testnet)
     with open_reader(home) as reader:
-        barred = sum(one["is_barred"] for one in reader.reputation(requester=account_text(requester))["accounts"])
-        draft = draft_task(home, _later_settings(testnet, number, barred), testnet.directory)
+        scores = reader.reputation(requester=account_text(home.load_account()))["accounts"]
+        barred = {one["account"] for one in scores if one["is_barred"]}
+        running = (one for one in (*testnet.homes, *testnet.guests.values()) if running_pid(one.root) is not None)
+        sites = running if testnet.options.is_live else testnet.homes[: testnet.options.nodes]
+        participants = sum(account_text(one.load_account()) not in barred for one in sites)
+        draft = draft_task(home, _later_settings(testnet, number, participants), testnet.directory)
         publish_draft(reader, home, draft)
         return len(reader.tasks())
 
 
-def _later_settings(testnet: Testnet, number: int, barred: int) -> TaskSettings:
-    """The first task's settings with other initial weights. The task does not wait for nodes that are barred."""
+def _requester_home(testnet: Testnet) -> Home:
+    requester = testnet.homes[0].load_genesis().tasks[0].requester
+    return next(home for home in testnet.homes if home.load_account() == requester)
+
+
+def _later_settings(testnet: Testnet, number: int, participants: int) -> TaskSettings:
+    """The first task's settings with other initial weights. The task waits for `participants` sites."""
     settings, first = task_settings(testnet.options), testnet.homes[0].load_genesis().tasks[0].specification
-    participants = testnet.options.nodes - barred
     changes = {
         "name": _task_name(first.name, number),
         "architecture": first.architecture,
         "seed": settings.seed + number,
         "participants": participants,
+        "max_participants": first.clients_max,
         "auto_cancel": False,  # a trial shows the whole task
         "min_participants": min(first.clients_min, participants),
     }
     if needs_probe_set(settings):
         changes["probe"] = f"npz:{testnet.directory / 'test.npz'}"
     if settings.pay == "shapley":
-        changes["validation"] = f"npz:{_validation_file(testnet.directory, number)}"
+        turn = 1 + (number - 1) % (validation_sets(testnet.options) - 1)
+        changes["validation"] = f"npz:{_validation_file(testnet.directory, turn)}"
     return settings.model_copy(update=changes)
+
+
+def keep_publishing(testnet: Testnet) -> None:
+    """Start the process that publishes an endless series, unless it runs. It ends with the testnet's launcher."""
+    if is_endless(testnet.options) and running_pid(testnet.run / _PUBLISHER) is None:
+        log = testnet.run / f"{_PUBLISHER}.log"
+        request = StartProcess(_PUBLISHER, f"{__name__}:_publisher_main", (str(testnet.directory),), str(log))
+        processes.ensure_launcher(testnet).start(request)
+
+
+def _publisher_main(arguments: Sequence[str]) -> int:
+    """Entry of the launcher: `DIR`. It also ends if the launcher was killed."""
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    testnet, launcher, last_error = load_testnet(Path(arguments[0])), os.getppid(), ""
+    with suppress(InUseError), HomeLock(testnet.run / _PUBLISHER):
+        while os.getppid() == launcher:
+            try:
+                _publish_if_idle(load_testnet(testnet.directory))
+            except (HomeError, StorageError, QuestionError) as error:
+                if str(error) != last_error:
+                    _log.warning("cannot publish the next task, and will try again: %s", error)
+                last_error = str(error)
+            time.sleep(PUBLISH_INTERVAL_S)
+    return 0
+
+
+def _publish_if_idle(testnet: Testnet) -> None:
+    home = _requester_home(testnet)
+    if running_pid(home.root) is None:
+        return
+    with open_reader(home) as reader:
+        own = [task for task in reader.tasks() if task["requester"] == account_text(home.load_account())]
+    if all(task["status"] in ("done", "cancelled") for task in own):
+        publish_task(testnet, number := published_tasks(testnet))
+        _log.info("published task %d of the series", number)

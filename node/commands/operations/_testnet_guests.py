@@ -190,7 +190,8 @@ def make_guest_home(
     else:
         with tempfile.TemporaryDirectory(dir=home.run) as folder:
             shard, tests = Path(folder, "shard.npz"), Path(folder, "test.npz")
-            digits = write_demo_data(shard, tests, home.load_account(), len(terms.members) - len(genesis.accounts))
+            founders = len(genesis.accounts)
+            digits = write_demo_data(shard, tests, home.load_account(), len(terms.members) - founders, founders)
             own = None if request.data else shard
             make_joined_home(home, request, genesis_file, setup, name=name, shard=own, test_set=tests)
         if own is not None:

@@ -31,7 +31,7 @@ from ._testnet_setup import (
         "bflnode testnet run",
         "bflnode testnet run --data patients.csv --outcome diagnosis",
         "bflnode testnet run --data photos --architecture auto",
-        "bflnode testnet run --rule paa --faulty 1",
+        "bflnode testnet run --demo -v 6 --rule paa --faulty 1",
         "bflnode testnet run --rule paa --probe-mode aggregator",
         "bflnode testnet run --pay shapley --election race --faulty 1 --tasks 3",
         "bflnode testnet run -v 10 --rounds 20 --alpha 0.1 --clusters 4 --keep net",
@@ -67,7 +67,8 @@ def run(keep: Path | None, as_json: bool, is_full: bool = False, **values: Any) 
 
     Without options about data, model, training or size, this is the demo: five nodes with 30 handwritten digits each.
     One group of nodes sees the digits upright, and the other rotated. They train for 30 epochs per round, or 100 with
-    --rule paa, the BFLN paper's method. The demo's report fits one screen.
+    --rule paa, the BFLN paper's method. --demo keeps these groups with other sizes and options; -v N alone partitions
+    all digits with label skew instead.
 
     With --data, the nodes found a network on random parts of your dataset; images train for 10 rounds. The report
     names any trial to run next, and ends with the command that exports the model.

@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 DATASETS = ("digits", "fashion-mnist", "mnist", "cifar10", "cifar100", "svhn", "imagefolder", "npz")
 
 COMMON_OPTIONS = (
-    *("validators", "rounds", "dataset_path", "target", "dataset", "sites"),
+    *("validators", "rounds", "demo", "dataset_path", "target", "dataset", "sites"),
     *("architecture", "epsilon", "encoder", "recipe", "task", "assignments"),
 )
-"""The dozen options in `--help`, by parameter name. A new task setting needs no option: `--set` takes every one."""
+"""The options in `--help`, by parameter name. A new task setting needs no option: `--set` takes every one."""
 
 MAX_NODES = 64
 """Validators on one machine: their traffic grows with the square of their number."""

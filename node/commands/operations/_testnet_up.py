@@ -32,6 +32,9 @@ if TYPE_CHECKING:
     from bflnode.node.testnets.folder import Testnet, TestnetOptions
     from bflnode.node.testnets.processes import NodeStatus
 
+_LIVE_OPTIONS = ("rule", "election", "validators", "faulty", "pay")
+"""The options of a testnet on the demo's digits."""
+
 
 def _live_option_groups() -> OptionGroups:
     from .testnet_options import data_option_groups, live_option_groups
@@ -42,12 +45,12 @@ def _live_option_groups() -> OptionGroups:
 @click.command(
     cls=GroupedCommand,
     groups=_live_option_groups,
-    common=("rule", "election", "dataset_path", "target", "architecture"),
+    common=("demo", *_LIVE_OPTIONS, "dataset_path", "target", "architecture"),
     epilog=examples(
         "bflnode testnet up",
         "bflnode testnet up --address 192.0.2.7",
-        "bflnode testnet up --rule paa",
-        "bflnode testnet up --election race",
+        "bflnode testnet up --demo -v 10 --rule paa",
+        "bflnode testnet up --demo -v 10 --pay shapley --election race --faulty 1",
         "bflnode testnet up --data patients.csv --outcome diagnosis",
         "bflnode testnet up net",
         "bflnode testnet up net node2",
@@ -64,9 +67,9 @@ def up(directory: Path, name: str | None, address: str | None = None, **values: 
     """Start all nodes, or node NAME, in the background.
 
     DIR is ./testnet by default. If that is absent, this creates it: four nodes, which run successive tasks on
-    handwritten digits until you stop them. Two nodes see the digits upright and two see them rotated, so that there are
-    two groups to find. With --data, it creates DIR with one task on your data instead. `bflnode testnet init` creates
-    other testnets.
+    handwritten digits until you stop them. Every second node sees the digits rotated, so that there are two groups to
+    find. --demo or another option of a new testnet creates it in any DIR. With --data, it creates DIR with one task on
+    your data instead. `bflnode testnet init` creates other testnets.
 
     With --address, it creates DIR so that `bflnode invite NAME --home DIR` can admit guests from other machines. Such a
     testnet has a pre-shared key and serves only members. A testnet that was created without an address cannot get one.
@@ -76,13 +79,15 @@ def up(directory: Path, name: str | None, address: str | None = None, **values: 
     from bflnode.node.keys.private_files import NO_PERMISSIONS, lacks_permissions
     from bflnode.node.testnets import processes
     from bflnode.node.testnets.folder import remember_testnet
+    from bflnode.node.testnets.task_series import keep_publishing
 
     if address == "":
         raise click.UsageError("--address is empty: give this machine's IP address or host name.")
     is_default = directory == Path(DEFAULT_TESTNET)
     is_absent = name is None and not (directory / "testnet.json").exists()
-    wanted, settings = _wanted_data(values), {key: values[key] for key in ("rule", "election")}
-    is_new = is_absent and (is_default or address is not None) and wanted is None
+    given = _given(values)
+    wanted, settings = _wanted_data(values), {key: given[key] for key in _LIVE_OPTIONS if key in given}
+    is_new = is_absent and (is_default or address is not None or bool(given)) and wanted is None
     if is_absent and address and lacks_permissions(directory):
         raise CommandError(
             f"cannot make a testnet for guests in {directory}: its disk {NO_PERMISSIONS}, so other users could read "
@@ -97,6 +102,8 @@ def up(directory: Path, name: str | None, address: str | None = None, **values: 
             _require_data(open_testnet(directory), wanted)
         loaded = open_testnet(directory)
         _require_settings(loaded, settings)
+        if given.get("demo") and not loaded.options.has_planted_groups:
+            raise CommandError(f"{directory} was created with other data: leave out --demo, or name a new folder")
         if address is not None:
             loaded = with_address(loaded, address)
         if loaded.options.address and name is None:
@@ -105,6 +112,7 @@ def up(directory: Path, name: str | None, address: str | None = None, **values: 
             remember_testnet(loaded)
         with long_step(notify, "waiting for the nodes to start"):
             found = processes.up(loaded, chosen_names(name))
+        keep_publishing(loaded)
     quoted = shlex.quote(str(directory))
     invite = f"bflnode invite NAME --home {quoted}"
     if is_new:
@@ -126,13 +134,17 @@ def up(directory: Path, name: str | None, address: str | None = None, **values: 
         _show_end(loaded, found[0])
 
 
+def _given(values: Mapping[str, Any]) -> dict[str, Any]:
+    context = click.get_current_context()
+    return {key: values[key] for key in values if context.get_parameter_source(key) is not ParameterSource.DEFAULT}
+
+
 def _wanted_data(values: Mapping[str, Any]) -> "TestnetOptions | None":
     """The testnet that the data options of `up` describe; None without them."""
     from .testnet_options import parse_options
 
     context = click.get_current_context()
-    given = [key for key in values if context.get_parameter_source(key) is not ParameterSource.DEFAULT]
-    if not (others := [key for key in given if key not in ("rule", "election")]):
+    if not (others := [key for key in _given(values) if key not in ("demo", *_LIVE_OPTIONS)]):
         return None
     if "dataset_path" not in others:
         flag = next(option.opts[-1] for option in context.command.params if option.name == others[0])
@@ -177,7 +189,10 @@ def _require_data(loaded: "Testnet", wanted: "TestnetOptions") -> None:
 def _show_end(loaded: "Testnet", node: "NodeStatus") -> None:
     """Say that a testnet's tasks have ended, or when a live testnet's only task will."""
     from bflnode.node.queries.reader import open_reader
+    from bflnode.node.testnets.task_series import is_endless
 
+    if is_endless(loaded.options):
+        return
     with open_reader(loaded.home(node.name)) as reader:
         tasks = reader.tasks()
     anew = "To start anew, stop the testnet, delete its folder and create it again."
@@ -187,12 +202,9 @@ def _show_end(loaded: "Testnet", node: "NodeStatus") -> None:
         paragraph(f"Its task ends after {loaded.options.rounds:,} rounds. {anew}")
 
 
-def _require_settings(loaded: "Testnet", values: Mapping[str, str]) -> None:
+def _require_settings(loaded: "Testnet", values: Mapping[str, Any]) -> None:
     """Refuse an option that differs from the testnet's setting, which its genesis has fixed."""
-    context = click.get_current_context()
     for key, value in values.items():
-        if context.get_parameter_source(key) is ParameterSource.DEFAULT:
-            continue
         if value != (actual := _genesis_settings(loaded)[key]):
             raise CommandError(
                 f"{loaded.directory} was created with --{key} {actual}: leave out --{key}, or run this command in "
@@ -200,13 +212,16 @@ def _require_settings(loaded: "Testnet", values: Mapping[str, str]) -> None:
             )
 
 
-def _genesis_settings(loaded: "Testnet") -> dict[str, str]:
+def _genesis_settings(loaded: "Testnet") -> dict[str, Any]:
     from bflnode.consensus.chain.terms import Election
+    from bflnode.consensus.economy.division import pay_of
     from bflnode.node.workers.aggregation_jobs import choice_name
 
     task = loaded.homes[0].load_genesis().tasks[0]
     election = Election.CACC if task.terms is None else task.terms.election
-    return {"rule": choice_name(task.specification.rule.name), "election": choice_name(election.name)}
+    choices = {"rule": task.specification.rule, "election": election, "pay": pay_of(task.terms)}
+    sizes = {"validators": loaded.options.validators, "faulty": loaded.options.faulty}
+    return {key: choice_name(choice.name) for key, choice in choices.items()} | sizes
 
 
 def _require_new(directory: Path) -> None:
@@ -221,17 +236,24 @@ def _require_new(directory: Path) -> None:
         raise CommandError(f"{cause}: run this command in another folder{remains}") from error
 
 
-def _make_live(directory: Path, values: Mapping[str, str], address: str) -> None:
+def _make_live(directory: Path, values: Mapping[str, Any], address: str) -> None:
     from bflnode.fl.data.planted_groups import GROUPS
-    from bflnode.node.testnets.demo import founders_in, live_options
+    from bflnode.node.formatting import listed
+    from bflnode.node.testnets.demo import check_demo_size, founders_in, live_options
+    from bflnode.node.testnets.faulty_nodes import UPDATE_SCALE, faulty_names
     from bflnode.node.testnets.homes import make_testnet
 
     _require_new(directory)
-    made = make_testnet(directory, replace(live_options(**values), address=address))
-    nodes, options = len(made.nodes), made.options
-    groups = (f"{' and '.join(founders_in(group, nodes))} have {group} digits" for group in GROUPS)
+    options = replace(live_options(**values), address=address)
+    check_demo_size(nodes := options.nodes)
+    made = make_testnet(directory, options)
+    members = {group: founders_in(group, nodes) for group in GROUPS}
+    groups = (f"{listed(names)} {'have' if names[1:] else 'has'} {group} digits" for group, names in members.items())
     paragraph(f"made {directory}: {nodes} nodes that restart the task {options.dataset} every {options.rounds} rounds")
-    facts(zip(("two groups:", ""), groups, strict=True))
+    lines = list(zip(("two groups:", ""), groups, strict=True))
+    if faulty := faulty_names(made):
+        lines.append(("faulty:", f"the updates of {listed(faulty)} are multiplied by {UPDATE_SCALE:g}"))
+    facts(lines)
     down = "bflnode testnet down" + f" {shlex.quote(str(directory))}" * (directory != Path(DEFAULT_TESTNET))
     paragraph(f"It runs until `{down}`, and takes more disk space with every round.")
 

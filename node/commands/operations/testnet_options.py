@@ -36,6 +36,7 @@ from bflnode.node.tasks.task_file import (
     ENCODER_TRAINING,
     FOR_TABLES,
     LINEAR_LEARNING_RATE,
+    MICRO,
     PRIVATE_IMAGES,
     PRIVATE_TEXT,
     PRIVATE_TRAINING,
@@ -46,7 +47,15 @@ from bflnode.node.tasks.task_file import (
     setting_schemas,
     value_faults,
 )
-from bflnode.node.testnets.demo import with_demo_defaults
+from bflnode.node.testnets.demo import (
+    EPOCHS,
+    LIVE_VALIDATORS,
+    MASKED_TRAINING,
+    MAX_DEMO_NODES,
+    as_demo,
+    with_demo_defaults,
+    with_digits_training,
+)
 from bflnode.node.testnets.faulty_nodes import UPDATE_SCALE
 from bflnode.node.testnets.folder import MAX_PORT, TestnetOptions
 from bflnode.node.testnets.task import OPTION_FIELDS, SETTING_FLAGS, flag_spelling, option_fields, option_values
@@ -65,6 +74,10 @@ _MISPLACED: Mapping[str, tuple[Sequence[str], str]] = {
         "cannot be used with --sites, which founds a new network with one node and dataset per site",
     ),
     "data": (("samples", "edition"), "needs --dataset, which names the format: --data alone uses all samples"),
+    "demo": (
+        ("dataset", "dataset_path", "sites", "alpha", "samples", "encoder", "recipe", *_SITE_OPTIONS, *_LABEL_OPTIONS),
+        "cannot be used with --demo, which has its own data and model",
+    ),
     "dataset": ((*_SITE_OPTIONS, *_LABEL_OPTIONS), "is for your own data: give --data PATH without --dataset"),
 }
 """By the source of the data, the options that do not fit it, and the reason."""
@@ -140,21 +153,37 @@ def option_groups(datasets: Sequence[str], max_nodes: int) -> OptionGroups:
 
 def live_option_groups() -> OptionGroups:
     """The options of `testnet up`."""
-    return {"Options of a new default testnet": [_rule_option(), _election_option()]}
+    return {"Options of a new testnet": [_demo_option(), _rule_option(), _election_option(), _faulty_option()]}
 
 
 def data_option_groups(max_nodes: int) -> OptionGroups:
     """The options with which `testnet up` creates a testnet from a dataset."""
+    nodes = f"Number of nodes. Default: {LIVE_VALIDATORS}, or {_DEFAULTS.validators} with --data."
     return {
+        "Size and pay of a new testnet": [
+            _option("-v --validators", "validators", click.IntRange(1, max_nodes), nodes, show_default=False),
+            _pay_option(),
+        ],
         "Options of a new testnet of your data": [
             _data_option(),
-            _option("-v --validators", "validators", click.IntRange(1, max_nodes), "Number of nodes."),
             _architecture_option(),
             _encoder_option(),
-            _pay_option(),
             *_column_options(),
-        ]
+        ],
     }
+
+
+def _demo_option() -> click.Option:
+    text = (
+        f"Use the demo's data with any number of nodes up to {MAX_DEMO_NODES}: each has a few digits, which every "
+        "second node sees rotated."
+    )
+    return click.Option(["--demo"], is_flag=True, help=text)
+
+
+def _faulty_option() -> click.Option:
+    text = f"Number of nodes, the last ones, that multiply their updates or private sums by {UPDATE_SCALE:g}."
+    return _option("--faulty", "faulty", click.IntRange(0, MAX_CLIENTS), text)
 
 
 def _pay_option() -> click.Option:
@@ -182,7 +211,6 @@ def _election_option() -> click.Option:
 def _network_options(max_nodes: int) -> list[click.Option]:
     editions, ports = click.IntRange(FIRST_EDITION, LATEST_EDITION), click.IntRange(0, MAX_PORT)
     validators = "Number of validators, which also train. --clients N adds nodes that do not validate."
-    faulty = f"Number of nodes, the last ones, that multiply their updates or private sums by {UPDATE_SCALE:g}."
     clients = (
         "Number of further nodes that train and vote in decisions without validating. With --sites: the last N sites "
         "by name."
@@ -190,7 +218,7 @@ def _network_options(max_nodes: int) -> list[click.Option]:
     return [
         _option("-v --validators", "validators", click.IntRange(1, max_nodes), validators),
         _option("--clients", "clients", click.IntRange(0, MAX_CLIENTS - 1), clients),
-        _option("--faulty", "faulty", click.IntRange(0, MAX_CLIENTS), faulty),
+        _faulty_option(),
         _option("--base-port", "base_port", ports, "First of the nodes' consecutive ports. Default: free ports."),
         _option("--edition", "edition", editions, "Consensus rules version; nodes of version 0.1 need edition 1."),
     ]
@@ -203,6 +231,7 @@ def _partition_options(datasets: Sequence[str]) -> list[click.Option]:
     )
     dataset = "Public dataset, or the format of --data. It is partitioned by --alpha, with spare shards for guests."
     return [
+        _demo_option(),
         _data_option(),
         _option("--dataset", "dataset", click.Choice(datasets), dataset),
         _option("--alpha", "alpha", FiniteRange(min=0), alpha),
@@ -323,7 +352,11 @@ def _training_options() -> list[click.Option]:
             "three rounds, the default for encoders with noise. gradient: local gradient steps, which the next three "
             "options also select.",
         ),
-        _setting("training.epochs", f"Local epochs per round. Default with epsilon: {PRIVATE_TRAINING['epochs']}."),
+        _setting(
+            "training.epochs",
+            f"Local epochs per round. Default with epsilon: {PRIVATE_TRAINING['epochs']}. Default on the built-in "
+            f"digits: {EPOCHS['paa']} with --rule paa.",
+        ),
         _setting("training.batch_size", "Batch size of local training without differential privacy."),
         _setting(
             "training.learning_rate",
@@ -342,7 +375,12 @@ def _training_options() -> list[click.Option]:
 
 def _masking_options() -> list[click.Option]:
     return [
-        _setting("secure_aggregation", "Mask the updates, so that members see only their sum. Needs three nodes."),
+        _setting(
+            "secure_aggregation",
+            "Mask the updates, so that members see only their sum. Needs three nodes. On the built-in digits without "
+            f"epsilon, the defaults are then {MASKED_TRAINING['rounds']} rounds of {MASKED_TRAINING['epochs']} epochs "
+            f"at learning rate {MASKED_TRAINING['learning_rate_micro'] / MICRO:g}.",
+        ),
         _setting(
             "shared_noise",
             "With Newton's method, gam, class means or a private analysis, each site adds only its share of the noise. "
@@ -430,6 +468,8 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
         for name, value in values.items()
         if context.get_parameter_source(name) is not ParameterSource.DEFAULT and value != ""
     }
+    if wants_demo := given.pop("demo", False):
+        _refuse_misplaced(given, "demo")
     if "dataset_path" in given and not given.keys() & {"dataset", "sites"}:
         given |= _data_fields(given.pop("dataset_path"), given.get("alpha", 0.0))
     elif given.get("dataset_path") in KINDS:  # --dataset names the kind, so this is a path
@@ -438,10 +478,7 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
     is_founded = source != "dataset"
     if source == "sites" and "validators" in given:
         _check_site_count(given.pop("validators"), given.get("clients"), Path(given["sites"]))
-    misplaced, reason = _MISPLACED[source]
-    for option in context.command.params:
-        if option.name in given and option.name in misplaced:
-            raise click.UsageError(f"{option.opts[-1]} {reason}.")
+    _refuse_misplaced(given, source)
     flags = {
         key: given.pop(name) for key in (*OPTION_FIELDS, *SETTING_FLAGS) if (name := key.rpartition(".")[2]) in given
     }
@@ -462,7 +499,17 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
         options = TestnetOptions(**given, agreed=nest(from_file | typed))
     else:
         options = TestnetOptions(**given, **option_fields(flags))
-    return with_demo_defaults(options, {*given, *from_file, *typed} - {"drafting"}) if is_demo else options
+    stated = {*given, *from_file, *typed} - {"drafting"}
+    if wants_demo or is_demo:
+        options = (as_demo if wants_demo else with_demo_defaults)(options, stated)
+    return with_digits_training(options, stated)
+
+
+def _refuse_misplaced(given: Mapping[str, Any], source: str) -> None:
+    misplaced, reason = _MISPLACED[source]
+    for option in click.get_current_context().command.params:
+        if option.name in given and option.name in misplaced:
+            raise click.UsageError(f"{option.opts[-1]} {reason}.")
 
 
 def _data_fields(source: str, alpha: float) -> dict[str, Any]:

@@ -39,6 +39,66 @@ def test_the_papers_strategy_gets_the_demos_data_and_enough_steps(short_path, op
     assert (testnet.options.has_planted_groups, task.epochs, task.learning_rate_micro) == (True, 100, 1_000)
 
 
+def created(folder, *options):
+    assert (done := run("testnet", "init", "-o", folder, *options)).exit_code == 0, done.output
+    return load_testnet(folder)
+
+
+def training(testnet):
+    task = testnet.homes[0].load_genesis().tasks[0].specification
+    return task.rounds, task.epochs, task.learning_rate_micro
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ("--rule paa -v 3", (5, 100, 1_000)),
+        ("--rule paa -v 3 --epochs 5", (5, 5, 1_000)),
+        ("--set rule=paa -v 3", (5, 100, 1_000)),
+        ("--secure-aggregation -v 3", (15, 10, 10_000)),
+        ("--secure-aggregation -v 3 --rounds 5 --learning-rate 0.001", (5, 10, 1_000)),
+        ("--demo -v 3", (5, 30, 1_000)),
+        ("--demo -v 3 --epochs 5", (5, 5, 1_000)),
+        ("-v 3", (5, 5, 1_000)),
+    ],
+)
+def test_the_digits_get_enough_training_unless_the_command_states_its_own(short_path, options, expected):
+    testnet = created(short_path / "net", *options.split())
+    assert (training(testnet), testnet.options.has_planted_groups) == (expected, "--demo" in options)
+
+
+def test_a_private_task_keeps_its_own_training_defaults(short_path):
+    plain = training(created(short_path / "plain", "-v", 3, "--epsilon", 2))
+    for number, option in enumerate(["--secure-aggregation", "--demo"]):
+        assert training(created(short_path / str(number), "-v", 3, "--epsilon", 2, option)) == plain
+
+
+def test_twenty_nodes_of_the_demo_have_thirty_samples_each_and_enough_for_a_test(short_path):
+    shards = [summary(home.shard) for home in created(short_path / "net", "--demo", "-v", 20).homes]
+    assert {(sum(shard.histogram), shard.tests) for shard in shards} == {(30, 46), (30, 47)}
+
+
+def test_successive_tasks_keep_the_demos_data_at_any_size():
+    assert demo(tasks=3, validators=6).has_planted_groups
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "reason"),
+    [
+        ("run --demo -v 21", 1, "need 2 to 20 nodes, not 21"),
+        ("up net --demo -v 1", 1, "need 2 to 20 nodes, not 1"),
+        ("run --demo --alpha 0.1", 2, "--alpha cannot be used with --demo"),
+        ("up net --demo --data .", 2, "--data cannot be used with --demo"),
+    ],
+)
+def test_the_demo_refuses_other_data_and_sizes_without_two_testable_groups(
+    tmp_path, monkeypatch, options, code, reason
+):
+    monkeypatch.chdir(tmp_path)
+    assert reason in complaint(run("testnet", *options.split()), code)
+    assert not list(tmp_path.iterdir())
+
+
 def images(*parts):
     """The digits in some samples, whatever their rotation."""
     inputs = [image for part in parts for image in as_float(part.inputs)]
@@ -61,7 +121,7 @@ def test_each_task_has_validation_samples_that_no_node_and_no_other_task_has(sho
 @pytest.mark.parametrize(
     ("options", "reason"),
     [
-        (demo(tasks=2, validators=4), "--tasks needs the demo's data"),
+        (demo(tasks=2, alpha=0.1), "--tasks needs the demo's data"),
         (demo(tasks=2, rule="paa", probe_mode="aggregator"), "leave out --probe-mode or --tasks"),
         (demo(tasks=9), "give 1 to 8"),
     ],

@@ -113,7 +113,7 @@ def test_guests_get_different_digits_that_no_node_of_the_host_has():
 
     testnet = make_testnet(Path("lab"), live_options())
     for name, earlier in (("first", 0), ("fourth", 3)):
-        text = write_demo_data(Path(f"{name}.npz"), Path("test.npz"), name.encode(), earlier)
+        text = write_demo_data(Path(f"{name}.npz"), Path("test.npz"), name.encode(), earlier, 4)
         assert text == "30 upright digits"
         assert digits(Path(f"{name}.npz")) <= digits(Path("lab/spare/shard0.npz"))
 

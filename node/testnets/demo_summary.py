@@ -88,7 +88,7 @@ def found_groups(report: Json, line: Json) -> bool:
     """Whether a round's clusters are the planted groups of the honest nodes, all of which took part."""
     faulty = {one["node"] for one in report["screening"] if one["is_faulty"]}
     honest = {node: group for node, group in report["groups"].items() if node not in faulty}
-    planted = [[node for node in honest if honest[node] == group] for group in GROUPS]
+    planted = [sorted(node for node in honest if honest[node] == group) for group in GROUPS]
     found = ([node for node in cluster if node in honest] for cluster in _clusters(line))
     return sorted(filter(None, found)) == sorted(filter(None, planted))
 

@@ -93,10 +93,10 @@ def test_the_demo_finds_the_groups_beats_a_trained_baseline_and_catches_a_faulty
     kept, summary, report = folder / "demo", (folder / "demo.txt").read_text(), report_in(folder / "demo")
 
     (caught,) = [line for line in report["screening"] if line["left_out"]]
-    assert (caught["node"], caught["left_out"], caught["pay"]) == ("node4", caught["screened"], 0)
-    assert "The two groups are constructed: node1 and node3 see the digits rotated. So is the fault" in summary
+    assert (caught["node"], caught["left_out"], caught["pay"]) == ("node5", caught["screened"], 0)
+    assert "The two groups are constructed: node1, node3 and node5 see the digits rotated. So is the fault" in summary
     assert "It earned nothing for them, and was expelled from the task." in summary
-    assert "[node0 node2] [node1 node3]" in summary
+    assert "[node0 node2 node4] [node1 node3]" in summary
     assert len({line["aggregator"] for line in report["rounds"]}) > 2
     together, alone = map(float, re.search(r"([0-9.]+) % together and ([0-9.]+) % alone", summary).groups())
     baselines = [line["control_accuracy"] for line in report["rounds"] if line["control_accuracy"]]

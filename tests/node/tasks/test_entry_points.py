@@ -425,10 +425,10 @@ def test_errors_name_what_was_typed_and_no_file(folder, monkeypatch, flags, reas
 
 
 @pytest.mark.parametrize("command", ["init", "run"])
-def test_help_shows_a_dozen_options_and_names_the_flag_for_the_rest(command: str) -> None:
+def test_help_shows_the_common_options_and_names_the_flag_for_the_rest(command: str) -> None:
     own, _, common = run("testnet", command, "--help").stdout.partition("\nCommon options")
     assert "\n  --help-all " in own
-    assert len(re.findall(r"(?m)^  -", common)) == 12
+    assert len(re.findall(r"(?m)^  -", common)) == 13
     assert "None" not in run("testnet", command, "--help-all").stdout
 
 

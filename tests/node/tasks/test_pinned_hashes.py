@@ -58,7 +58,10 @@ def test_agreement_and_genesis(tmp_path: Path, text: str, pinned: str) -> None:
     ("flags", "pinned"),
     [
         ("--edition 3", "3df3295c03ff55bc"),
-        ("--edition 1 --rule paa --probe-mode aggregator --weighting samples --psi 8 --seed 4", "84b992048f4ad021"),
+        (
+            "--edition 1 --rule paa --probe-mode aggregator --weighting samples --psi 8 --seed 4 --epochs 5",
+            "84b992048f4ad021",
+        ),
         ("--edition 3 --combination krum --hostile 0.3 --momentum 0 --learning-rate 0.02", "24d6ef58ed4571ba"),
         ("--edition 2 --pay shapley --consensus race --similarity prototypes --min-clients 1", "ae476003baff4aa4"),
     ],

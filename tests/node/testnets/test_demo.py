@@ -149,6 +149,12 @@ def test_groups_are_found_if_the_honest_nodes_clusters_equal_them(clusters, is_f
     assert found_groups(report, {"payments": payments}) == is_found
 
 
+def test_groups_are_found_among_more_than_ten_nodes():
+    groups = {f"node{index}": group_of(index) for index in range(20)}
+    payments = [{"node": node, "cluster": index % 2} for index, node in enumerate(groups)]
+    assert found_groups({"groups": groups, "screening": []}, {"payments": payments})
+
+
 def test_up_creates_a_testnet_with_its_options_and_refuses_others_later(short_path, monkeypatch):
     def up(*_):
         raise HomeError("the nodes would start now")

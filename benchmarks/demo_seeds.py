@@ -3,8 +3,9 @@
     python -m benchmarks.demo_seeds [--seeds N...] [--options "OPTIONS OF TESTNET RUN"] [--output FILE]
 
 The default options are those of `make demo`. The demo's data and epochs were chosen on seeds 1 to 6. Groups count as
-found if the last round's clusters are the planted groups. Accuracies are means over the honest sites: of the default
-federated model, and of each site's local-only baseline in its best round.
+found if the last round's clusters are the planted groups; other data has none. Accuracies are means over the honest
+sites: of the default federated model, and of each site's local-only baseline in its best round. An honest site loses a
+round if its update is not aggregated.
 """
 
 import argparse
@@ -36,19 +37,23 @@ def run_seed(options: str, seed: int) -> dict[str, Any]:
         for name, site in report["accuracies"].items():
             entries = Journal(Home(Path(folder, "net", name)).rounds).entries()
             site["alone"] = max(site["alone"], *(entry.control_accuracy or 0 for entry in entries))
-    if not (report["groups"] and report["accuracies"]):
-        raise SystemExit("these options replace the demo's data or its baseline: see `bflnode testnet run --help`")
-    found = [found_groups(report, line) for line in report["rounds"]]
+    if not report["accuracies"]:
+        raise SystemExit("these options give no accuracy of a baseline: see `bflnode testnet run --help`")
+    found = [found_groups(report, line) for line in report["rounds"] if report["groups"]]
+    aggregated = [{one["node"] for one in line["payments"] if one["cluster"] is not None} for line in report["rounds"]]
+    lost = sum(len(report["accuracies"].keys() - nodes) for nodes in aggregated)
     together, alone = (
         100 * fmean(site[key] for site in report["accuracies"].values()) for key in ("together", "alone")
     )
     faulty = "".join(f"; {one['node']} paid {one['pay']}" for one in report["screening"] if one["is_faulty"])
+    groups = f"groups {'found' if found[-1] else 'not found'} ({sum(found)} of {len(found)} rounds); " if found else ""
     print(
-        f"seed {seed}: groups {'found' if found[-1] else 'not found'} ({sum(found)} of {len(found)} rounds); "
-        f"together {together:.1f}, alone {alone:.1f}, gain {together - alone:+.1f}{faulty}",
+        f"seed {seed}: {groups}together {together:.1f}, alone {alone:.1f}, gain {together - alone:+.1f}; "
+        f"honest sites lost {lost} rounds{faulty}",
         flush=True,
     )
-    return {"seed": seed, "found": found, "together": together, "alone": alone, "screening": report["screening"]}
+    figures = {"together": together, "alone": alone, "lost_rounds": lost, "screening": report["screening"]}
+    return {"seed": seed, "options": options, "found": found, **figures}
 
 
 def main() -> None:
@@ -60,9 +65,10 @@ def main() -> None:
     runs = [run_seed(arguments.options, seed) for seed in arguments.seeds]
     if arguments.output:
         arguments.output.write_text(json.dumps(runs, indent=1))
-    found, gains = [run["found"][-1] for run in runs], [run["together"] - run["alone"] for run in runs]
+    found, gains = [run["found"][-1] for run in runs if run["found"]], [run["together"] - run["alone"] for run in runs]
     spread = f", standard deviation {stdev(gains):.1f}" if len(gains) > 1 else ""
-    print(f"groups found in {sum(found)} of {len(found)} seeds; mean gain {fmean(gains):+.1f} points{spread}")
+    groups = f"groups found in {sum(found)} of {len(found)} seeds; " * bool(found)
+    print(f"{groups}mean gain {fmean(gains):+.1f} points{spread}")
 
 
 if __name__ == "__main__":

@@ -18,6 +18,7 @@ from fnmatch import fnmatch
 from functools import partial
 from importlib.metadata import version
 from importlib.util import find_spec
+from itertools import product
 from pathlib import Path
 
 import click
@@ -89,6 +90,13 @@ def accuracy_steps() -> Iterator[Step]:
     for seed in range(101, 111):
         line = command(f"demo_seeds --seeds {seed} --output {RESULT}")
         yield Step(f"demo/{seed}", "What does the demo gain?", line, 1)
+    for nodes, rule in product((6, 10, 20), ("paa", "prior-rows")):
+        line = command(f"demo_seeds --seeds 101 102 103 --output {RESULT} --options")
+        yield Step(f"demo-sizes/{rule}-{nodes}", "Does the demo work at other sizes?",
+                   (*line, f"--demo -v {nodes} --rule {rule}"), nodes / 6)  # fmt: skip
+    for nodes in range(4, 11):
+        line = command(f"demo_seeds --seeds {100 + nodes} --output {RESULT} --options")
+        yield Step(f"paa-sizes/{nodes}", "Does PAA keep up under label skew?", (*line, f"--rule paa -v {nodes}"), 1)
 
 
 def gam_steps() -> Iterator[Step]:

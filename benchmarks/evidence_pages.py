@@ -152,6 +152,8 @@ BLOCKS = {
     "attack": Block(["privacy/attack"], evidence_tables.attack),
     "audit": Block(["privacy/audit-*"], evidence_tables.audit),
     "demo": Block(["demo"], evidence_tables.demo),
+    "demo-sizes": Block(["demo-sizes"], evidence_tables.demo_sizes),
+    "paa-sizes": Block(["paa-sizes"], evidence_tables.paa_sizes),
     "label-skew": Block(["papers/label-skew"], evidence_tables.label_skew),
     "rewards": Block(
         ["papers/bfln-figure-2"],

@@ -64,16 +64,32 @@ def tabular(folders: Folders) -> str:
     return f"{TABULAR_LEGEND}\n\n{table(titles, lines)}"
 
 
+def gain_cells(runs: Sequence[Any]) -> list[str]:
+    """The mean accuracies alone and together, and the gain, of runs of `demo_seeds`."""
+    means = [f"{fmean(run[name] for run in runs):.1f}" for name in ("alone", "together")]
+    return [*means, estimate([run["together"] - run["alone"] for run in runs])]
+
+
 def demo(folders: Folders) -> str:
     runs = [run for folder in folders for run in result(folder)]
     found = [one for run in runs for one in run["found"]]
-    line = [
-        str(len(runs)),
-        *(f"{fmean(run[name] for run in runs):.1f}" for name in ("alone", "together")),
-        estimate([run["together"] - run["alone"] for run in runs]),
-        f"{sum(found)} of {len(found)}",
-    ]
+    line = [str(len(runs)), *gain_cells(runs), f"{sum(found)} of {len(found)}"]
     return table(["seeds", "alone", "federated", "gain", "rounds with the planted groups"], [line])
+
+
+def demo_sizes(folders: Folders) -> str:
+    lines = []
+    for runs in map(result, folders):
+        found, lost = sum(run["found"][-1] for run in runs), sum(run["lost_rounds"] for run in runs)
+        lines.append([f"`{runs[0]['options']}`", *gain_cells(runs), f"{found} of {len(runs)}", str(lost)])
+    return table(["options", "alone", "federated", "gain", "runs that end with the groups", "lost rounds"], lines)
+
+
+def paa_sizes(folders: Folders) -> str:
+    runs = [run for folder in folders for run in result(folder)]
+    gains = [run["together"] - run["alone"] for run in runs]
+    line = [str(len(runs)), *gain_cells(runs), f"{min(gains):+.1f}"]
+    return table(["runs", "alone", "federated", "gain", "worst gain"], [line])
 
 
 def pay(cells: Callable[..., Iterator[tuple[str, str]]], corner: str, folders: Folders) -> str:

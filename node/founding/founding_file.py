@@ -14,7 +14,7 @@ What belongs here: writing and reading that part.
 import json
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from bflnode.consensus.chain.genesis import NO_ADMISSION_KEY, Genesis
 from bflnode.consensus.chain.terms import Terms, manifest_id
@@ -23,14 +23,15 @@ from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import AccountKey, account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import AccountId, Hash
-from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.fl.tables.views.derivation import NotDerivableError, derivation
 from bflnode.node.config.home import FOUNDING, HomeError, read_founded_genesis
-from bflnode.node.p2p.transport.network_key import opened_network_key, sealed_network_key
 
 from ._reachable_testnet import is_reachable_testnet
-from .genesis import Founded, beacon_of
 from .member import SignedMember
+
+if TYPE_CHECKING:
+    from bflnode.fl.tables.schemas.schema import Schema
+
+    from .genesis import Founded
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,9 +50,9 @@ class FoundingFile:
     genesis: Genesis
     members: tuple[SignedMember, ...]
     network_keys: tuple[bytes, ...]
-    schema: Schema | None = None
+    schema: "Schema | None" = None
     manifest: bytes = b""
-    dictionary: Schema | None = None
+    dictionary: "Schema | None" = None
 
     @property
     def names(self) -> dict[str, str]:
@@ -79,6 +80,8 @@ class FoundingFile:
         Raises:
             ValueError: it was sealed for another account, or has changed.
         """
+        from bflnode.node.p2p.transport.network_key import opened_network_key
+
         sealed = zip(self.members, self.network_keys, strict=False)  # an open network has no keys
         own = next((key for signed, key in sealed if signed.member.account == founder.account), None)
         return None if own is None else opened_network_key(own, founder)
@@ -94,18 +97,20 @@ def comparison_code(genesis: Genesis, network_key: bytes | None) -> str:
     return " ".join(digits[start : start + 4] for start in range(0, 16, 4))
 
 
-def dictionary_hash(dictionary: Schema | None) -> Hash:
+def dictionary_hash(dictionary: "Schema | None") -> Hash:
     """The `Member.agreed` of a founder without a network file, which ties the dictionary to the chain id."""
     return tagged_hash("network-file", b"" if dictionary is None else dictionary.to_bytes())
 
 
-def founding_text(founded: Founded, network_key: bytes | None) -> str:
+def founding_text(founded: "Founded", network_key: bytes | None) -> str:
     """The file.
 
     Args:
         founded: the network.
         network_key: 32 secret bytes for a private network.
     """
+    from bflnode.node.p2p.transport.network_key import sealed_network_key
+
     members = [signed.to_bytes().hex() for signed in founded.members]
     keys = (
         []
@@ -140,6 +145,10 @@ def read_founding_file(path: Path) -> FoundingFile | None:
 
 
 def _parsed(genesis: Genesis, content: Any) -> FoundingFile:
+    from bflnode.fl.tables.schemas.schema import Schema
+
+    from .genesis import beacon_of
+
     members = tuple(map(SignedMember.from_hexadecimal, content["members"]))
     keys = tuple(map(bytes.fromhex, content["network_keys"]))
     if keys and len(keys) != len(members):
@@ -162,6 +171,8 @@ def _parsed(genesis: Genesis, content: Any) -> FoundingFile:
 
 def _has_own_dictionary(file: FoundingFile) -> bool:
     """Whether the only founder has signed the dictionary, or else the founding task's schema follows from it."""
+    from bflnode.fl.tables.views.derivation import NotDerivableError, derivation
+
     if file.genesis.admission_key == NO_ADMISSION_KEY and not is_reachable_testnet(file.genesis):
         return all(signed.member.agreed == dictionary_hash(file.dictionary) for signed in file.members)
     if file.dictionary is None or file.schema is None:
@@ -181,8 +192,10 @@ def _canonical(document: object) -> bytes:
     return json.dumps(document, ensure_ascii=False, separators=(",", ":")).encode()
 
 
-def _schema(genesis: Genesis, document: object) -> Schema | None:
+def _schema(genesis: Genesis, document: object) -> "Schema | None":
     """The schema that the first task names."""
+    from bflnode.fl.tables.schemas.schema import Schema
+
     if document is None:
         return None
     content = _canonical(document)

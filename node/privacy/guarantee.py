@@ -44,7 +44,6 @@ from bflnode.fl.sums._gam import budget as gam_budget
 from bflnode.fl.sums.heads import budget as class_means_budget
 from bflnode.fl.sums.newton_budget import budget_share
 from bflnode.node.api.chain_types import PrivacyTold
-from bflnode.node.config.settings import Training
 from bflnode.node.state.journal import RoundEntry
 
 from .budget_text import APPROVALS as APPROVALS
@@ -382,6 +381,8 @@ def founding_privacy_text(genesis: Genesis) -> str:
 
 def limit_agreed(terms: Terms | None) -> float | None:
     """`training.epsilon` of an owner who has agreed to a task; None where any owner's allows it."""
+    from bflnode.node.config.settings import Training
+
     epsilon = epsilon_asked(terms)
     if not epsilon:
         return 0.0 if is_of_table(terms) and not is_analysis(terms) else None

@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from threading import Lock
+from typing import TYPE_CHECKING
 
 from bflnode.consensus.chain.block import Block
 from bflnode.consensus.chain.past import past_tasks_of
@@ -24,7 +25,6 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlockId, Hash, TransactionId
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.governance.votes import decision_votes
-from bflnode.consensus.lightclient.proof_file import ProvenResult, describe_result
 from bflnode.consensus.rounds.aggregators import packing_queue
 from bflnode.consensus.rounds.duties import last_part, last_settled
 from bflnode.consensus.rounds.registration import newcomers_base
@@ -57,21 +57,13 @@ from bflnode.node.audit.statement import StatementCache
 from bflnode.node.config.account_labels import with_names
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import SHORT_ID
-from bflnode.node.founding.continuation import previous_homes
-from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, public_json
-from bflnode.node.privacy.outputs.final_scores import site_task
-from bflnode.node.privacy.outputs.lost_records import lost_approval, lost_approval_text, removed_keys
-from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
-from bflnode.node.privacy.outputs.step_counts import with_steps
 from bflnode.node.reports.statement import Statement
 from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
-from bflnode.node.state._newer_task import newer_task_caution
 from bflnode.node.state._round_findings import private_findings
 from bflnode.node.state._site_findings import Severity
 from bflnode.node.state.journal import Journal, RoundEntry, thinned
-from bflnode.node.state.next_step import finished_task, with_next_step
 from bflnode.node.state.participation import task_notes
 from bflnode.node.state.result_groups import last_group_cautions, result_groups
 from bflnode.node.state.results import attendance_cautions
@@ -83,13 +75,11 @@ from bflnode.node.state.served_task import (
     was_cancelled,
 )
 from bflnode.node.state.task_history import TaskHistory
-from bflnode.node.state.verdicts import running_verdict
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import StorageError
 
-from . import models as inspection_models
 from . import rewards as inspection_rewards
 from . import rounds as inspection_rounds
 from .contribution import prospect_json
@@ -120,6 +110,10 @@ from .tasks import (
 )
 from .transactions import account_transactions, block_rounds, transaction_details, transaction_line
 from .validators import offences_json, validator_json, validators_away, validators_json
+
+if TYPE_CHECKING:
+    from bflnode.consensus.lightclient.proof_file import ProvenResult
+    from bflnode.node.privacy.datasets.store import DatasetStore
 
 MAX_LISTED = 100
 """Most blocks in one answer: each is read and decoded."""
@@ -475,6 +469,8 @@ class Inspector:
         Raises:
             InspectionError: there is none.
         """
+        from . import models as inspection_models
+
         found = self.find_result(task, number)
         whole = best_global_result(self._state, found.task) if number == BEST else found
         groups = [] if whole.is_initial else result_groups(self._state, whole.task, whole.settled, self.names())
@@ -496,8 +492,10 @@ class Inspector:
         rounds = found.task.specification.rounds
         return {**answer, "round": found.round, "rounds": rounds, "notes": notes, "groups": groups}
 
-    def find_result(self, task: str, number: str) -> ProvenResult:
+    def find_result(self, task: str, number: str) -> "ProvenResult":
         """The records behind `result`; raises `InspectionError`."""
+        from bflnode.consensus.lightclient.proof_file import describe_result
+
         owner = self.result_task(task)
         name, last = owner.specification.name, last_successful_round(self._state, owner)
         if last == 0 and (reason := status_reason(self._state, owner)):
@@ -549,6 +547,8 @@ class Inspector:
         Raises:
             InspectionError: unknown or ambiguous, or no task is served.
         """
+        from bflnode.node.founding.continuation import previous_homes
+
         try:
             return self._served_or_named_task(reference)
         except InspectionError as error:
@@ -573,6 +573,8 @@ class Inspector:
 
     def _lost_approval(self, served: Task | None) -> str:
         """Why a task that this site took part in is not the default; empty if the home has lost no such record."""
+        from bflnode.node.privacy.outputs.lost_records import lost_approval, lost_approval_text
+
         home = self._sources.home
         try:
             if home is None or read_choice(home):
@@ -761,6 +763,8 @@ class Inspector:
 
     def models(self, *, number: str = "", task: str = "") -> list[learning_types.ModelLine]:
         """The models and sample files of a task, in all rounds or in one, and whether they are here."""
+        from . import models as inspection_models
+
         owner = self.model_task(task)
         settled = [record for _, record in SETTLED.scan(self._state, owner.id)]
         running = round_of(self._state, owner.id)
@@ -781,6 +785,8 @@ class Inspector:
         Raises:
             InspectionError: no such model.
         """
+        from . import models as inspection_models
+
         remembered = home = None
         if identifier:
             owner, line = self._model_by_id(identifier.lower(), task)
@@ -846,6 +852,8 @@ class Inspector:
         return answer
 
     def _newer_task(self, served: Task, home: Home) -> str:
+        from bflnode.node.state._newer_task import newer_task_caution
+
         try:
             return newer_task_caution(self._store.genesis, self._state, self.account_id, home, served)
         except HomeError:  # a chosen model stays available with a damaged ledger, which has its own caution
@@ -853,6 +861,15 @@ class Inspector:
 
     def _with_site_models(self, found: learning_types.Model, task: Task, home: Home) -> learning_types.Model:
         """The shared model stays available if the settings or the privacy ledger are damaged."""
+        from bflnode.node.privacy.datasets.store import DatasetStore
+        from bflnode.node.privacy.outputs.final_scores import site_task
+        from bflnode.node.privacy.outputs.lost_records import removed_keys
+        from bflnode.node.privacy.outputs.step_counts import with_steps
+        from bflnode.node.state.next_step import finished_task, with_next_step
+        from bflnode.node.state.verdicts import running_verdict
+
+        from . import models as inspection_models
+
         former_keys: tuple[AccountId, ...] = ()
         with suppress(HomeError):  # the gate reports a damaged record
             former_keys = removed_keys(home)
@@ -914,6 +931,8 @@ class Inspector:
         """Whether the round's personalisation is pending. Released programs expect its scores in every entry."""
         if entry.post is not None or entry.received is None or (home := self._sources.home) is None:
             return False
+        from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
+
         pending = awaited_pending(home, Hash(bytes.fromhex(entry.task)))
         return pending is not None and pending.number == entry.number
 

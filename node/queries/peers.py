@@ -30,7 +30,6 @@ from bflnode.node.runtime.connectivity import OutageRisk, Topology, outage_risk
 from bflnode.node.runtime.health import MAX_NAMED, Cause, Finding
 from bflnode.node.runtime.last_seen import Sighting, load_sightings
 from bflnode.node.state.participation import awaited_sites
-from bflnode.node.stewardship.pending_decisions import stored_decisions
 
 from .decisions import decisions
 from .inspector import Inspector
@@ -219,6 +218,8 @@ def _arrivals(state: StateReader) -> Iterator[tuple[str, Pending]]:
 
 def _unsigned_decisions(inspector: Inspector) -> Iterator[tuple[str, Pending]]:
     """The voters whose approval has not reached this home. A draft without a signature has not left it."""
+    from bflnode.node.stewardship.pending_decisions import stored_decisions
+
     home = inspector.sources.home
     if home is None or not (home.decisions.exists() or home.sent_decisions.exists()):
         return

@@ -1,6 +1,7 @@
 """A task's pooled metrics as JSON, and the choice of its best model or of a group's model."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from bflnode.consensus.chain.selection_terms import MILLIONTHS, PooledMetric
 from bflnode.consensus.chain.task import LearningRound, SettledRound, Task, TaskStatus
@@ -12,7 +13,6 @@ from bflnode.consensus.chain.terms import (
     selection_of,
 )
 from bflnode.consensus.codec.types import AccountId, BlobId
-from bflnode.consensus.lightclient.proof_file import ProvenResult, describe_result
 from bflnode.consensus.store.tables import METRICS, SETTLED, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.errors import InspectionError
@@ -28,6 +28,9 @@ from bflnode.node.state.result_groups import (
 )
 from bflnode.node.state.results import best_model, has_cluster_models, received_model
 from bflnode.node.state.served_task import last_successful_round
+
+if TYPE_CHECKING:
+    from bflnode.consensus.lightclient.proof_file import ProvenResult
 
 MAX_ROUNDS = 1000
 """The latest rounds that an answer lists."""
@@ -114,12 +117,14 @@ def _reporters(state: StateReader, task: Task, number: int) -> frozenset[Account
     return frozenset(one.account for one in clients if one.revealed and one.revealed.report)
 
 
-def best_result(state: StateReader, task: Task, account: AccountId) -> ProvenResult:
+def best_result(state: StateReader, task: Task, account: AccountId) -> "ProvenResult":
     """The best round's model for an account: the one that it scored, or else the global one.
 
     Raises:
         InspectionError: the task has no best model.
     """
+    from bflnode.consensus.lightclient.proof_file import describe_result
+
     found, scored = best_global_result(state, task), best_model(state, task, account)
     if found.is_initial or scored == found.output:
         return found
@@ -130,8 +135,10 @@ def best_result(state: StateReader, task: Task, account: AccountId) -> ProvenRes
     return found if settled is None else describe_result(task, settled, scored)
 
 
-def best_global_result(state: StateReader, task: Task) -> ProvenResult:
+def best_global_result(state: StateReader, task: Task) -> "ProvenResult":
     """The best round's global model; raises `InspectionError` if the task has none."""
+    from bflnode.consensus.lightclient.proof_file import describe_result
+
     if task.best is None:
         raise InspectionError(f"task {task.specification.name} has {NO_REPORTS}")
     settled = SETTLED.get(state, settled_key(task.id, task.best.round or last_successful_round(state, task)))
@@ -139,7 +146,7 @@ def best_global_result(state: StateReader, task: Task) -> ProvenResult:
     return describe_result(task, settled, task.best.model if task.best.round == 0 else NO_BLOB)
 
 
-def best_cautions(state: StateReader, found: ProvenResult, account: AccountId) -> list[str]:
+def best_cautions(state: StateReader, found: "ProvenResult", account: AccountId) -> list[str]:
     """The selection's cautions, and another if `best_result` is not one of the models that were scored."""
     task, selection = found.task, selection_json(state, found.task)
     cautions = [] if selection is None else selection["cautions"]
@@ -157,12 +164,14 @@ def best_cautions(state: StateReader, found: ProvenResult, account: AccountId) -
     return cautions
 
 
-def group_result(state: StateReader, found: ProvenResult, groups: Sequence[Group], cluster: int) -> ProvenResult:
+def group_result(state: StateReader, found: "ProvenResult", groups: Sequence[Group], cluster: int) -> "ProvenResult":
     """The model of one of a result's groups, in the round that made it.
 
     Raises:
         InspectionError: there is no such group.
     """
+    from bflnode.consensus.lightclient.proof_file import describe_result
+
     group = next((one for one in groups if one["cluster"] == cluster), None)
     if group is None:
         there = f"it has {clusters_text(groups)}" if groups else "all sites share one model, so leave out the cluster"
@@ -175,22 +184,24 @@ def group_result(state: StateReader, found: ProvenResult, groups: Sequence[Group
 
 def find_group(
     state: StateReader, task: Task, record: LearningRound | SettledRound, cluster: int | None, names: Mapping[str, str]
-) -> ProvenResult | None:
+) -> "ProvenResult | None":
     """`group_result` for any round; None unless it has groups with models of their own members only."""
+    from bflnode.consensus.lightclient.proof_file import describe_result
+
     if cluster is None or isinstance(record, LearningRound) or not has_group_models(task.terms):
         return None
     groups = result_groups(state, task, record, names)
     return group_result(state, describe_result(task, record), groups, cluster) if groups else None
 
 
-def round_group_cautions(state: StateReader, found: ProvenResult, groups: Sequence[Group]) -> list[str]:
+def round_group_cautions(state: StateReader, found: "ProvenResult", groups: Sequence[Group]) -> list[str]:
     """`group_cautions` for a result of any round."""
     kept = [] if found.is_initial else kept_result_cautions(state, found.settled)
     is_last = found.round == last_successful_round(state, found.task)
     return group_cautions(found.task, found.round, groups, is_last=is_last) + kept
 
 
-def result_origin(found: ProvenResult) -> str:
+def result_origin(found: "ProvenResult") -> str:
     """A result's model in words."""
     name = found.task.specification.name
     if found.is_initial:

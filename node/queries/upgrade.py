@@ -13,7 +13,6 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.membership import voting_members
 from bflnode.consensus.store.tables import current_edition, current_validators
 from bflnode.node.api import chain_types
-from bflnode.node.p2p.about import oldest_protocol
 
 from .inspector import Inspector
 
@@ -35,6 +34,8 @@ async def live_edition(node: "Node", inspector: Inspector) -> chain_types.Editio
 
 
 def _edition(inspector: Inspector, protocols: Mapping[AccountId, int]) -> chain_types.Edition:
+    from bflnode.node.p2p.about import oldest_protocol
+
     state, own = inspector.sources.state, inspector.account_id
     validators = current_validators(state)
     needed = oldest_protocol(LATEST_EDITION)

@@ -2,8 +2,7 @@
 
 import logging
 from collections.abc import Mapping
-
-import trio
+from typing import TYPE_CHECKING
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
@@ -13,8 +12,10 @@ from bflnode.node.config.account_names import ACCOUNT, ChainNames, Names, store_
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.founding.founding_file import read_founding_file
 from bflnode.node.founding.member import Member
-from bflnode.node.state.chain import Chain
 from bflnode.storage.errors import StorageError
+
+if TYPE_CHECKING:
+    from bflnode.node.state.chain import Chain
 
 _log = logging.getLogger(__name__)
 
@@ -71,8 +72,10 @@ class MemberNames:
         return self._cached[1]
 
 
-async def keep_names(home: Home, chain: Chain) -> None:
+async def keep_names(home: Home, chain: "Chain") -> None:
     """Copy the chain's names to the home after each decision, for `known_names`. Runs until cancelled."""
+    import trio
+
     founders = founder_names(home)
     stored_decisions = None
     while True:

@@ -9,10 +9,11 @@ import logging
 import math
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields, replace
+from functools import cache
 from operator import attrgetter
 from pathlib import Path
 from threading import Lock
-from typing import get_type_hints
+from typing import Any, get_type_hints
 
 from pydantic import FiniteFloat, TypeAdapter, ValidationError
 
@@ -93,9 +94,6 @@ CURVE_POINTS = 128
 CURVES_FOLDER = "curves"
 
 _SLOT = attrgetter("task", "number", "attempt")
-_EVALUATION = TypeAdapter(Evaluation)
-_REPORTED: TypeAdapter[dict[str, Metrics] | None] = TypeAdapter(dict[str, dict[str, FiniteFloat]] | None)
-_COMPARISON: TypeAdapter[Comparison | None] = TypeAdapter(Comparison | None)
 _TYPES = get_type_hints(RoundEntry)
 
 
@@ -239,8 +237,8 @@ def _parse(data: bytes) -> RoundEntry:
             content[name] = _evaluation(content[name])
     if not isinstance(content, dict) or not {"task", "number", "attempt"} <= content.keys() <= _TYPES.keys():
         raise ValueError("unexpected fields in a journal entry")
-    reported = _REPORTED.validate_python(content.pop("reported", None))
-    comparison = _COMPARISON.validate_python(content.pop("comparison", None))
+    reported = _validated(dict[str, dict[str, FiniteFloat]], content.pop("reported", None))
+    comparison = _validated(Comparison, content.pop("comparison", None))
     for field in fields(RoundEntry):
         expected = _TYPES[field.name]
         if field.name in content and not isinstance(content[field.name], expected):
@@ -252,9 +250,20 @@ def _parse(data: bytes) -> RoundEntry:
 
 def _evaluation(content: object) -> Evaluation:
     try:
-        return _EVALUATION.validate_python(content)
+        found: Evaluation = _validated(Evaluation, content)
     except ValidationError as error:
         raise ValueError("an evaluation has unexpected fields") from error
+    return found
+
+
+def _validated(kind: Any, content: object) -> Any:
+    return None if content is None else _adapter(kind).validate_python(content)
+
+
+@cache
+def _adapter(kind: Any) -> TypeAdapter[Any]:
+    """Built on first use, which most queries of a stopped node never reach."""
+    return TypeAdapter(kind)
 
 
 def _refuse_constant(name: str) -> float:

@@ -51,7 +51,6 @@ from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.aggregation_jobs import choice_value
 
 from .selection_settings import selection_terms
-from .sizing import LinkRates, sized_deadlines
 from .task_file import MICRO, MILLI, PERCENT, STANDARD_TASK, TERM_FIELDS, TaskSettings
 
 MOST_PARTICIPANTS = STANDARD_TASK.clients_max
@@ -287,6 +286,8 @@ def task_deadlines(
     settings: TaskSettings, model_bytes: int, deadlines: Deadlines = STANDARD_TASK.deadlines, validators: int = 0
 ) -> Deadlines:
     """The deadlines for the settings and the model's size; a size of 0 gives those of the released versions."""
+    from .sizing import LinkRates, sized_deadlines
+
     if settings.needs_code_approval:
         deadlines = replace(
             deadlines, commit_ms=max(deadlines.commit_ms, RECIPE_PHASE_MS), grace_floor_ms=RECIPE_GRACE_MS

@@ -61,7 +61,6 @@ from .analysis_settings import (
     read_site_effects,
     read_weights,
 )
-from .schema_file import with_schema_content
 
 MILLI = 1000
 """Thousandths, in which the chain has epsilon."""
@@ -706,6 +705,8 @@ def read_order(path: Path) -> Order:
     Raises:
         TomlFileError: it can't be read, or something in it is unknown, missing or out of range.
     """
+    from .schema_file import with_schema_content
+
     return parse_toml(Order, with_schema_content(read_bytes(path, "task"), path, "task"), path, "task")
 
 

@@ -22,12 +22,10 @@ from bflnode.node.state._site_findings import Severity, SiteFinding, predicate
 from bflnode.node.task_profile import profile_of
 
 from .earnings import earnings_of
+from .folder import UPDATE_SCALE as UPDATE_SCALE
 from .folder import Testnet
 
 _log = logging.getLogger(__name__)
-
-UPDATE_SCALE = 100.0
-"""Without the screen, one such node ruins every model."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,18 +20,18 @@ from bflnode.fl.support.cores import usable_cores
 from bflnode.node.config.default_home import LAST_TESTNET
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.memory import memory_limits
-from bflnode.node.config.settings import PeerToPeer
 from bflnode.node.config.testnet_file import LAUNCHER_SOCKET as LAUNCHER_SOCKET
 from bflnode.node.config.testnet_file import MAX_TESTNET_FILE_BYTES as MAX_TESTNET_FILE_BYTES
 from bflnode.node.config.testnet_file import node_home, open_testnet_file
 from bflnode.node.config.testnet_notes import save_notes, with_notes, without_notes
-from bflnode.node.tasks.builder import default_minimum
 from bflnode.node.tasks.task_file import DEFAULTS, STANDARD_TASK
 from bflnode.node.tasks.venues import TESTNET
 from bflnode.node.workers.aggregation_jobs import choice_name
-from bflnode.node.workers.process_messages import MAX_SOCKET_PATH_BYTES
 
 _log = logging.getLogger(__name__)
+
+UPDATE_SCALE = 100.0
+"""The factor on a faulty node's updates. Without the screen, one such node ruins every model."""
 
 RUN_FOLDER = "run"
 """The launcher may be starting while the homes are made: its folder doesn't make a testnet's folder one in use."""
@@ -189,6 +189,8 @@ class TestnetOptions:
     @property
     def clients_min(self) -> int:
         """Clients that a learning round needs: > 2/3 of the nodes unless said otherwise."""
+        from bflnode.node.tasks.builder import default_minimum
+
         return self.min_clients or default_minimum(self.nodes)
 
 
@@ -320,6 +322,8 @@ def warn_of_memory(nodes: int) -> None:
 
 def connection_limits(nodes: int) -> dict[str, int]:
     """The `p2p` settings for a testnet too large for the defaults. All its nodes share one address."""
+    from bflnode.node.config.settings import PeerToPeer
+
     wanted = 2 * nodes  # a peer that dials again has two connections for a moment
     return {"max_connections_per_address": wanted} if wanted > PeerToPeer().max_connections_per_address else {}
 
@@ -357,6 +361,8 @@ def require_unused(directory: Path) -> None:
     Raises:
         HomeError: it is in use, or its path is too long for the launcher's socket.
     """
+    from bflnode.node.workers.process_messages import MAX_SOCKET_PATH_BYTES
+
     excess = len(os.fsencode(directory / RUN_FOLDER / LAUNCHER_SOCKET)) - MAX_SOCKET_PATH_BYTES
     if excess > 0:
         raise HomeError(f"the path of {directory} is {excess} bytes too long for sockets: choose a shorter one")

@@ -7,10 +7,6 @@ from typing import Any
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS
-from bflnode.node.tasks.assembly import resolve_settings
-from bflnode.node.tasks.builder import OrderError, adapts_clusters, aggregation_fields, default_minimum
-from bflnode.node.tasks.conflicts import check_edition
-from bflnode.node.tasks.evaluation import with_model_description
 from bflnode.node.tasks.task_file import MICRO, TaskSettings, flatten, merge_settings, nest, parse_settings
 from bflnode.node.tasks.venues import TESTNET
 from bflnode.node.workers.aggregation_jobs import choice_name
@@ -77,6 +73,9 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
     Raises:
         HomeError: a setting is invalid, or cannot work here.
     """
+    from bflnode.node.tasks.builder import OrderError, default_minimum
+    from bflnode.node.tasks.evaluation import with_model_description
+
     if options.clients and options.nodes > MAX_CLIENTS:
         raise OrderError(f"a task has at most {MAX_CLIENTS} sites, not {options.nodes}: lower --clients")
     if options.clients and not rules_of(options.edition).has_member_votes:
@@ -108,6 +107,9 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
 
 def checked_settings(settings: TaskSettings, edition: int) -> TaskSettings:
     """The resolved settings; raises `OrderError` if a testnet of this edition cannot run them."""
+    from bflnode.node.tasks.assembly import resolve_settings
+    from bflnode.node.tasks.conflicts import check_edition
+
     rules = rules_of(edition)
     settings = resolve_settings(settings, TESTNET, rules, flag_spelling)
     check_edition(settings, edition)
@@ -121,6 +123,8 @@ def has_chosen(options: TestnetOptions, key: str) -> bool:
 
 def effective_options(options: TestnetOptions, settings: TaskSettings) -> TestnetOptions:
     """The options with the values that follow from `agreed` in their fields, which reports show."""
+    from bflnode.node.tasks.builder import adapts_clusters, aggregation_fields
+
     if not options.agreed:
         return options
     fields = aggregation_fields(settings)

@@ -6,16 +6,17 @@ How the job is done is `fl.aggregate.strategies`' business. Light to import: the
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import combinations
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from bflnode.consensus.chain.specification import PERMILLE, Similarity, TaskSpecification, Weighting
-from bflnode.consensus.chain.task import SettledClient
 from bflnode.consensus.chain.terms import Terms, compresses, has_group_models
 from bflnode.fl.aggregate.registry import STRATEGIES, Strategy
-from bflnode.fl.train.interpolation import MEMORY
-from bflnode.storage.blob_store import BlobStore
 
-from .worker_protocol import AggregateJob, Memory, RuleSettings
+if TYPE_CHECKING:
+    from bflnode.consensus.chain.task import SettledClient
+    from bflnode.storage.blob_store import BlobStore
+
+    from .worker_protocol import AggregateJob, Memory, RuleSettings
 
 
 class Included(Protocol):
@@ -46,8 +47,10 @@ def aggregate_job(
     labels: tuple[int, ...],
     files: AggregationFiles,
     manifest: bytes = b"",
-) -> AggregateJob:
+) -> "AggregateJob":
     """The job that makes the outputs of clients, which are in the order of keys, with these similarities and labels."""
+    from .worker_protocol import AggregateJob
+
     by_samples = specification.weighting is Weighting.SAMPLES
     return AggregateJob(
         architecture_id=specification.architecture,
@@ -107,8 +110,12 @@ def has_prior(specification: TaskSpecification) -> bool:
     return strategy_of(specification).has_prior
 
 
-def stored_memory(blobs: BlobStore, last: SettledClient | None, terms: Terms | None) -> Memory | None:
+def stored_memory(blobs: "BlobStore", last: "SettledClient | None", terms: Terms | None) -> "Memory | None":
     """The model that a client revealed in its last round, if its files are stored. Blocks on the disk."""
+    from bflnode.fl.train.interpolation import MEMORY
+
+    from .worker_protocol import Memory
+
     if last is None or last.revealed is None:
         return None
     needed = [last.revealed.model, *([last.base] if compresses(terms) else [])]
@@ -118,8 +125,10 @@ def stored_memory(blobs: BlobStore, last: SettledClient | None, terms: Terms | N
     return Memory(path, MEMORY, *base)
 
 
-def rule_settings(specification: TaskSpecification) -> RuleSettings:
+def rule_settings(specification: TaskSpecification) -> "RuleSettings":
     """The rule of a task."""
+    from .worker_protocol import RuleSettings
+
     return RuleSettings(
         name=choice_name(specification.rule.name),
         combination=choice_name(specification.combination.name),
@@ -132,15 +141,16 @@ def rule_settings(specification: TaskSpecification) -> RuleSettings:
 
 def rule_text(specification: TaskSpecification, terms: Terms | None = None) -> str:
     """The rule of a task in a few words, as `prior-rows of median, step 1.5`."""
-    settings = rule_settings(specification)
-    step = "" if settings.step_permille == PERMILLE else f", step {settings.step_permille / PERMILLE:g}"
+    step = "" if specification.step_permille == PERMILLE else f", step {specification.step_permille / PERMILLE:g}"
     momentum = f", momentum {specification.momentum_permille / PERMILLE:g}" if specification.momentum_permille else ""
     least = "at least " if shares_by_steps(specification) else ""
-    shared = f", {least}{settings.shared_permille / PERMILLE:g} shared" if settings.shared_permille != PERMILLE else ""
+    share = specification.shared_permille
+    shared = f", {least}{share / PERMILLE:g} shared" if share != PERMILLE else ""
     if has_group_models(terms):
         shared = ", a model per group"
     by = "" if needs_probe(specification) else ", compared by updates"
-    return f"{settings.name} of {settings.combination}{step}{momentum}{shared}{by}"
+    rule, combination = choice_name(specification.rule.name), choice_name(specification.combination.name)
+    return f"{rule} of {combination}{step}{momentum}{shared}{by}"
 
 
 def choice_name(name: str) -> str:

@@ -1,15 +1,16 @@
 """A server optimiser's step, which follows the aggregation of models or of masked updates in the same job."""
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from bflnode.consensus.chain.optimiser_terms import NANO, PICO, OptimiserTerms
 from bflnode.consensus.chain.terms import Terms, optimiser_of
-from bflnode.fl.aggregate.optimiser import Step
 from bflnode.fl.aggregate.registry import ServerOptimiser
-from bflnode.fl.models.task_model import TaskModel
 
-from .job_files import read_models, read_tensors, write_models
-from .worker_protocol import OptimiserStep
+if TYPE_CHECKING:
+    from bflnode.fl.models.task_model import TaskModel
+
+    from .worker_protocol import OptimiserStep
 
 
 def server_optimiser(terms: OptimiserTerms) -> ServerOptimiser:
@@ -24,8 +25,12 @@ def optimiser_text(terms: Terms | None) -> str:
     return "" if optimiser is None else f", {server_optimiser(optimiser)}"
 
 
-def take_step(job: OptimiserStep, model: TaskModel, path: str) -> None:
+def take_step(job: "OptimiserStep", model: "TaskModel", path: str) -> None:
     """Write the new moments, and replace the aggregate at `path` by the next model."""
+    from bflnode.fl.aggregate.optimiser import Step
+
+    from .job_files import read_models, read_tensors, write_models
+
     (base, aggregate), _ = read_models([job.base_path, path], model)
     step = Step(job.optimiser, model, base, aggregate)
     previous = read_tensors(job.previous_path, step.table) if job.previous_path else None

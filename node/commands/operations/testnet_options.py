@@ -12,9 +12,7 @@ from bflnode.consensus.chain.genesis import DEFAULTS_BY_RULE
 from bflnode.consensus.chain.specification import MAX_CLUSTERS, PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.aggregate.registry import STRATEGIES, STRATEGY_HELP
-from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.encoders import BUILT_IN
-from bflnode.fl.loaders.datasets import KINDS
 from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.fl.sums.analysis_registry import analyses_with
 from bflnode.node.commands.console.node_config import parse_node_config
@@ -25,12 +23,6 @@ from bflnode.node.commands.console.spellings import RenamedOption
 from bflnode.node.commands.datasets.tables import EVENT_HELP, REFERENCE_HELP
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import parse_table, read_bytes
-from bflnode.node.data._examples import PREFIX
-from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_and_place, kind_of
-from bflnode.node.founding.network_file import NetworkFile
-from bflnode.node.founding.sites import sites_in
-from bflnode.node.tasks.publish import with_absolute_paths
-from bflnode.node.tasks.schema_file import with_inline_schema
 from bflnode.node.tasks.task_file import (
     AUTO,
     ENCODER_TRAINING,
@@ -53,11 +45,9 @@ from bflnode.node.testnets.demo import (
     MASKED_TRAINING,
     MAX_DEMO_NODES,
     as_demo,
-    with_demo_defaults,
     with_digits_training,
 )
-from bflnode.node.testnets.faulty_nodes import UPDATE_SCALE
-from bflnode.node.testnets.folder import MAX_PORT, TestnetOptions
+from bflnode.node.testnets.folder import MAX_PORT, UPDATE_SCALE, TestnetOptions
 from bflnode.node.testnets.task import OPTION_FIELDS, SETTING_FLAGS, flag_spelling, option_fields, option_values
 from bflnode.node.workers.aggregation_jobs import choice_name
 
@@ -88,6 +78,10 @@ class _DataSource(OwnPath):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """The path, or the text of a source that names its kind."""
+        from bflnode.fl.loaders.datasets import KINDS
+        from bflnode.node.data._examples import PREFIX
+        from bflnode.node.data.datasets import FOLDER
+
         kind, colon, _ = str(value).partition(":")
         if isinstance(value, str) and value in KINDS:  # `kind_and_place` chooses between the kind and a path
             return value
@@ -462,6 +456,10 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
         click.UsageError: an option does not fit the source of the data.
         HomeError: the task file cannot be read, or a flag has a value that no task can have.
     """
+    from bflnode.fl.loaders.datasets import KINDS
+    from bflnode.node.tasks.publish import with_absolute_paths
+    from bflnode.node.testnets.demo import with_demo_defaults
+
     context = click.get_current_context()
     given: dict[str, Any] = {
         name: str(value.absolute()) if isinstance(value, Path) else list(value) if isinstance(value, tuple) else value
@@ -514,6 +512,9 @@ def _refuse_misplaced(given: Mapping[str, Any], source: str) -> None:
 
 def _data_fields(source: str, alpha: float) -> dict[str, Any]:
     """The fields for `--data` without `--dataset`. A public dataset's kind stands for that option."""
+    from bflnode.fl.data.samples import DatasetError
+    from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_and_place, kind_of
+
     try:
         kind, path = kind_and_place(source)
     except DatasetError as error:
@@ -530,6 +531,9 @@ def _data_fields(source: str, alpha: float) -> dict[str, Any]:
 
 def _check_site_count(validators: int, clients: int | None, folder: Path) -> None:
     """Each site is one node, so -v is redundant and must agree with the folder."""
+    from bflnode.fl.data.samples import DatasetError
+    from bflnode.node.founding.sites import sites_in
+
     if clients is None:
         raise click.UsageError(
             "--validators cannot be used with --sites alone, which makes every site a validator: add --clients N."
@@ -543,6 +547,10 @@ def _check_site_count(validators: int, clients: int | None, folder: Path) -> Non
 
 
 def _read_task(path: Path, typed: Mapping[str, Any], is_founded: bool) -> dict[str, Any]:
+    from bflnode.node.founding.network_file import NetworkFile
+    from bflnode.node.tasks.publish import with_absolute_paths
+    from bflnode.node.tasks.schema_file import with_inline_schema
+
     table = with_inline_schema(parse_table(read_bytes(path, "task"), path, "task"), path.parent)
     require_valid_values(NetworkFile if is_founded else TaskSettings, table, path, overridden=typed)
     return flatten(with_absolute_paths(table, path.parent))

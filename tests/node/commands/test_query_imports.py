@@ -1,4 +1,4 @@
-"""Queries of a running node start quickly, because they import none of the slow packages."""
+"""Queries and help texts start quickly, because they import no slow package that they do not need."""
 
 import subprocess
 import sys
@@ -24,6 +24,33 @@ HEAVY = {
 }
 
 HEAVIEST = {"numpy", "torch", "sklearn", "pydantic", "trio", "libp2p", "bflnode.consensus.chain.transaction"}
+
+UNUSED_OFFLINE = {
+    *("torch", "sklearn", "scipy", "pandas", "PIL", "trio", "asyncio", "libp2p", "httpx", "pydantic_settings"),
+    *("bflnode.fl.recipes", "bflnode.fl.images", "bflnode.fl.loaders.datasets", "bflnode.node.workers.worker_protocol"),
+    *("bflnode.node.founding.genesis", "bflnode.node.privacy.datasets.store", "bflnode.node.tasks.assembly"),
+}
+"""The chain's records and the settings model need numpy and pydantic, but none of these."""
+
+EVERY_HELP = """
+import contextlib, io, sys, click
+from bflnode.node.cli import bflnode as root
+
+def paths(command, *path):
+    yield path
+    for name, below in getattr(command, "commands", {}).items():
+        yield from paths(below, *path, name)
+
+def show(chosen):
+    for path in chosen:
+        with contextlib.redirect_stdout(io.StringIO()):
+            root.main([*path, "--help"], standalone_mode=False)
+    print(*sys.modules)
+
+with_settings = [("testnet", name) for name in ("init", "run", "up")]
+show(path for path in paths(root) if path not in with_settings)
+show(with_settings)
+"""
 
 PROGRAM = """
 import atexit, sys
@@ -67,6 +94,23 @@ async def test_queries_import_nothing_heavy(tmp_path):
         assert await heavy_imports(node, *queries, heavy=HEAVIEST) == {}
         # The advice of a node without peers has account names, whose files pydantic reads.
         assert await heavy_imports(node, "testnet status {}", heavy={"numpy", "trio"}) == {}
+
+
+def test_no_help_imports_more_than_the_settings_that_it_lists():
+    done = subprocess.run([sys.executable, "-P", "-c", EVERY_HELP], capture_output=True, text=True, check=True)
+    others, with_settings = ({*line.split()} for line in done.stdout.splitlines())
+
+    assert (HEAVIEST | UNUSED_OFFLINE) & others == set()
+    assert UNUSED_OFFLINE & with_settings == set()
+
+
+def test_queries_of_a_stopped_node_import_nothing_that_trains_or_connects(tmp_path):
+    home = learning_home(tmp_path / "home")
+    aggregate = read("tx", read("round", "1", "--home", home.root)["aggregate"], "--home", home.root)
+    unused = UNUSED_OFFLINE | {"bflnode.fl.tables", "bflnode.node.tasks.task_file"}
+
+    for query in (f"block {aggregate['height']}", "round latest", "reward"):
+        assert (query, unused & imported(*query.split(), "--home", home.root)) == (query, set())
 
 
 def test_the_error_without_a_home_imports_nothing_heavy(tmp_path):

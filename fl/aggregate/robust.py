@@ -15,6 +15,7 @@ from typing import TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.support._usage import Used, record
 from bflnode.fl.support.threads import grouped_map
 from bflnode.fl.tensors.arithmetic import by_chunks, mean, moved
 from bflnode.fl.tensors.parts import elements, sizes, spans
@@ -70,10 +71,10 @@ class RobustRule:
 
     def fitted(self, models: Sequence[Tensors], received: Sequence[Tensors]) -> Combine:
         """Decide what depends on whole models, such as Krum's choice; the rest can then be done part by part."""
-        hostile = self.count(len(models))
-        match self.name:
-            case "krum" | "multi-krum" if len(models) < _krum_needs(hostile):
-                return lambda sent, _: median(sent)
+        hostile, applied = self.count(len(models)), self.applied(len(models))
+        record(Used.FUNCTION, applied)
+        record(Used.WEIGHTS, "equal")
+        match "median" if applied == "median" else self.name:  # the others keep their own rule for integers
             case "median":
                 return lambda sent, _: median(sent)
             case "trimmed-mean":
@@ -87,6 +88,13 @@ class RobustRule:
             case _:
                 assert self.name == "mean", f"{self.name} is registered, but has no case here"
                 return lambda sent, _: mean(sent, [1] * len(sent))
+
+    def applied(self, models: int) -> str:
+        """The function that this rule amounts to for so many models."""
+        hostile = self.count(models)
+        if self.name in ("krum", "multi-krum") and models < _krum_needs(hostile):
+            return "median"
+        return "mean" if self.name in ("trimmed-mean", "multi-krum") and not hostile else self.name
 
     def count(self, models: int) -> int:
         """How many of so many models may be hostile (f): the floor, exact for a share in thousandths."""

@@ -13,6 +13,7 @@ from itertools import islice
 from pkgutil import resolve_name
 
 from bflnode.fl.models.roles import TensorRoles, roles_by_name
+from bflnode.fl.support._usage import Used, record
 from bflnode.fl.support.threads import ordered_map
 from bflnode.fl.tensors.arithmetic import mean, stepped
 from bflnode.fl.tensors.parts import Part, elements, part_of, sizes, spans
@@ -295,6 +296,8 @@ def fitted_combination(rule: AggregationRule, members: Sequence[Contribution]) -
     """The task's aggregation function for these clients."""
     if rule.combination.name == "mean":
         weights = [member.weight for member in members]
+        record(Used.FUNCTION, "mean")
+        record(Used.WEIGHTS, "equal" if set(weights) == {1} else "samples")
         return lambda sent, _: mean(sent, weights)
     return rule.combination.fitted([member.sent for member in members], [member.received for member in members])
 

@@ -6,14 +6,19 @@ These rules run only in experiments, and no ledger checks them. They are hooks o
 existing custom method may have members with the same names.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from math import inf
 from numbers import Integral, Real
 
 import numpy as np
 
-from .method import Gathered, Given, Method, MethodError, by_cluster
+from bflnode.fl.support._usage import Used, record
+from bflnode.fl.tensors.weights import Tensors
+
+from ._answers import checked_tensors, require_finite
+from ._statistics import carried_statistics, with_median_statistics
+from .method import Gathered, Given, Method, MethodError, Sent, by_cluster
 
 DEFAULT_FEE = 0.05
 """The aggregator's share of a reward, as in a task with Shapley pay."""
@@ -106,8 +111,8 @@ def decide(method: Method, gathered: Gathered) -> Decision:
     """
     present = tuple(update.client for update in gathered.sent)
     if not isinstance(method, Mechanism):
-        return Decision(present, _aggregated(method, gathered))
-    accepted = client_numbers(method.screen(gathered), "screen", gathered.clients)
+        return Decision(present, _aggregated(method, _for_hook(method, gathered)))
+    accepted = client_numbers(method.screen(_for_hook(method, gathered)), "screen", gathered.clients)
     if absent := set(accepted).difference(present):
         raise MethodError(f"screen returned client {min(absent)}, which sent no update: return each update's `client`")
     is_accepted = set(accepted).__contains__
@@ -116,11 +121,17 @@ def decide(method: Method, gathered: Gathered) -> Decision:
         sent=tuple(update for update in gathered.sent if is_accepted(update.client)),
         rejected=tuple(update for update in gathered.sent if not is_accepted(update.client)),
     )
-    aggregated = _aggregated(method, gathered) if accepted else None
+    aggregated = _aggregated(method, _for_hook(method, gathered)) if accepted else None
     result = aggregated or Given(received=(), newcomers=gathered.rejected[0].received, labels=())
-    weights, fee = _weights(method.pay(gathered, result), gathered.clients), _share(method.fee(gathered, result))
-    (next_aggregator,) = client_numbers([method.elect(gathered, result)], "elect", gathered.clients)
-    if not (next_clients := client_numbers(method.select(gathered, result), "select", gathered.clients)):
+
+    def ask(hook: Callable[[Gathered, Given], object]) -> object:
+        own = replace(result, received=tuple(map(dict, result.received)), newcomers=dict(result.newcomers))
+        return hook(_for_hook(method, gathered), own)
+
+    record(Used.PAY, next(base.__name__ for base in type(method).__mro__ if "pay" in vars(base)))
+    weights, fee = _weights(ask(method.pay), gathered.clients), _share(ask(method.fee))
+    (next_aggregator,) = client_numbers([ask(method.elect)], "elect", gathered.clients)
+    if not (next_clients := client_numbers(ask(method.select), "select", gathered.clients)):
         raise MethodError(f"select returned no client after round {gathered.round}: return at least one")
     incentives = Incentives(
         aggregator=gathered.aggregator,
@@ -132,17 +143,57 @@ def decide(method: Method, gathered: Gathered) -> Decision:
     return Decision(accepted, aggregated, incentives)
 
 
+def _for_hook(method: Method, gathered: Gathered) -> Gathered:
+    """Clients share their base models, so each hook gets its own dictionary for each client's.
+
+    An update's `tensors` belong to one client and one round. A change to them, such as clipping in `screen`, stays.
+    """
+    if type(method).__module__.startswith("bflnode."):  # it edits nothing, and is faster with one object per model
+        return gathered
+
+    def own(updates: Sequence[Sent]) -> tuple[Sent, ...]:
+        return tuple(replace(update, received=dict(update.received)) for update in updates)
+
+    return replace(gathered, sent=own(gathered.sent), rejected=own(gathered.rejected))
+
+
 def _aggregated(method: Method, gathered: Gathered) -> Given:
-    result: object = method.aggregate(gathered)
+    updates, before = gathered.sent, dict(gathered.sent[0].received)
+    with carried_statistics() as carried:
+        result: object = method.aggregate(gathered)
     if not isinstance(result, Given):
         raise MethodError(f"aggregate returned {type(result).__name__}: return `same_for_all` or `by_cluster`")
-    if len(result.received) < len(gathered.sent):
-        raise MethodError(f"aggregate returned {len(result.received)} models for {len(gathered.sent)} updates")
-    return result
+    if len(result.received) < len(updates):
+        raise MethodError(f"aggregate returned {len(result.received)} models for {len(updates)} updates")
+    if result.labels is not None and len(result.labels) != len(updates):
+        raise MethodError(f"aggregate returned {len(result.labels)} labels for {len(updates)} updates: give one each")
+    expected = {spec.name: before[spec.name] for spec in gathered.architecture.table.tensors if spec.name in before}
+    # A method with its own `personal_model` may keep some layers at the clients.
+    needed = expected.keys() if type(method).personal_model is Method.personal_model else set()
+
+    def completed(answer: Tensors) -> Tensors:
+        model = checked_tensors(answer, "aggregate", expected)
+        if missing := needed - model.keys():
+            raise MethodError(f"aggregate returned a model without the tensor {min(missing)}: return all of them")
+        mistake = MethodError(f"aggregate returned NaN or infinity in round {gathered.round}: return finite values")
+        require_finite(model, "aggregate", updates, mistake)
+        return with_median_statistics(model, carried, _members(answer, result, updates)) if carried else model
+
+    distinct = {id(model): model for model in (*result.received, result.newcomers)}
+    models = {key: completed(model) for key, model in distinct.items()}
+    received = tuple(models[id(model)] for model in result.received)
+    return replace(result, received=received, newcomers=models[id(result.newcomers)])
+
+
+def _members(model: Tensors, result: Given, updates: Sequence[Sent]) -> list[Tensors]:
+    """The updates in the clusters that receive a model; all of them if there are no clusters, or only newcomers do."""
+    labels = (0,) * len(updates) if result.labels is None else result.labels
+    own = {label for label, received in zip(labels, result.received, strict=False) if received is model}
+    return [update.tensors for update, label in zip(updates, labels, strict=True) if label in own or not own]
 
 
 def _integers(answer: object, hook: str, expected: str) -> Sequence[int]:
-    if not isinstance(answer, Iterable):
+    if not isinstance(answer, Iterable) or isinstance(answer, Mapping):  # a dictionary would give only its keys
         raise MethodError(f"{hook} returned {_shown(answer)}: return {expected}")
     values = list(answer)
     for value in values:
@@ -167,7 +218,7 @@ def client_numbers(answer: object, hook: str, clients: int) -> tuple[int, ...]:
 def _weights(answer: object, clients: int) -> dict[int, float]:
     if not isinstance(answer, Mapping):
         raise MethodError(f"pay returned {type(answer).__name__}: return a dictionary from client number to weight")
-    paid = client_numbers(answer, "pay", clients)
+    paid = client_numbers(answer.keys(), "pay", clients)
     for client in paid:
         if not (isinstance(weight := answer[client], Real | np.bool_) and 0 <= float(weight) < inf):
             raise MethodError(f"pay gave client {client} the weight {_shown(weight)}: give a finite number, 0 or more")

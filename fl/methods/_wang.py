@@ -9,10 +9,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import LabelledData
-from bflnode.fl.models.inference import logits
+from bflnode.fl.models.inference import strict_logits
 from bflnode.fl.models.networks import Classifier
 from bflnode.fl.scoring.evaluation import sample_losses
 from bflnode.fl.tensors.arithmetic import mean
+from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.own_data import LazyData
 
 from ._mechanism import DEFAULT_FEE, Mechanism, client_numbers
@@ -96,12 +97,12 @@ class Wang(Mechanism):
     def false_updates(self, gathered: Gathered) -> Iterable[int]:
         """Return the numbers of the accepted clients that earn a negative point. The others earn a positive one."""
         data = self._validation(gathered)
-        bases = {id(update.received): update.received for update in gathered.sent}
+        bases = {_identity(update.received): update.received for update in gathered.sent}
         base_losses = {key: _losses(gathered.classifier(base), data) for key, base in bases.items()}
         initial_losses = gathered.state.setdefault("wang_initial_losses", next(iter(base_losses.values())))
         false = []
         for update in gathered.sent:
-            weights, before = _sample_weights(update, data), base_losses[id(update.received)]
+            weights, before = _sample_weights(update, data), base_losses[_identity(update.received)]
             rise = (weights * (_losses(gathered.classifier(update.tensors), data) - before)).sum()
             progress = (weights * (initial_losses - before)).sum()
             if not rise <= self.tolerance * max(progress, 0):  # a recipe's own loss may be NaN
@@ -115,7 +116,9 @@ class Wang(Mechanism):
 
     def contributions(self, gathered: Gathered) -> Mapping[int, float]:
         """Return each accepted client's influence factor: its Shapley value over the loss of all (eq. 1 and 2)."""
-        updates, count, data = gathered.sent, len(gathered.sent), self._validation(gathered)
+        # A coalition's model is a plain mean, so its statistics are averaged too.
+        updates = [replace(update, statistics=frozenset()) for update in gathered.sent]
+        count, data = len(updates), self._validation(gathered)
         start = replace(updates[0], received=mean([update.received for update in updates], [1] * count))
 
         def loss(total: NDArray[np.float64]) -> float:
@@ -123,7 +126,7 @@ class Wang(Mechanism):
 
         deltas = [update.delta for update in updates]
         values = shapley_values(loss, deltas, self.evaluations, gathered.seed)
-        scale = loss(sum(deltas[1:], deltas[0])) or 1.0
+        scale = abs(loss(sum(deltas[1:], deltas[0]))) or 1.0  # a recipe's loss can be negative
         return {update.client: float(value / scale) for update, value in zip(updates, values, strict=True)}
 
     def pay(self, gathered: Gathered, result: Given) -> Mapping[int, float]:  # noqa: ARG002 - the hook's signature
@@ -216,16 +219,22 @@ def _record(gathered: Gathered) -> dict[str, Any]:
     return record
 
 
+def _identity(model: Tensors) -> tuple[int, ...]:
+    """Equal for the clients of one base model, who have their own dictionaries of the same arrays."""
+    return tuple(map(id, model.values()))
+
+
 def _losses(model: Classifier, data: LabelledData) -> NDArray[np.float64]:
     """A model's loss on each validation sample. With a recipe's own loss, every sample has the mean."""
     if model.own_objective is not None:
         return np.full(len(data), model_loss(model, data))
-    return sample_losses(logits(model, data.inputs), data)
+    return sample_losses(strict_logits(model, data), data)
 
 
 def _sample_weights(update: Sent, data: LabelledData) -> NDArray[np.float64]:
     """Weights of the validation samples with which the classes are as frequent as at a client."""
-    return np.asarray(np.array(update.histogram)[data.labels] / np.bincount(data.labels)[data.labels])
+    labels = data.labels if len(update.histogram) > 1 else np.zeros_like(data.labels)  # a recipe's loss has no classes
+    return np.asarray(np.array(update.histogram)[labels] / np.bincount(labels)[labels])
 
 
 def _proportions(values: Sequence[float]) -> NDArray[np.float64]:

@@ -25,17 +25,20 @@ from bflnode.fl.aggregate.robust import RobustRule
 from bflnode.fl.aggregate.strategies import AggregationRule, Contribution, outputs
 from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.models.architectures import OWN, Architecture
-from bflnode.fl.models.inference import logits
+from bflnode.fl.models.inference import strict_logits
 from bflnode.fl.models.networks import Classifier, get_tensors, load_classifier
 from bflnode.fl.models.own_network import OwnClassifier
 from bflnode.fl.models.roles import TensorRoles
 from bflnode.fl.scoring.evaluation import sample_losses
+from bflnode.fl.tensors.arithmetic import saturated, statistics_among
 from bflnode.fl.tensors.weights import Tensor, Tensors
 from bflnode.fl.train.augmentation import SHIFT_MODES
 from bflnode.fl.train.fitting import TrainingConfig, Work, together
 from bflnode.fl.train.local import choose_device, learning, measure
 from bflnode.fl.train.own_site import mean_loss
 from bflnode.fl.train.settings import SiteTraining
+
+from ._statistics import carry
 
 NOTHING: Tensors = {}
 
@@ -116,6 +119,8 @@ class Sent:
         histogram: of their labels, as it registered them.
         received: what it was given for this round.
         tensors: what it sent.
+        statistics: the names of the tensors that training measures instead of learning them, such as BatchNorm's
+            running statistics. None stands for BatchNorm's usual names.
     """
 
     client: int
@@ -123,32 +128,44 @@ class Sent:
     histogram: tuple[int, ...]
     received: Tensors
     tensors: Tensors
+    statistics: frozenset[str] | None = None
 
     @property
     def delta(self) -> NDArray[np.float64]:
-        """The update as one vector: the sent minus the received float32 tensors, flattened in the order of their names.
+        """The update as one vector: the sent minus the received weights, flattened in the order of their names.
 
-        A tensor that the client did not receive counts in full.
+        It has neither `statistics` nor integer tensors. A tensor that the client did not receive counts in full.
         """
+        skipped = self._statistics()
         parts = [
-            np.subtract(self.tensors[name], base, dtype=np.float64).ravel() for name, base in self._bases().items()
+            np.subtract(self.tensors[name], base, dtype=np.float64).ravel()
+            for name, base in self._bases().items()
+            if name not in skipped
         ]
         return np.concatenate(parts) if parts else np.zeros(0)
 
     def with_delta(self, delta: ArrayLike) -> dict[str, Tensor]:
-        """The tensors that this client would have sent with another `delta`. Integer tensors stay as sent.
+        """The tensors that this client would have sent with another `delta`. Statistics and integers stay as sent.
+
+        The vector may also have entries for the statistics, as `delta` had in version 0.11.0; they are not used.
 
         Raises:
             MethodError: the vector has another length.
         """
-        vector, tensors, start = np.asarray(delta, dtype=np.float64), dict(self.tensors), 0
-        bases = self._bases()
+        vector, bases, statistics = np.asarray(delta, dtype=np.float64), self._bases(), self._statistics()
+        if vector.shape != (sum(base.size for base in bases.values()),):
+            bases = {name: base for name, base in bases.items() if name not in statistics}
         if vector.shape != (length := (sum(base.size for base in bases.values()),)):
             raise MethodError(f"with_delta got the shape {vector.shape}: give a vector of the shape {length}")
+        tensors, start = dict(self.tensors), 0
         for name, base in bases.items():
-            tensors[name] = np.asarray(base + vector[start : start + base.size].reshape(base.shape), dtype=np.float32)
+            tensors[name] = saturated(np.asarray(base + vector[start : start + base.size].reshape(base.shape)))
             start += base.size
-        return tensors
+        return tensors | carry(statistics)
+
+    def _statistics(self) -> dict[str, Tensor]:
+        names = statistics_among(self.tensors, self.statistics)
+        return {name: one for name, one in self.tensors.items() if name in names and one.dtype == np.float32}
 
     def _bases(self) -> dict[str, Tensor]:
         return {
@@ -222,7 +239,7 @@ class Gathered:
         """
         if getattr(self.architecture, "head", True) is None:
             raise MethodError("a recipe with its own loss has no accuracy here: use gathered.loss")
-        return measure(self.classifier(tensors), self.data(client)).accuracy
+        return measure(self.classifier(tensors), self.data(client), is_strict=True).accuracy
 
     def outputs(self, rule: AggregationRule, labels: Sequence[int]) -> dict[int, dict[str, Tensor]]:
         """What a rule of the chain makes of what was sent, by label, in order of label."""
@@ -353,7 +370,7 @@ def model_loss(model: Classifier, data: LabelledData) -> float:
     """The mean cross-entropy in nats, or the mean of a recipe's own loss."""
     if model.own_objective is not None and isinstance(model, OwnClassifier):
         return mean_loss(model, data)
-    return float(sample_losses(logits(model, data.inputs), data).mean())
+    return float(sample_losses(strict_logits(model, data), data).mean())
 
 
 def own_roles(architecture: Architecture) -> TensorRoles | None:

@@ -8,6 +8,7 @@ import numpy as np
 
 from bflnode.fl.aggregate.prototypes import CorrelationMatrix, correlation_matrix, prototypes
 from bflnode.fl.aggregate.updates import update_correlations
+from bflnode.fl.support._usage import Event, Used, record
 from bflnode.fl.tensors.weights import serialize
 from bflnode.fl.train.fitting import Work
 
@@ -94,6 +95,8 @@ class Paa(_Clustered):
         return replace(update, kept=client_state(local, self.momentum), start=start)
 
     def _labels(self, gathered: Gathered) -> tuple[int, ...]:
+        if self.clusters > 1:
+            record(Used.EVENT, Event.BFLN_CLUSTERS)
         return gathered.clustered(correlations(gathered, self.similarity), self.clusters)
 
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from torch import nn
 
 from bflnode.fl.models.networks import Classifier, get_tensors
+from bflnode.fl.support._usage import Event, Used, record
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.fitting import Fit, TrainingConfig, Work
 
@@ -89,7 +90,7 @@ class FedRep(_Personal):
 class FedBn(_Personal):
     """FedBN (Li et al. 2021, algorithm 1): BatchNorm's parameters and statistics are personal.
 
-    On an architecture without BatchNorm it is FedAvg, and says so.
+    On an architecture without BatchNorm it is FedAvg, and an experiment warns of that.
     """
 
     name = "fedbn"
@@ -97,4 +98,6 @@ class FedBn(_Personal):
 
     def _personal(self, received: Tensors, _head: Collection[str] = (), /) -> Collection[str]:
         layers = [name.removesuffix("running_mean") for name in received if name.endswith(".running_mean")]
+        if not layers:
+            record(Used.EVENT, Event.NO_BATCH_NORM)
         return [name for name in received if name.startswith(tuple(layers))]

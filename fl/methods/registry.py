@@ -6,7 +6,6 @@ A package offers one by an entry point of the group `bflnode.methods` that names
     mine = "my_package:MyMethod"
 """
 
-import sys
 from collections.abc import Mapping
 from dataclasses import fields
 from pkgutil import resolve_name
@@ -19,6 +18,9 @@ from bflnode.fl.support.devices import make_gpu_checks_fork_safe
 from bflnode.fl.support.extensions import RULE_MODULE_PREFIX, entry_points
 
 from ._bfln import Bfln
+from ._own_hooks import refuse_hidden_hooks
+from ._settings import KINDS as KINDS
+from ._settings import SettingError, converted
 from ._wang import Wang
 from .controls import Centralised, LocalOnly
 from .fedproto import FedHkd, FedProto
@@ -33,9 +35,6 @@ from .prior_rows import PriorRows
 from .private import Private
 
 ENTRY_POINTS = "bflnode.methods"
-
-KINDS: Mapping[type, str] = {int: "a whole number", float: "a number", bool: "true or false", str: "text in quotes"}
-"""Types of settings as people call them."""
 
 _LISTED: tuple[type[Method], ...] = (
     *(FedAvg, FedProx, FedProto, FedHkd),
@@ -115,18 +114,17 @@ def make_method(name: str, settings: Mapping[str, Any], own: Mapping[str, type[M
     method = method_class(name, own)
     types = get_type_hints(method)
     allowed = {field.name: types[field.name] for field in fields(method)}
+    values = {}
     for key, value in settings.items():
         if key not in allowed:
             raise MethodError(f"method {name} has no setting {printable(repr(key))}: it has {', '.join(allowed)}")
-        if type(value) is not allowed[key] and not (allowed[key] is float and type(value) is int):
-            raise MethodError(
-                f"setting {key} of method {name} is {printable(repr(value))}: "
-                f"give {KINDS.get(allowed[key], allowed[key])}"
-            )
-        if allowed[key] is float and not abs(value) <= sys.float_info.max:
-            raise MethodError(f"setting {key} of method {name} is {printable(str(value))}: give a finite number")
+        try:
+            values[key] = converted(value, allowed[key])
+        except SettingError as error:
+            raise MethodError(f"setting {key} of method {name} is {printable(repr(value))}: give {error}") from error
+    refuse_hidden_hooks(method)
     try:
-        made = method(**settings)
+        made = method(**values)
     except MethodError:
         raise
     except Exception as error:  # whatever another package does

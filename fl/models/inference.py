@@ -16,7 +16,8 @@ import torch
 from numpy.typing import NDArray
 from torch import nn
 
-from bflnode.fl.data.samples import Inputs
+from bflnode.fl.data.samples import Inputs, LabelledData, Labels
+from bflnode.fl.support._usage import Event, Used, record
 from bflnode.fl.support.devices import current_batching
 
 from .batches import Tree, full_precision, load_batches, mixed_precision
@@ -140,6 +141,25 @@ def finite(found: NDArray[np.float32]) -> NDArray[np.float64]:
     So a hostile model, whose own weights overflow, has an accuracy and a loss like any other.
     """
     return np.nan_to_num(found, nan=0.0).astype(np.float64)
+
+
+def strict_logits(module: nn.Module, data: LabelledData) -> NDArray[np.float64]:
+    """Like `logits`, with the rule of `as_errors`."""
+    found = forward_in_batches(module, module, data.inputs)
+    return finite(found) if data.targets is not None else as_errors(found, data.labels)
+
+
+def as_errors(found: NDArray[np.float32], labels: Labels) -> NDArray[np.float64]:
+    """`finite` logits in which a sample without a finite largest logit is misclassified, with the largest loss.
+
+    This is the rule of an experiment's scores. Minus infinity for some classes is a prediction: priors mask with it.
+    """
+    values = finite(found)
+    if len(broken := np.flatnonzero(~np.isfinite(found.max(axis=1)))):
+        record(Used.EVENT, Event.NON_FINITE)
+        values[broken] = 0.0
+        values[broken, labels[broken]] = np.finfo(np.float32).min
+    return values
 
 
 def inference_batch(module: nn.Module, inputs: Inputs) -> int:

@@ -5,7 +5,7 @@ import re
 import sys
 import traceback
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from hashlib import sha256
 from pathlib import Path
 from types import ModuleType
@@ -15,6 +15,9 @@ from bflnode.fl.data.samples import printable
 from bflnode.fl.support.devices import make_gpu_checks_fork_safe
 from bflnode.fl.support.extensions import RULE_MODULE_PREFIX
 
+from ._rule_checks import note_mentions
+from ._rule_imports import local_modules, local_sources, offer_modules
+from ._rule_pickling import send_by_variable
 from .attacks import NAMES, Attack
 
 if TYPE_CHECKING:
@@ -33,16 +36,19 @@ class RuleFile:
         source: the bytes that were executed.
         methods: its subclasses of `Method`, by name.
         attacks: its subclasses of `Attack`, by name.
+        imported: the sources of the files beside it that it imports, by relative path.
     """
 
     source: bytes = b""
     methods: "Mapping[str, type[Method]]" = field(default_factory=dict)
     attacks: Mapping[str, type[Attack]] = field(default_factory=dict)
+    imported: Mapping[str, bytes] = field(default_factory=dict)
 
     @property
     def digest(self) -> str:
-        """The file's SHA-256, in hexadecimal."""
-        return sha256(self.source).hexdigest()
+        """The file's SHA-256, in hexadecimal. The names and hashes of imported files are appended first."""
+        parts = (key.encode() + b"\0" + sha256(content).digest() for key, content in self.imported.items())
+        return sha256(b"".join((self.source, *parts))).hexdigest()
 
 
 NO_RULES = RuleFile()
@@ -59,26 +65,32 @@ def load_rule_file(path: Path) -> RuleFile:
 
     try:
         source = path.read_bytes()
+        files = RuleFile(source=source, imported=local_sources(path.absolute(), source))
     except OSError as error:
         raise RuleFileError(f"cannot read the rules {path} ({error.strerror}): check the setting `rules`") from error
-    name = RULE_MODULE_PREFIX + sha256(bytes(path.absolute()) + source).hexdigest()[:16]
-    module = sys.modules.get(name) or _executed(name, path.absolute(), source)
-    classes = [one for one in dict.fromkeys(filter(inspect.isclass, vars(module).values())) if one.__module__ == name]
-    methods = [one for one in classes if issubclass(one, Method)]
-    attacks = [one for one in classes if issubclass(one, Attack)]
+    name = RULE_MODULE_PREFIX + sha256(bytes(path.absolute()) + files.digest.encode()).hexdigest()[:16]
+    # Another rule file may since have replaced the modules that this one imports.
+    module = (
+        sys.modules[name] if name in sys.modules and not files.imported else _executed(name, path.absolute(), files)
+    )
+    classes = _own_classes(module)
+    offered = [one for one in classes if any(one is value for value in vars(module).values())]
+    methods = [one for one in offered if issubclass(one, Method)]
+    attacks = [one for one in offered if issubclass(one, Attack)]
     for one in classes:
         for mistake in _mistakes(one):
             raise RuleFileError(f"{path}: class {one.__name__} {mistake}")
-    return RuleFile(
-        source=source,
+    return replace(
+        files,
         methods=_by_name(path, methods, frozenset(known_methods())),
         attacks=_by_name(path, attacks, frozenset(NAMES)),
     )
 
 
 def loaded_rule_modules() -> list[ModuleType]:
-    """The modules of all loaded rule files. Other machines cannot import them, so they are sent by value."""
-    return [module for name, module in sys.modules.copy().items() if name.startswith(RULE_MODULE_PREFIX)]
+    """The modules of all loaded rule files, and their own. Other machines cannot import them, and get copies."""
+    files = [module for name, module in sys.modules.copy().items() if name.startswith(RULE_MODULE_PREFIX)]
+    return [*files, *local_modules()]
 
 
 def failure_in_rules(error: BaseException) -> str | None:
@@ -86,7 +98,7 @@ def failure_in_rules(error: BaseException) -> str | None:
 
     The text of the traceback is searched, because a worker process returns no frames.
     """
-    paths = {str(module.__file__) for module in loaded_rule_modules()}
+    paths = {getattr(module, "__file__", None) for module in loaded_rule_modules()}
     frames = re.findall(r'File "(.*)", line (\d+)(?:, in (\S+))?', "".join(traceback.format_exception(error)))
     for path, line, function in reversed(frames):
         if path in paths:
@@ -96,23 +108,37 @@ def failure_in_rules(error: BaseException) -> str | None:
     return None
 
 
-def _executed(name: str, path: Path, source: bytes) -> ModuleType:
-    from bflnode.fl.methods.method import Method
-
+def _executed(name: str, path: Path, files: RuleFile) -> ModuleType:
     make_gpu_checks_fork_safe()
+    offer_modules(path.parent, files.imported)
     module = sys.modules[name] = ModuleType(name)
     module.__file__ = str(path)
     try:
-        exec(compile(source, path, "exec", dont_inherit=True), vars(module))  # noqa: S102 - the experiment names it
-        for one in filter(inspect.isclass, list(vars(module).values())):
+        exec(compile(files.source, path, "exec", dont_inherit=True), vars(module))  # noqa: S102 - the experiment names it
+        classes = _own_classes(module)
+        for one in classes:
             # Without the decorator, annotated settings would be ignored, and an instance could keep hidden state.
-            if issubclass(one, Method | Attack) and one.__module__ == name and "__dataclass_fields__" not in vars(one):
+            if "__dataclass_fields__" not in vars(one):
                 dataclass(frozen=True, kw_only=True)(one)
+        for variable, value in vars(module).items():
+            if inspect.isclass(value) and value in classes:
+                send_by_variable(module, variable)
+        note_mentions([module, *local_modules()], [files.source, *files.imported.values()])
     except (Exception, SystemExit) as error:
         failure = failure_in_rules(error) or f"{path} cannot be loaded ({type(error).__name__}: {error}): correct it"
         del sys.modules[name]
         raise RuleFileError(failure) from error
     return module
+
+
+def _own_classes(module: ModuleType) -> list[type]:
+    """The methods and attacks that a rule file defines or imports from beside it, each after its own bases."""
+    from bflnode.fl.methods.method import Method
+
+    modules = {one.__name__ for one in (module, *local_modules())}
+    named = [one for one in vars(module).values() if inspect.isclass(one) and issubclass(one, Method | Attack)]
+    bases = dict.fromkeys(base for one in named for base in reversed(one.__mro__))
+    return [one for one in bases if one.__module__ in modules and issubclass(one, Method | Attack)]
 
 
 def _mistakes(kind: type) -> Iterator[str]:

@@ -4,13 +4,14 @@ An attack changes a client's data before it trains, or what it sends afterwards.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, cast
+from dataclasses import dataclass, replace
+from inspect import signature
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
 from bflnode.fl.data.samples import LabelledData, Shard
-from bflnode.fl.tensors.arithmetic import moved
+from bflnode.fl.tensors.arithmetic import moved, rounded, statistics_among
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
 if TYPE_CHECKING:
@@ -26,6 +27,11 @@ POISONING = ("label-flip", "model-replacement")
 
 WITHOUT_STRENGTH = ("label-flip", "copy", "lazy")
 """Attacks on which `strength` has no effect."""
+
+
+ON_WEIGHTS = ("sign-flip", "noise", "model-replacement", "scale")
+"""Attacks that compute with an update. Like `delta`, they leave its statistics alone: a negative variance would ruin
+a model at any strength."""
 
 
 class AttackError(ValueError):
@@ -79,7 +85,10 @@ class Attack:
         return frozenset(range(clients - round(self.share * clients), clients))
 
     def poisoned(self, shard: Shard) -> Shard:
-        """A hostile client's data: with labels flipped to `classes - 1 - label`, if that is part of the attack."""
+        """A hostile client's data: with labels flipped to `classes - 1 - label`, if that is part of the attack.
+
+        It is called whenever the data is needed. An override may add a parameter `seed`, which is constant per client.
+        """
         return shard if self.name not in POISONING else Shard(_flipped(shard.train), shard.test)
 
     @property
@@ -90,7 +99,11 @@ class Attack:
     def send(self, seen: AttackInput) -> Tensors:
         """Return the tensors that an attacker sends instead of `seen.own.tensors`."""
         others = [update.tensors for update in seen.honest]
-        return self.forged(seen.own.tensors, seen.own.received, others, seen.seed, hostile=len(seen.attackers))
+        forged = self.forged(seen.own.tensors, seen.own.received, others, seen.seed, hostile=len(seen.attackers))
+        if self.name not in ON_WEIGHTS:
+            return forged
+        statistics = statistics_among(seen.own.tensors, seen.own.statistics)
+        return {name: seen.own.tensors[name] if name in statistics else tensor for name, tensor in forged.items()}
 
     def forged(
         self, sent: Tensors, received: Tensors, others: Sequence[Tensors], seed: int, *, hostile: int = 1
@@ -125,7 +138,7 @@ class Attack:
         if tensor.dtype != np.float32:
             return tensor
         noise = self.strength * float(tensor.std()) * generator.standard_normal(tensor.shape)
-        return np.asarray(tensor + noise, dtype=np.float32)
+        return rounded(tensor + noise)
 
 
 def changes_data(attack: Attack) -> bool:
@@ -133,29 +146,82 @@ def changes_data(attack: Attack) -> bool:
     return attack.name in POISONING or type(attack).poisoned is not Attack.poisoned
 
 
+def attackers_of(attack: Attack | None, clients: int) -> frozenset[int]:
+    """Call an attack's `hostile`, and check its answer. The share 0 is the baseline, and has no attackers.
+
+    Raises:
+        AttackError: the answer is no set of client numbers.
+    """
+    if attack is None or not attack.share:
+        return frozenset()
+    if type(attack).hostile is Attack.hostile:
+        return attack.hostile(clients)
+    from bflnode.fl.methods._mechanism import client_numbers
+    from bflnode.fl.methods.method import MethodError
+
+    try:
+        return frozenset(client_numbers(attack.hostile(clients), "hostile", clients))
+    except MethodError as error:
+        raise AttackError(f"{attack.name}: {error}") from error
+
+
+def poisoned_shard(attack: Attack, shard: Shard, seed: Sequence[int]) -> Shard:
+    """Call an attack's `poisoned`, with a seed derived from `seed` if it takes one, and check its answer.
+
+    Raises:
+        AttackError: the answer is no shard.
+    """
+    hook: Any = attack.poisoned
+    takes_seed = type(attack) is not Attack and "seed" in signature(hook).parameters
+    poisoned = hook(shard, seed=int(np.random.default_rng(seed).integers(2**32))) if takes_seed else hook(shard)
+    if not isinstance(poisoned, Shard):
+        raise AttackError(
+            f"{attack.name}: poisoned returned {type(poisoned).__name__}: return `replace(shard, train=...)`"
+        )
+    return poisoned
+
+
 def forged_tensors(attack: Attack, seen: AttackInput) -> dict[str, Tensor]:
     """Call an attack's `send`, and check its answer. Floating-point tensors are cast to float32.
 
     Raises:
         AttackError: an attack of a rule file returned no model, or one that no node would accept.
+        MethodError: a tensor is no numeric array, or has another shape.
+        DivergenceError: the answer is not finite, because the run has diverged.
     """
-    forged: object = attack.send(seen)
+    from bflnode.fl.methods._answers import checked_tensors, require_finite
+
+    if type(attack) is Attack:
+        return dict(attack.send(seen))
+    forged: object = attack.send(_with_own_dictionaries(seen))
     if not isinstance(forged, Mapping):
         raise AttackError(f"{attack.name}: send returned {type(forged).__name__}: return `seen.own.with_delta(vector)`")
     if attack.name in NAMES:
         return dict(forged)
-    expected = {name: tensor.shape for name, tensor in seen.own.tensors.items()}
-    if {name: np.shape(tensor) for name, tensor in forged.items()} != expected:
+    if forged.keys() != seen.own.tensors.keys():
         raise AttackError(
             f"{attack.name}: send returned other tensors: keep the names and shapes of `seen.own.tensors`"
         )
-    tensors = {name: np.asarray(forged[name], dtype=own.dtype) for name, own in seen.own.tensors.items()}
-    if not all(np.isfinite(tensor).all() for tensor in tensors.values()):
-        raise AttackError(
-            f"{attack.name}: send returned NaN or infinity in round {seen.round}, which has {len(seen.honest)} honest "
-            "updates: return finite values"
-        )
-    return cast("dict[str, Tensor]", tensors)
+    hook = f"{attack.name}: send"
+    checked = checked_tensors(forged, hook, seen.own.tensors)
+    tensors: dict[str, Tensor] = {name: np.asarray(checked[name], own.dtype) for name, own in seen.own.tensors.items()}
+    mistake = AttackError(
+        f"{hook} returned NaN or infinity in round {seen.round}, which has {len(seen.honest)} honest updates: return "
+        "finite values"
+    )
+    require_finite(tensors, hook, (*seen.honest, *seen.attackers), mistake)
+    return tensors
+
+
+def _with_own_dictionaries(seen: AttackInput) -> AttackInput:
+    """A copy that an attack can edit without changing any client's update or base model. The arrays are read-only."""
+
+    def copied(update: "Sent") -> "Sent":
+        return replace(update, received=dict(update.received), tensors=dict(update.tensors))
+
+    own = copied(seen.own)
+    attackers = tuple(own if update is seen.own else copied(update) for update in seen.attackers)
+    return replace(seen, own=own, honest=tuple(map(copied, seen.honest)), attackers=attackers)
 
 
 def _flipped(data: LabelledData) -> LabelledData:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from itertools import islice
 from time import perf_counter
+from typing import cast
 
 import numpy as np
 import torch
@@ -17,6 +18,8 @@ from torch import nn
 
 from bflnode.fl.data.manifest import is_recipe
 from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.methods._answers import checked_tensors
+from bflnode.fl.methods._own_hooks import record_calls
 from bflnode.fl.methods.method import Local, Method, MethodError, Update
 from bflnode.fl.models.architectures import DENSE, Architecture, architecture
 from bflnode.fl.models.inference import repeatable_torch
@@ -24,8 +27,10 @@ from bflnode.fl.models.networks import interpolated
 from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.fl.scoring.label_check import LabelCheck
 from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.support._usage import Event, Used, record, recording
 from bflnode.fl.tensors.weights import InvalidWeights, Tensor, Tensors, parse, read_table, serialize
-from bflnode.fl.train.fitting import TrainingConfig, TrainingError, together
+from bflnode.fl.train.clipping import bounded, variances
+from bflnode.fl.train.fitting import DivergenceError, TrainingConfig, TrainingError, together
 from bflnode.fl.train.interpolation import share_of_training
 from bflnode.fl.train.label_check import check_labels, training_loss
 from bflnode.fl.train.local import choose_device, measure, measure_all
@@ -106,6 +111,7 @@ class ClientResult:
         labels: the result of the label check.
         class_names: the names of the client's classes, if some are confused.
         chosen_base: the index in `other_bases` of the model that it has trained from, if it has.
+        usage: the facts that were recorded while its group of clients played.
     """
 
     sent: bytes
@@ -124,6 +130,7 @@ class ClientResult:
     labels: LabelCheck = field(default_factory=LabelCheck)
     class_names: tuple[str, ...] = ()
     chosen_base: int | None = None
+    usage: frozenset[tuple[str, str]] = frozenset()
 
 
 class Player:
@@ -144,6 +151,21 @@ class Player:
 
     def play_all(self, jobs: Sequence[ClientJob]) -> list[ClientResult]:
         """Play the rounds of clients that train at once; raises what `play` does."""
+        for rule in (*(job.method for job in jobs[:1]), self._population.options.attack):
+            record_calls(type(rule))
+        try:
+            with recording() as usage:
+                results = self._play_group(jobs)
+        except DivergenceError as error:
+            for job in jobs if len(jobs) > 1 else ():  # alone, the client that has diverged is named
+                self.play_all([job])
+            who = f"{'attacker' if jobs[0].owners[0] in self._population.hostile else 'client'} {jobs[0].owners[0]}"
+            who = who if len(jobs) == len(jobs[0].owners) == 1 else "the clients"
+            raise DivergenceError(f"the training of {who} gave NaN or infinity") from error
+        facts = frozenset(usage)
+        return [replace(result, usage=facts) for result in results]
+
+    def _play_group(self, jobs: Sequence[ClientJob], /) -> list[ClientResult]:
         with repeatable_torch(1):
             jobs = [self._with_best_base(job) for job in jobs]
             same: dict[bytes, _Received] = {}
@@ -163,7 +185,7 @@ class Player:
         network, train = self._architecture(job), self._population.shard(job.owners).train
         bases = (job.received, *job.other_bases)
         return replace(
-            job, received=min(bases, key=lambda one: training_loss(network, read_tensors(one), train, job.config))
+            job, received=min(bases, key=lambda one: training_loss(network, _bounded(network, one), train, job.config))
         )
 
     def _architecture(self, job: ClientJob, /) -> Architecture:
@@ -178,6 +200,9 @@ class Player:
         started = perf_counter()
         return _train(jobs, clients), (perf_counter() - started) / len(jobs)
 
+    def _received(self, job: ClientJob) -> Tensors:
+        return _bounded(self._architecture(job), job.received)
+
     def _local(self, job: ClientJob, received: Tensors) -> Local:
         return Local(
             client=job.owners[0],
@@ -186,7 +211,7 @@ class Player:
             architecture=self._architecture(job),
             shard=self._population.shard(job.owners),
             config=job.config,
-            received=received,
+            received=dict(received),
             kept=read_tensors(job.kept),
             restarts_momentum=job.restarts_momentum,
         )
@@ -194,7 +219,7 @@ class Player:
     def _prepare(self, job: ClientJob, same: "dict[bytes, _Received]") -> "_Prepared":
         try:
             received = same.setdefault(job.received, _Received())
-            received.tensors = received.tensors or read_tensors(job.received)
+            received.tensors = received.tensors or self._received(job)
             local = self._local(job, received.tensors)
             is_own = len(job.owners) == 1 and job.measured == job.owners
             tests = (local.shard.test,) if is_own else tuple(map(self._population.test, job.measured))
@@ -244,26 +269,29 @@ class Player:
     def _measured(self, modules: "Sequence[nn.Module]", clients: "Sequence[_Prepared]") -> list[tuple[Evaluation, ...]]:
         """What each client's module gives on the test data it is measured on."""
         repeated = [module for module, client in zip(modules, clients, strict=True) for _ in client.tests]
-        found = iter(measure_all(repeated, [test for client in clients for test in client.tests]))
+        found = iter(measure_all(repeated, [test for client in clients for test in client.tests], is_strict=True))
         return [tuple(islice(found, len(client.tests))) for client in clients]
 
     def _global_accuracy(self, module: nn.Module) -> float:
         """Accuracy on the global test set; modules of one class with equal tensors are measured once."""
         key = _fingerprint(module)
         if key not in self._global_accuracies:
-            self._global_accuracies[key] = measure(module, self._population.held.global_test).accuracy
+            with recording() as usage:
+                accuracy = measure(module, self._population.held.global_test, is_strict=True).accuracy
+            if usage:  # a remembered score would lose its record
+                return accuracy
+            self._global_accuracies[key] = accuracy
             if len(self._global_accuracies) > MODELS_REMEMBERED:
                 self._global_accuracies.popitem(last=False)
         return self._global_accuracies[key]
 
     def _travelling(self, job: ClientJob, update: Update) -> tuple[bytes, bytes]:
         try:
-            return write_tensors(update.sent), write_tensors(update.kept)
+            hook = "work" if trains_at_once(job.method) else "train"
+            sent, kept = (write_tensors(checked_tensors(one, hook, {})) for one in (update.sent, update.kept))
         except InvalidWeights as error:
-            raise TrainingError(
-                f"client {job.owners[0]} diverged in round {job.round} ({error.detail}): lower the learning rate "
-                f"({job.config.learning_rate}), or check the data and the method's settings"
-            ) from error
+            raise DivergenceError(error.detail) from error
+        return sent, kept
 
 
 @dataclass(slots=True)
@@ -293,9 +321,27 @@ class _Prepared:
 
 def _train(jobs: Sequence[ClientJob], clients: Sequence[Local]) -> list[Update]:
     method = jobs[0].method
+    updates: Sequence[object]
     if trains_at_once(method):
-        return together([method.work(client) for client in clients])
-    return [method.train(client) for client in clients]
+        hook, updates = "work", together([method.work(client) for client in clients])
+    else:
+        hook, updates = "train", [method.train(client) for client in clients]
+    for update in updates:
+        if not isinstance(update, Update):
+            raise MethodError(f"{hook} returned {type(update).__name__}: return an `Update`")
+    return cast("list[Update]", updates)
+
+
+def _bounded(network: Architecture, content: bytes) -> Tensors:
+    """A received model with its weights clipped as on a node. A method's further tensors stay as they are."""
+    tensors = read_tensors(content)
+    model = {spec.name: tensors[spec.name] for spec in network.table.tensors if spec.name in tensors}
+    clipped = {name: tensor for name, tensor in bounded(network, model).items() if tensor is not model[name]}
+    if clipped:
+        record(Used.EVENT, Event.BOUNDED)
+    if any((tensors[name] < 0).any() for name in variances(model)):
+        record(Used.EVENT, Event.NEGATIVE_VARIANCE)
+    return tensors | clipped
 
 
 def trains_at_once(method: Method) -> bool:

@@ -33,7 +33,7 @@ from bflnode.fl.train.own_classes import with_model_labels
 from bflnode.fl.train.own_data import LazyData, as_dataset, imported_data, lazy_data, pooled_inputs
 from bflnode.fl.train.own_site import own_loss_metrics
 
-from .client_round import ClientJob, ClientResult, Player, read_tensors
+from .client_round import ClientJob, ClientResult, Player
 from .population import Population
 
 EXPLAINED_ERRORS = (DatasetError, MethodError, OwnModelError, TrainingError, torch.cuda.OutOfMemoryError)
@@ -137,9 +137,9 @@ class ModulePlayer(Player):
 
     _population: ModulePopulation
 
-    def play_all(self, jobs: Sequence[ClientJob]) -> list[ClientResult]:
+    def _play_group(self, jobs: Sequence[ClientJob], /) -> list[ClientResult]:
         """Play the jobs in turn; also raises `RecipeError`."""
-        module, play = self._population.module, super().play_all
+        module, play = self._population.module, super()._play_group
         if not module.has_second_training_version:
             jobs = [replace(job, config=replace(job.config, is_first_version=True)) for job in jobs]
         limits = Batching(jobs[0].config.batch_size) if jobs and module.bounds_batches else current_batching()
@@ -155,7 +155,7 @@ class ModulePlayer(Player):
         seed_all(job.config.seed)
 
     def _play_with_loss(self, job: ClientJob) -> ClientResult:
-        local = self._local(job, read_tensors(job.received))
+        local = self._local(job, self._received(job))
         before = job.method.personal_model(local)
         received = self._measured_clients(before, job, local)
         (update,), seconds = self._timed_training([job], [local])
@@ -165,7 +165,7 @@ class ModulePlayer(Player):
         metrics = {"received": _finite_means(received), "training": {"loss": update.loss}, "post": _finite_means(post)}
         if job.measures_global:
             general = job.method.general_model(local)
-            metrics["global"] = self._loss_metrics(general, self._population.held.global_test, {})
+            metrics["global"] = _finite_means([self._loss_metrics(general, self._population.held.global_test, {})])
         sent, kept = self._travelling(job, update)
         return ClientResult(
             sent=sent,
@@ -210,7 +210,8 @@ class ModulePlayer(Player):
         """A mixture of models has no single layer with class scores, and so only a loss."""
         module = self._population.module
         has_scores = module.has_second_training_version and isinstance(model, OwnClassifier)
-        return own_loss_metrics(cast(OwnClassifier, model), test, module.network.scores if has_scores else None, own)
+        scores = module.network.scores if has_scores else None
+        return own_loss_metrics(cast(OwnClassifier, model), test, scores, own, is_strict=True)
 
 
 def _finite_means(found: Sequence[Metrics]) -> Metrics:

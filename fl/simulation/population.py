@@ -46,7 +46,7 @@ from bflnode.fl.support.extensions import entry_points
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
 
-from .attacks import Attack, AttackError
+from .attacks import Attack, AttackError, attackers_of, poisoned_shard
 
 ENTRY_POINTS = "bflnode.datasets"
 """Entry points of other packages that read data: functions of a path (or None) and `LoadOptions` that give a Shard."""
@@ -64,6 +64,7 @@ TEST_PRIORS = ("same", "uniform")
 
 _SAMPLING = 1
 _TEST_PRIOR = 2
+_POISONING = 3
 """Different streams of random numbers from one seed."""
 
 
@@ -136,7 +137,7 @@ class PopulationOptions:
     def __post_init__(self) -> None:
         if self.alpha:
             check_alpha(self.alpha)
-        if self.attack is not None and len(self.attack.hostile(self.clients)) == self.clients:
+        if self.attack is not None and len(attackers_of(self.attack, self.clients)) == self.clients:
             raise AttackError(
                 f"attack.share is {self.attack.share}, which makes all {self.clients} clients malicious: lower it, "
                 "evaluation needs at least one honest client"
@@ -152,8 +153,7 @@ class Cohort(ABC):
     @cached_property
     def hostile(self) -> frozenset[int]:
         """Numbers of the hostile clients."""
-        attack = self.options.attack
-        return frozenset() if attack is None else attack.hostile(self.options.clients)
+        return attackers_of(self.options.attack, self.options.clients)
 
     def sampled(self, learning_round: int, sample: int) -> tuple[int, ...]:
         """The clients of a learning round, ascending: `sample` drawn ones, or all for 0."""
@@ -205,7 +205,9 @@ class Population(Cohort):
         train = self.options.shift.apply(self.held.rest.train.take(self.assignments[client].train), group)
         shard = Shard(train, self.test(client))
         attack = self.options.attack
-        return attack.poisoned(shard) if attack is not None and client in self.hostile else shard
+        if attack is None or client not in self.hostile:
+            return shard
+        return poisoned_shard(attack, shard, (self.options.seed, _POISONING, client))
 
     def _test_indices(self, client: int) -> Indices:
         own = self.assignments[client].test

@@ -5,6 +5,7 @@ weights they have is decided on chain.
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -140,6 +141,11 @@ def rounded(values: NDArray[np.float64]) -> NDArray[np.float32]:
     with np.errstate(over="ignore"):
         result = np.asarray(values).astype(np.float32)
     return result if np.isfinite(result).all() else np.clip(result, -_LARGEST, _LARGEST)
+
+
+def saturated(values: NDArray[Any]) -> NDArray[np.float32]:
+    """Like `rounded`, but an infinity stays: it is a mistake, where a finite value was only too large."""
+    return np.where(np.isinf(values), values, rounded(values)).astype(np.float32, copy=False)
 
 
 def _float_mean(tensors: Sequence[Tensor], weights: Sequence[int]) -> NDArray[np.float32]:

@@ -19,7 +19,7 @@ from torch import nn
 
 from bflnode.fl.data.samples import Inputs, LabelledData, as_float
 from bflnode.fl.models.architectures import Architecture
-from bflnode.fl.models.inference import INFERENCE_BATCH, finite, logits, repeatable_torch
+from bflnode.fl.models.inference import INFERENCE_BATCH, as_errors, finite, logits, repeatable_torch, strict_logits
 from bflnode.fl.models.networks import Classifier, get_tensors, is_finite, load_classifier, set_tensors
 from bflnode.fl.scoring.decision_rule import Prediction, prediction_of
 from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluate_outputs, evaluations_of
@@ -360,17 +360,24 @@ def learn(
     return together([learning(model, data, config, on_progress)])[0]
 
 
-def measure(module: nn.Module, data: LabelledData, worst: float = MAX_SAMPLE_LOSS) -> Evaluation:
-    """Accuracy and loss of a module's logits, within `inference.repeatable_torch`; `worst` as in `evaluate`."""
-    return evaluate_outputs(logits(module, data.inputs), data, worst)
+def measure(
+    module: nn.Module, data: LabelledData, worst: float = MAX_SAMPLE_LOSS, *, is_strict: bool = False
+) -> Evaluation:
+    """Accuracy and loss of a module's logits, within `inference.repeatable_torch`; `worst` as in `evaluate`.
+
+    With `is_strict`, non-finite outputs are errors; see `inference.as_errors`.
+    """
+    return evaluate_outputs(strict_logits(module, data) if is_strict else logits(module, data.inputs), data, worst)
 
 
-def measure_all(modules: Sequence[nn.Module], data: Sequence[LabelledData]) -> list[Evaluation]:
+def measure_all(
+    modules: Sequence[nn.Module], data: Sequence[LabelledData], *, is_strict: bool = False
+) -> list[Evaluation]:
     """What `measure` gives of each module on its own data, up to last bits; small modules alike are asked at once."""
     layers = [dense_parameters(module) for module in modules]
     kinds: set[object] = {own and (own[0].device, *(tensor.shape for tensor in own)) for own in layers}
     if len(kinds) > 1 or None in kinds or max(map(len, data)) > INFERENCE_BATCH:
-        return [measure(module, own) for module, own in zip(modules, data, strict=True)]
+        return [measure(module, own, is_strict=is_strict) for module, own in zip(modules, data, strict=True)]
     sizes = [len(own) for own in data]
     inputs = np.zeros((len(data), max(sizes), prod(data[0].input_shape)), dtype=np.float32)
     for place, own in enumerate(data):
@@ -379,7 +386,8 @@ def measure_all(modules: Sequence[nn.Module], data: Sequence[LabelledData]) -> l
         stack = Stack.of(modules)
         found = stack.logits(torch.from_numpy(inputs).to(stack.parameters[0].device)).cpu().numpy()
     values = np.concatenate([own[:size] for own, size in zip(found, sizes, strict=True)])
-    return evaluations_of(finite(values), np.concatenate([own.labels for own in data]), sizes)
+    labels = np.concatenate([own.labels for own in data])
+    return evaluations_of(as_errors(values, labels) if is_strict else finite(values), labels, sizes)
 
 
 def predicting(

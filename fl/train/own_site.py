@@ -20,7 +20,7 @@ from torch import nn
 from bflnode.fl.data.samples import LabelledData, read_npz
 from bflnode.fl.models.architectures import MASKED_BIAS
 from bflnode.fl.models.batches import mixed_precision
-from bflnode.fl.models.inference import finite, inference_batch, repeatable_torch, representations
+from bflnode.fl.models.inference import as_errors, finite, inference_batch, repeatable_torch, representations
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.models.own_batches import BatchForm
 from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwork
@@ -241,17 +241,22 @@ class OwnLossPass:
     loss: float
     scored: tuple[NDArray[np.float32], NDArray[np.int64]] | None = None
 
-    def metrics(self) -> Metrics:
-        """The loss, and a classifier's accuracy and AUC."""
-        evaluation = evaluation_of(finite(self.scored[0]), self.scored[1]) if self.scored else None
+    def metrics(self, *, is_strict: bool = False) -> Metrics:
+        """The loss, and a classifier's accuracy and AUC; `is_strict` as in `local.measure`."""
+        if not self.scored:
+            return {"loss": self.loss}
+        found, labels = self.scored
+        evaluation = evaluation_of(as_errors(found, labels) if is_strict else finite(found), labels)
         return metrics_of(evaluation) | {"loss": self.loss}
 
 
-def own_loss_metrics(module: OwnClassifier, test: LabelledData, scores: ClassScores | None, own: Metrics) -> Metrics:
+def own_loss_metrics(
+    module: OwnClassifier, test: LabelledData, scores: ClassScores | None, own: Metrics, *, is_strict: bool = False
+) -> Metrics:
     """The test metrics of a model with its own loss. `own` has those of the recipe's `evaluate`, which prevail."""
     if ("loss" in own and not scores) or not getattr(module, "has_test_loss", True):  # a mixture of models lacks it
         return own
-    return own_loss_pass(module, test, scores).metrics() | own
+    return own_loss_pass(module, test, scores).metrics(is_strict=is_strict) | own
 
 
 def mean_loss(module: OwnClassifier, data: LabelledData) -> float:

@@ -1,4 +1,7 @@
-"""Compares an experiment's methods over seeds, for each alpha and attack. Only finished runs enter a mean."""
+"""Compares an experiment's methods over seeds, for each alpha and attack. Only finished runs enter a mean.
+
+A method with a diverged seed has no mean in that condition: the survivors alone would flatter it.
+"""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -7,6 +10,7 @@ from math import sqrt
 from typing import Any
 
 from ._outcomes import RunOutcome, read_outcomes
+from ._usage_text import RunRecord, run_records
 from .file import Experiment, ExperimentError
 from .results import METRICS, RoundResult, Spread, read_rounds, spread
 from .store import ExperimentFolder, attack_columns
@@ -59,8 +63,14 @@ class Condition:
     @property
     def attackers(self) -> int:
         """The number of attackers."""
+        if self.outcomes:
+            return max(len(outcome.attackers) for outcome in self.outcomes)
         experiment = self.scenario.experiment
         return experiment.attack.attacker_count(experiment.clients) if experiment.attack else 0
+
+    def diverged(self, method: str) -> int:
+        """The number of seeds with which a method has diverged."""
+        return sum(outcome.has_diverged for outcome in self.outcomes if outcome.plan.entry.title == method)
 
     @property
     def data_label(self) -> str:
@@ -97,12 +107,14 @@ class Comparison:
     Attributes:
         reference: the label of the method from which differences are taken.
         metrics: the three accuracies, or a recipe's metrics.
+        records: the facts that the begun runs have recorded.
     """
 
     folder: ExperimentFolder
     reference: str
     conditions: Sequence[Condition]
     metrics: Sequence[Measure]
+    records: Sequence[RunRecord]
 
     @property
     def methods(self) -> list[str]:
@@ -135,10 +147,10 @@ def compare(folder: ExperimentFolder, reference: str = "") -> Comparison:
         raise ExperimentError(f"{folder.path} has no method {reference!r}: give --against one of {', '.join(titles)}")
     read = [(scenario, read_rounds(scenario), read_outcomes(scenario)) for scenario in folder.scenarios]
     results = [result for _, rounds, _ in read for result in rounds]
-    if not results:
+    if not results and not any(outcome.has_diverged for *_, outcomes in read for outcome in outcomes):
         raise ExperimentError(f"{folder.path}: no learning round has ended yet: nothing to report")
     conditions = [_condition(alpha, *scenario) for alpha in experiment.spreads for scenario in read]
-    return Comparison(folder, reference or titles[0], conditions, _metrics(experiment, results))
+    return Comparison(folder, reference or titles[0], conditions, _metrics(experiment, results), run_records(folder))
 
 
 def _condition(
@@ -151,9 +163,10 @@ def _condition(
         *((one.plan.entry.title, one.plan.seed, one.values) for one in outcomes if one.is_finished),
     ]
     values: dict[tuple[str, str], dict[int, float]] = defaultdict(dict)
+    diverged = {outcome.plan.entry.title for outcome in outcomes if outcome.has_diverged}
     for method, seed, measured in finals:
         for key, value in measured.items():
-            if value is not None:
+            if value is not None and method not in diverged:
                 values[method, key][seed] = value
     return Condition(scenario, alpha, rounds, outcomes, dict(values))
 

@@ -36,9 +36,10 @@ class Payouts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunOutcome:
-    """A run with at least one completed round.
+    """A run with a checkpoint.
 
     Attributes:
+        unscored: by a recipe's `STAGE/NAME`, the honest clients without a finite value in the last round.
         attackers: the numbers of all attackers, including those that never trained.
         has_attack: whether an attacker trained in some round.
         has_absent_clients: whether some round lacked a client.
@@ -48,6 +49,8 @@ class RunOutcome:
 
     plan: RunPlan
     is_finished: bool
+    has_diverged: bool
+    unscored: Mapping[str, int]
     payouts: Payouts
     attackers: frozenset[int]
     has_attack: bool
@@ -73,7 +76,7 @@ def _outcome(experiment: Experiment, plan: RunPlan, run: RunFolder, recorded: li
     count = experiment.attack.attacker_count(experiment.clients) if experiment.attack else 0
     roles = dict.fromkeys(range(experiment.clients - count, experiment.clients), True)  # as in `Attack.hostile`
     roles |= {client: is_hostile for (_, client), is_hostile in (trained | aggregators).items()}
-    attackers = frozenset(client for client, is_hostile in roles.items() if is_hostile)
+    attackers = frozenset(filter(roles.get, roles) if state.attackers is None else state.attackers)
     values = _left_out(trained, payouts) if payouts.exclusions else {}
     if plan.entry.name != CENTRALISED:
         selected = {client for _, client in trained}
@@ -87,6 +90,8 @@ def _outcome(experiment: Experiment, plan: RunPlan, run: RunFolder, recorded: li
     return RunOutcome(
         plan=plan,
         is_finished=state.round >= experiment.rounds,
+        has_diverged=bool(state.divergence),
+        unscored=_unscored(run, experiment.rounds, trained),
         payouts=payouts,
         attackers=attackers,
         has_attack=any(trained.values()),
@@ -94,6 +99,20 @@ def _outcome(experiment: Experiment, plan: RunPlan, run: RunFolder, recorded: li
         screening=frozenset({*screening, *(recorded or ())}) if is_known else None,
         values=values,
     )
+
+
+def _unscored(run: RunFolder, last: int, trained: Mapping[tuple[int, int], bool]) -> dict[str, int]:
+    """A metric that is NaN or infinite has no row. Only metrics that some row of the run has are known."""
+    roles = {**trained, **_read_roles(run, "absent.csv")}
+    honest = sum(number == last and not is_hostile for (number, _), is_hostile in roles.items())
+    scored: Counter[str] = Counter()
+    for key, counts in read_run_table(
+        run,
+        "metrics.csv",
+        lambda row: (f"{row['stage']}/{row['metric']}", row["hostile"] == "0" and int(row["round"]) == last),
+    ):
+        scored[key] += counts
+    return {key: honest - count for key, count in scored.items() if count < honest}
 
 
 def _read_roles(run: RunFolder, table: str) -> dict[tuple[int, int], bool]:

@@ -2,7 +2,7 @@
 
 import re
 import textwrap
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from math import ceil
@@ -130,24 +130,33 @@ def _by_share(methods: Sequence[str], conditions: Sequence[Condition], measure: 
 
 
 def _by_round(methods: Sequence[str], condition: Condition, metric: Measure) -> Any:
-    """The mean over finished runs, with a band of one standard deviation. A method without one shows its first run."""
+    """The mean over finished runs, with a band of one standard deviation. A method without one shows its first run.
+
+    A curve ends when the first of its seeds diverges.
+    """
     figure = _figure()
     axes = figure.subplots()
     for index, method in enumerate(methods):
         runs = [outcome for outcome in condition.outcomes if outcome.plan.entry.title == method]
         finished = [outcome.plan.seed for outcome in runs if outcome.is_finished]
         seeds = finished or [outcome.plan.seed for outcome in runs[:1]]
+        label = method if finished else f"{method} (seed {seeds[0]}, unfinished)" if seeds else ""
+        last = condition.scenario.experiment.rounds
+        if diverged := [outcome.plan.seed for outcome in runs if outcome.has_diverged]:
+            seeds, label = [*finished, *diverged], f"{method} ({len(diverged)} of {len(runs)} diverged)"
+            played = Counter(result.seed for result in condition.rounds if result.method == method)
+            last = min(played[seed] for seed in diverged)
         by_round: dict[int, list[float]] = defaultdict(list)
         for result in condition.rounds:
             if (
                 result.method == method
                 and result.seed in seeds
+                and result.round <= last
                 and (value := result.values.get(metric.key)) is not None
             ):
                 by_round[result.round].append(value)
         if rounds := sorted(by_round):
             spreads = [spread(by_round[number]) for number in rounds]
-            label = method if finished else f"{method} (seed {seeds[0]}, unfinished)"
             style = _line_style(index) | {"markevery": max(len(rounds) // 10, 1), "markersize": 4}
             axes.plot(rounds, [one.mean for one in spreads], label=label, **style)
             low, high = ([one.mean + sign * (one.deviation or 0.0) for one in spreads] for sign in (-1, 1))

@@ -5,20 +5,25 @@ from collections.abc import Iterator, Sequence
 from statistics import fmean
 
 from bflnode.consensus.codec.types import TOKEN
+from bflnode.fl.support._usage import Event, Used
 from bflnode.node.reports.result_table import ResultTable
 
 from ._comparison import INCENTIVE_MEASURES, NEVER_SELECTED, Comparison, Condition, Measure, standard_error
 from ._report_markup import NO_VALUE
 from ._report_text import (
+    absence_cautions,
     attack_cautions,
     baseline_cautions,
     clustering_cautions,
     incentive_notes,
     method_facts,
+    run_cautions,
     sampling_notes,
     screening_text,
     setting_text,
+    unscored_notes,
 )
+from ._usage_text import NOT_RECORDED, function_text
 from .results import BESIDE_ACCURACY, Spread, last_measures
 
 MEBIBYTE = 2**20
@@ -31,6 +36,8 @@ MAX_ROWS = 32
 
 _FEWER_SEEDS = "A value with (n = ...) covers only that many seeds."
 
+_DIVERGED = "If some seeds diverged, the cell gives their number, and no mean of the others."
+
 
 def summary_tables(comparison: Comparison, *, is_paired: bool) -> Iterator[ResultTable]:
     """The main metric and the incentive measures, or their paired differences, with one group of rows per condition."""
@@ -39,7 +46,7 @@ def summary_tables(comparison: Comparison, *, is_paired: bool) -> Iterator[Resul
     incentives = [
         measure
         for measure in INCENTIVE_MEASURES
-        if any(_cell(comparison, *place, measure, is_paired) != NO_VALUE for place in places)
+        if any(_spread(comparison, *place, measure, is_paired) for place in places)
         if measure != NEVER_SELECTED or any(outcome.values.get(measure.key) for outcome in comparison.outcomes)
     ]
     measures = [*comparison.main_metrics, *incentives] if incentives else comparison.metrics[:MAX_VALUE_COLUMNS]
@@ -59,7 +66,8 @@ def summary_tables(comparison: Comparison, *, is_paired: bool) -> Iterator[Resul
             ]
         notes = [*_seed_notes(rows), *sampling_notes(comparison)]
         notes += incentive_notes(comparison, conditions) if incentives else attack_cautions(comparison, conditions)
-        notes += clustering_cautions(comparison)
+        notes += [*clustering_cautions(comparison), *absence_cautions(comparison)]
+        notes += [*unscored_notes(conditions, measures), *run_cautions(comparison, conditions)]
         notes += [] if is_paired else baseline_cautions(comparison, conditions)
         headings = ["Method", *(measure.label for measure in measures)]
         yield ResultTable(f"{content}. {setting_text(comparison)}", headings, rows, name + suffix, notes=notes)
@@ -86,30 +94,48 @@ def metric_tables(comparison: Comparison, metric: Measure) -> Iterator[ResultTab
             ["Method", *(condition.label for condition in conditions)],
             rows,
             name + suffix,
-            notes=[*notes, *_seed_notes(rows), *sampling_notes(comparison)],
+            notes=[
+                *(*notes, *_seed_notes(rows), *sampling_notes(comparison), *absence_cautions(comparison)),
+                *(*unscored_notes(conditions, [metric]), *run_cautions(comparison, conditions)),
+            ],
         )
 
 
 def method_table(comparison: Comparison) -> ResultTable:
-    """The ledger, screening and pay of each method that has begun."""
-    rows = []
+    """The aggregation, weights, ledger, screening, pay and own hooks that each begun method has used."""
+    experiment, rows = comparison.folder.experiment, []
+    entries = {entry.title: entry for entry in experiment.methods}
     for facts in method_facts(comparison):
         pay = "checked by the ledger" if facts["has_ledger"] else "checked by no ledger" if facts["has_pay"] else "none"
-        rows.append([facts["method"], "yes" if facts["has_ledger"] else "no", screening_text(facts), pay])
+        aggregation = weights = hooks = NOT_RECORDED
+        if (usage := facts["usage"]) is not None:
+            own = [name for name in usage[Used.HOOK] if name.endswith(".aggregate")]
+            functions = [function_text(experiment, entries[facts["method"]], name) for name in usage[Used.FUNCTION]]
+            aggregation = ", ".join([*own, *functions]) or "no aggregation function"
+            if Event.MEDIAN_STATISTICS in usage[Used.EVENT]:
+                aggregation += "; median of BatchNorm's statistics"
+            weights = ", ".join(usage[Used.WEIGHTS]) or ("its own" if own else NO_VALUE)
+            hooks = ", ".join(sorted(usage[Used.HOOK])) or "none"
+            pay = ", ".join([*(f"{name}.pay" for name in usage[Used.PAY]), pay])
+        ledger = "yes" if facts["has_ledger"] else "no"
+        rows.append([facts["method"], ledger, screening_text(facts), pay, aggregation, weights, hooks])
     notes = (
         ["A ledger leaves out copied models even without screening."] if any(row[1] == "yes" for row in rows) else []
     )
-    return ResultTable("Ledger, screening and pay", ["method", "ledger", "screening", "pay"], rows, notes=notes)
+    headings = ["method", "ledger", "screening", "pay", "aggregation", "client weights", "own hooks called"]
+    return ResultTable("What each method used", headings, rows, notes=[*notes, *run_cautions(comparison)])
 
 
 def further_metrics_table(comparison: Comparison) -> ResultTable:
     """The metrics that distinguish a good model from one that predicts the most frequent class."""
     rows = []
     for scenario in comparison.folder.scenarios:
-        labels = {f"{one.alpha:g}": one.label for one in comparison.conditions if one.scenario == scenario}
+        conditions = {f"{one.alpha:g}": one for one in comparison.conditions if one.scenario == scenario}
         for (method, alpha), found in last_measures(scenario).items():
-            label = labels.get(f"{alpha:g}", NO_VALUE)
-            rows.append([method, label, *(_mean_text(found.get(name), ".3f") for name in BESIDE_ACCURACY)])
+            condition = conditions.get(f"{alpha:g}")
+            diverged = condition and _divergence_cell(comparison, condition, method)
+            cells = (diverged or _mean_text(found.get(name), ".3f") for name in BESIDE_ACCURACY)
+            rows.append([method, condition.label if condition else NO_VALUE, *cells])
     headings = ["AUC before", "after training", "log loss before", "after training", "most frequent class"]
     return ResultTable("Further metrics on the local test sets", ["method", "data", *headings], rows)
 
@@ -140,7 +166,8 @@ def payout_table(comparison: Comparison) -> ResultTable:
         if paid := outcome.payouts.net:
             totals = [paid[client].total() if client in paid else 0 for client in clients]
             amounts = (min(totals), fmean(totals), max(totals), outcome.payouts.fees.total())
-            name = outcome.plan.name if outcome.is_finished else f"{outcome.plan.name} (unfinished)"
+            ending = "" if outcome.is_finished else " (diverged)" if outcome.has_diverged else " (unfinished)"
+            name = outcome.plan.name + ending
             rows.append([name, *(f"{amount / TOKEN:.3f}" for amount in amounts)])
     return ResultTable("Payouts", ["run", "minimum tokens per client", "mean", "maximum", "to aggregators"], rows)
 
@@ -153,10 +180,24 @@ def _parts(conditions: Sequence[Condition], size: int) -> Iterator[tuple[str, Se
         yield f"-{number}" if number > 1 else "", conditions[start : start + size]
 
 
-def _cell(comparison: Comparison, condition: Condition, method: str, measure: Measure, is_paired: bool) -> str:
+def _spread(
+    comparison: Comparison, condition: Condition, method: str, measure: Measure, is_paired: bool
+) -> Spread | None:
     key = measure.key
-    found = condition.difference(method, comparison.reference, key) if is_paired else condition.summary(method, key)
-    if found is None:
+    return condition.difference(method, comparison.reference, key) if is_paired else condition.summary(method, key)
+
+
+def _divergence_cell(comparison: Comparison, condition: Condition, method: str) -> str:
+    count = condition.diverged(method)
+    return f"diverged ({count} of {len(comparison.folder.experiment.seeds)})" if count else ""
+
+
+def _cell(comparison: Comparison, condition: Condition, method: str, measure: Measure, is_paired: bool) -> str:
+    if diverged := _divergence_cell(comparison, condition, method):
+        return diverged
+    if is_paired and condition.diverged(comparison.reference):
+        return "reference diverged"
+    if (found := _spread(comparison, condition, method, measure, is_paired)) is None:
         return NO_VALUE
     error = standard_error(found) if is_paired else found.deviation
     scaled = Spread(found.mean * measure.scale, None if error is None else error * measure.scale, found.count)
@@ -172,4 +213,5 @@ def _mean_text(found: Spread | None, style: str, sign: str = "") -> str:
 
 
 def _seed_notes(rows: Sequence[Sequence[str]]) -> list[str]:
-    return [_FEWER_SEEDS] if any("(n = " in cell for row in rows for cell in row[1:]) else []
+    notes = {"(n = ": _FEWER_SEEDS, "diverged": _DIVERGED}
+    return [note for mark, note in notes.items() if any(mark in cell for row in rows for cell in row[1:])]

@@ -5,10 +5,12 @@ from pathlib import Path
 from typing import Any, TypedDict
 
 from bflnode.fl.simulation.attacks import NAMES, POISONING, WITHOUT_STRENGTH
+from bflnode.fl.support._usage import Event, Used
 
-from ._comparison import ATTACKER_PAY, Comparison, Condition
+from ._comparison import ATTACKER_PAY, Comparison, Condition, Measure
 from ._report_markup import markdown_text
 from ._screening import SCREENING_KINDS
+from ._usage_text import NOT_RECORDED, method_usage, some_runs, usage_cautions
 from .file import CENTRALISED, MAX_SCORED_CLIENTS, SAMPLING_EDITION, SITES, Experiment, HostileClients
 from .results import last_measures
 from .run_task import entry_training, with_fedavg_defaults, with_table_defaults
@@ -27,6 +29,8 @@ class MethodFacts(TypedDict):
     has_pay: bool
     screening: list[str] | None
     """Keys of `SCREENING_KINDS`; None if no run has recorded them."""
+    usage: dict[str, dict[str, int]] | None
+    """The number of rounds with each recorded fact, by kind; None if no run has recorded any."""
 
 
 def method_facts(comparison: Comparison) -> Iterator[MethodFacts]:
@@ -40,13 +44,14 @@ def method_facts(comparison: Comparison) -> Iterator[MethodFacts]:
                 "has_ledger": experiment.is_on_chain(entry),
                 "has_pay": any(outcome.payouts.exclusions for outcome in outcomes),
                 "screening": [kind for kind in SCREENING_KINDS if any(kind in one for one in known)] if known else None,
+                "usage": method_usage(comparison.records, entry.title),
             }
 
 
 def screening_text(facts: MethodFacts) -> str:
     """A method's screening in words."""
     if facts["screening"] is None:
-        return "not recorded"
+        return NOT_RECORDED
     return " and ".join(SCREENING_KINDS[kind] for kind in facts["screening"]) or "none"
 
 
@@ -101,9 +106,53 @@ def sampling_notes(comparison: Comparison) -> list[str]:
     return [
         f"{note}, and cover only the clients that were sampled for it.",
         f"Caution: in edition {experiment.edition}, a clustering method without group models gave a returning client "
-        "the largest cluster's model, which can understate that method. A new experiment with edition "
-        f"{SAMPLING_EDITION} or later corrects both.",
+        "the largest cluster's model, which can understate that method.",
     ]
+
+
+def absence_cautions(comparison: Comparison) -> Iterator[str]:
+    """Cautions for the clustering methods whose clients have missed rounds."""
+    experiment = comparison.folder.experiment
+    if experiment.edition < SAMPLING_EDITION:
+        return
+    absent = {outcome.plan.entry.title for outcome in comparison.outcomes if outcome.has_absent_clients}
+    entries = [entry for entry in experiment.methods if entry.title in absent and entry.settings.get("clusters") != 1]
+    prototyped, adaptive = (
+        {record.plan.entry.title for record in comparison.records if event in record.counts(Used.EVENT)}
+        for event in (Event.BFLN_CLUSTERS, Event.AUTOMATIC_CLUSTERS)
+    )
+    if titles := [entry.title for entry in entries if entry.name in ("paa", "bfln") or entry.title in prototyped]:
+        yield (
+            f"Caution ({', '.join(titles)}): BFLN does not define absence. Here an absent client follows its cluster, "
+            "and keeps an old model if all of that cluster are absent. With many clusters this can understate the "
+            "method. Compare with fewer clusters, edition = 11, or ifca."
+        )
+    if titles := [entry.title for entry in entries if entry.title in adaptive]:
+        yield (
+            f"Caution ({', '.join(titles)}): with sampled clients, the automatic choice of clusters can miss or lose "
+            "groups of clients. If the data has groups, set clusters to their number."
+        )
+
+
+def unscored_notes(conditions: Sequence[Condition], measures: Sequence[Measure]) -> Iterator[str]:
+    """The number of clients that the means of a recipe's metrics leave out."""
+    for measure in measures:
+        counts = {
+            outcome.plan.name: outcome.unscored[measure.key]
+            for condition in conditions
+            for outcome in condition.outcomes
+            if measure.key in outcome.unscored
+        }
+        if counts:
+            runs = some_runs([f"{count} in {name}" for name, count in counts.items()])
+            yield f"Caution: the mean of {measure.label} leaves out honest clients without a finite value: {runs}."
+
+
+def run_cautions(comparison: Comparison, conditions: Sequence[Condition] = ()) -> list[str]:
+    """The cautions that follow from the facts that runs have recorded: those of some conditions, or all."""
+    plans = {outcome.plan.name for condition in conditions or comparison.conditions for outcome in condition.outcomes}
+    records = [record for record in comparison.records if record.plan.name in plans]
+    return [f"Caution: {text}." for text in usage_cautions(comparison.folder.experiment, records)]
 
 
 def incentive_notes(comparison: Comparison, conditions: Sequence[Condition]) -> list[str]:
@@ -133,7 +182,7 @@ def incentive_notes(comparison: Comparison, conditions: Sequence[Condition]) -> 
         if ATTACKER_PAY.key not in outcome.values
     ]
     if undefined:
-        notes.append(f"Caution: honest clients earned nothing in {_some_runs(undefined)}, so the pay omits these runs.")
+        notes.append(f"Caution: honest clients earned nothing in {some_runs(undefined)}, so the pay omits these runs.")
     return [*notes, *attack_cautions(comparison, conditions)]
 
 
@@ -169,7 +218,7 @@ def description(comparison: Comparison, described: dict[str, Any]) -> str:
         shift = experiment.shift
         parts.append(f"Feature shift {shift.name} in {shift.groups} groups, test prior {shift.test_prior}.")
     parts += _code_sentences(experiment, metadata)
-    parts += [*_attack_sentences(experiment), *attack_cautions(comparison, comparison.conditions)]
+    parts += [*_attack_sentences(comparison), *attack_cautions(comparison, comparison.conditions)]
     parts += _training_sentences(experiment, metadata)
     for entry in experiment.methods:
         if entry.name == "private":
@@ -181,7 +230,9 @@ def description(comparison: Comparison, described: dict[str, Any]) -> str:
             f"The method task uses DP-SGD ({task.training.epochs} full-batch steps per round, learning rate "
             f"{task.training.learning_rate:g}) with epsilon {task.epsilon:g} at delta 1e-5 or less."
         )
-    parts.append(f"{described['finished']} of {len(described['runs'])} runs are done. Made with {used}.")
+    diverged = sum("divergence" in run for run in described["runs"])
+    ending = f", and {diverged} of them diverged" * bool(diverged)
+    parts.append(f"{described['finished']} of {len(described['runs'])} runs are done{ending}. Made with {used}.")
     return " ".join(parts)
 
 
@@ -218,10 +269,13 @@ def _attacks(experiment: Experiment) -> list[HostileClients]:
     return [one.attack for one in experiment.scenarios if one.attack is not None and one.attack.share]
 
 
-def _attack_sentences(experiment: Experiment) -> Iterator[str]:
+def _attack_sentences(comparison: Comparison) -> Iterator[str]:
+    experiment = comparison.folder.experiment
     attacks = _attacks(experiment)
+    ordered = sorted(comparison.conditions, key=lambda condition: bool(condition.outcomes))  # recorded numbers prevail
+    attackers = {condition.scenario.experiment.attack: condition.attackers for condition in ordered}
     for name, strength in {attack.name: attack.strength for attack in attacks}.items():
-        counts = " or ".join(str(one.attacker_count(experiment.clients)) for one in attacks if one.name == name)
+        counts = " or ".join(str(attackers[one]) for one in attacks if one.name == name)
         has_strength = name not in WITHOUT_STRENGTH if name in NAMES else strength != 1
         ending = f", strength {strength:g}" if has_strength else ""
         if counts == "0":  # older versions accepted such a share
@@ -235,14 +289,9 @@ def attack_cautions(comparison: Comparison, conditions: Sequence[Condition]) -> 
     experiment = comparison.folder.experiment
     attacked = [outcome for condition in conditions if condition.attackers for outcome in condition.outcomes]
     if spared := [outcome.plan.name for outcome in attacked if outcome.is_finished and not outcome.has_attack]:
-        yield f"Caution: no attacker was ever sampled in {_some_runs(spared)}."
+        yield f"Caution: no attacker was ever sampled in {some_runs(spared)}."
     may_poison = any(attack.name in POISONING or attack.name not in NAMES for attack in _attacks(experiment))
     exception = ", except for changes to the attackers' training data" if may_poison else ""
     for entry in experiment.methods if attacked else ():
         if entry.name == CENTRALISED:
             yield f"The method {entry.title} sends no updates, so it ignores the attack{exception}."
-
-
-def _some_runs(names: Sequence[str]) -> str:
-    shown = 3
-    return ", ".join(names[:shown]) + (f" and {len(names) - shown} more" if len(names) > shown else "")

@@ -67,8 +67,10 @@ from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.ledger import Execution, build_block, genesis_state, validate_block
 from bflnode.consensus.rounds import duties as owed
 from bflnode.consensus.rounds.duties import Duty, OfferedModel, duties
+from bflnode.consensus.rounds.groups.bases import offered_bases, previous_base
 from bflnode.consensus.rounds.label_check import takes_label_reports
 from bflnode.consensus.rounds.registration import is_expelled
+from bflnode.consensus.rounds.sums import previous_round
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
     PARTICIPANTS,
@@ -127,6 +129,10 @@ class ChainSetup:
     edition: int
     own_probe: Callable[[int, int], BlobId] | None = None
     keeps_default_terms: bool = False
+
+
+class VoidRoundError(ExperimentError):
+    """The ledger has accepted too few updates to settle a round."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -289,6 +295,19 @@ class VirtualChain:
         found = duties(self._genesis, self.tree, self._accounts[client], has_credential=False, is_client=False)
         return next((duty for duty in found if isinstance(duty, owed.Train)), None)
 
+    def training_if_drawn(self, client: int, newcomers: BlobId) -> owed.Train:
+        """The duty that a client outside the running round would have in it; `newcomers` is a new client's base."""
+        task, current, account = TASKS.get(self.tree, self._task), self._current(), self._accounts[client]
+        assert task is not None, "the genesis has a task"
+        known = PARTICIPANTS.get(self.tree, participant_key(self._task, account))
+        site = replace(current.clients[0], account=account, base=newcomers if known is None else known.base)
+        return replace(
+            owed.Train(current.slot, site.base, task.specification, current.deadline_header_ms, task.terms),
+            other_bases=offered_bases(self.tree, task, site),
+            is_newcomer=known is None or known.is_newcomer,
+            restarts_momentum=previous_base(previous_round(self.tree, task), task.terms, site) == NO_BLOB,
+        )
+
     def play_round(
         self,
         models: Mapping[int, tuple[BlobId, int]],
@@ -307,7 +326,7 @@ class VirtualChain:
             chosen_bases: the models that newcomers have trained from instead of their `base`.
 
         Raises:
-            ExperimentError: the round is void, and why.
+            VoidRoundError: the round is void, and why.
         """
         number, self._reports = self._current().slot.number, reports or {}
         self._chosen_bases = chosen_bases or {}
@@ -317,7 +336,7 @@ class VirtualChain:
         while (settled := self.settled(number)) is None:
             current = current_round(self.tree)
             if current is None or current.slot.attempt:
-                raise ExperimentError(f"learning round {number} is void: {self._trouble or 'nobody took part'}")
+                raise VoidRoundError(f"learning round {number} is void: {self._trouble or 'nobody took part'}")
             before = (self.height, current.phase)
             self._include(self._answers(current, models, aggregate))
             assert before != (self.height, current.phase), "a phase ends once everybody has acted"

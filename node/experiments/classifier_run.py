@@ -21,6 +21,7 @@ from bflnode.fl.data.partition import subset
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.simulation.population import Population
+from bflnode.fl.support._usage import Event, Used, record
 from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.node.data.datasets import uniform_histogram
 from bflnode.node.tasks.builder import OrderError, adapts_clusters, has_group_models
@@ -57,6 +58,8 @@ class _AdaptiveClustering:
 
     def __call__(self, matrix: CorrelationMatrix, clusters: int) -> tuple[int, ...]:
         triangle = triangle_from_matrix(matrix.astype("int64"))
+        if not self.history.is_fixed:
+            record(Used.EVENT, Event.AUTOMATIC_CLUSTERS)
         most = 1 if self.is_early else clusters if self.history.is_fixed else MAX_ADAPTIVE_CLUSTERS
         labels, self.updated = cluster_updates(self.history, self.accounts, triangle, most, self.bases, self.roster)
         return labels

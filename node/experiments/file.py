@@ -145,6 +145,14 @@ class Training(task_file.Training):
     device: Literal["auto", "cpu", "cuda"] = "auto"
 
 
+class Robust(Section):
+    """What makes one model out of several; see `fl.aggregate.robust`."""
+
+    name: CombinationName = DEFAULTS.combination
+    hostile: Annotated[float, Field(ge=0, lt=0.5)] = DEFAULTS.hostile
+    clip: Annotated[float, Field(gt=0)] = DEFAULTS.clip
+
+
 class MethodEntry(BaseModel):
     """A method of federated learning; whatever else is in its table is a setting of the method."""
 
@@ -157,20 +165,18 @@ class MethodEntry(BaseModel):
     @property
     def settings(self) -> dict[str, Any]:
         """Settings of the method."""
-        return dict(self.model_extra or {})
+        return {key: value for key, value in (self.model_extra or {}).items() if key != "robust" or not self.robust}
+
+    @property
+    def robust(self) -> Mapping[str, Any]:
+        """The entry's own keys of `[robust]`. Any other value than a table is a setting of the method."""
+        table = (self.model_extra or {}).get("robust")
+        return table if isinstance(table, Mapping) else {}
 
     @property
     def title(self) -> str:
         """What it is called in results."""
         return self.label or self.name
-
-
-class Robust(Section):
-    """What makes one model out of several; see `fl.aggregate.robust`."""
-
-    name: CombinationName = DEFAULTS.combination
-    hostile: Annotated[float, Field(ge=0, lt=0.5)] = DEFAULTS.hostile
-    clip: Annotated[float, Field(gt=0)] = DEFAULTS.clip
 
 
 class HostileClients(Section):
@@ -186,7 +192,7 @@ class HostileClients(Section):
         return f"{self.name}-share{self.share:g}" if self.share else "no-attack"
 
     def attacker_count(self, clients: int) -> int:
-        """The number of attackers among so many clients."""
+        """The number of attackers among so many clients, unless a rule file's attack chooses its own."""
         return round(self.share * clients)
 
 
@@ -295,6 +301,10 @@ class Experiment(Section):
         if self.confirm_labels:
             self._require_labels_can_be_confirmed()
         for entry in self.methods:
+            try:
+                self.robust_of(entry)
+            except ValidationError as error:
+                raise ValueError("{}: robust.{}: {}".format(entry.title, *first_fault(error))) from error
             if self.is_on_chain(entry):
                 self._require_chain_can(entry)
         return self
@@ -342,6 +352,10 @@ class Experiment(Section):
     def clients_per_round(self) -> int:
         """Clients in a learning round."""
         return self.sample or self.clients
+
+    def robust_of(self, entry: MethodEntry) -> Robust:
+        """A method's aggregation function: `[robust]`, with the keys that its entry replaces."""
+        return Robust.model_validate({**dict(self.robust), **entry.robust}) if entry.robust else self.robust
 
     def is_on_chain(self, entry: MethodEntry) -> bool:
         """Whether a method runs on a ledger; the ablation of `prior-rows` without its rows is no rule of the chain."""
@@ -471,7 +485,7 @@ class Experiment(Section):
                 f"{self.chain.reward} are more: lower rounds or chain.reward, {remedy}"
             )
         own = {what: entry.settings.get(what) for what in sorted(CHAIN_METHODS[entry.name])}
-        for what, value in (own | {"hostile": self.robust.hostile, "clip": self.robust.clip}).items():
+        for what, value in (own | self.robust_of(entry).model_dump(exclude={"name"})).items():
             least, most = CHAIN_RANGES[what]
             if not isinstance(value, int if what == "clusters" else int | float):
                 continue  # the default, or what the method refuses

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Protocol, Self
 
 from bflnode.fl import runtime
 from bflnode.fl.simulation._rule_file import loaded_rule_modules
+from bflnode.fl.simulation._rule_pickling import send_cached_functions_by_value
 from bflnode.fl.support.devices import VISIBLE_VARIABLE, make_gpu_checks_fork_safe, visible_gpus
 
 from .file import ExperimentError
@@ -151,6 +152,7 @@ class RayPool(_Closing):
         self._ray = ray
         for module in loaded_rule_modules():
             ray.cloudpickle.register_pickle_by_value(module)
+        send_cached_functions_by_value(loaded_rule_modules())
         shared = ray.put(population)
         gpus = 0 if device == "cpu" else int(ray.cluster_resources().get("GPU", 0))
         actor = ray.remote(**_actor_resources(workers, gpus))(_RayPlayer)

@@ -23,7 +23,8 @@ from ._comparison import Comparison, compare, comparison_records
 from ._report_figures import REWARDS_PREFIX, draw_figures, require_matplotlib
 from ._report_markup import markdown_text, to_latex, to_markdown
 from ._report_tables import cost_table, further_metrics_table, method_table, metric_tables, payout_table, summary_tables
-from ._report_text import description, method_facts
+from ._report_text import description, method_facts, run_cautions
+from ._usage_text import run_remark
 from .exclusions import ExcludedClient, excluded_clients, exclusion_section
 from .file import ExperimentError
 from .results import last_rounds
@@ -143,10 +144,11 @@ def _section(
     for table in (further_metrics_table(comparison), cost_table(comparison), payout_table(comparison)):
         lines += ["", f"## {table.title}", "", *to_markdown(table)] if table.rows else []
     lines += ["", "## Run hashes", "", "Equal files and seeds give equal hashes on one machine.", ""]
-    lines += ["| run | round | hash |", "|---|---|---|"]
-    lines += [
-        f"| {run['name']} | {run['round']} of {run['rounds']} | `{run['head'] or '-'}` |" for run in described["runs"]
-    ]
+    lines += ["| run | round | hash | remark |", "|---|---|---|---|"]
+    remarks = {record.plan.name: markdown_text(run_remark(record)) for record in comparison.records}
+    for run in described["runs"]:
+        progress, head = f"{run['round']} of {run['rounds']}", run["head"] or "-"
+        lines.append(f"| {run['name']} | {progress} | `{head}` | {remarks.get(run['name'], '')} |")
     return "\n".join(lines)
 
 
@@ -180,6 +182,7 @@ def _numbers(comparison: Comparison, excluded: Sequence[ExcludedClient]) -> dict
         }
         for condition in comparison.conditions
         for (method, alpha), metrics in last_rounds(condition.rounds, folder.experiment.rounds).items()
+        if not condition.diverged(method)
     ]
     return {
         "name": folder.experiment.name,
@@ -187,6 +190,19 @@ def _numbers(comparison: Comparison, excluded: Sequence[ExcludedClient]) -> dict
         "last_round": last_round,
         "excluded_clients": excluded,
         "methods": list(method_facts(comparison)),
+        "diverged": [
+            {
+                "method": record.plan.entry.title,
+                "alpha": record.plan.alpha,
+                **attack_columns(record.plan),
+                "seed": record.plan.seed,
+                "round": record.state.round + 1,
+                "reason": record.state.divergence,
+            }
+            for record in comparison.records
+            if record.state.divergence
+        ],
+        "cautions": run_cautions(comparison),
         "reference": comparison.reference,
         "comparisons": comparison_records(comparison),
     }

@@ -29,8 +29,10 @@ from bflnode.consensus.rounds.sums import state_among
 from bflnode.fl.aggregate.robust import RobustRule
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
+from bflnode.fl.simulation._rule_checks import meant_to_run
 from bflnode.fl.simulation.attacks import AttackInput, forged_tensors
 from bflnode.fl.simulation.population import Cohort, Population, default_architecture, fitting_architecture
+from bflnode.fl.support._usage import Event, Usage, Used, record, recording
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.node.tasks.builder import TaskInputs, uses_prototypes
 from bflnode.node.tasks.initial_model import default_model, initial_network
@@ -39,6 +41,8 @@ from bflnode.node.tasks.task_file import DEFAULTS, MICRO, MILLI
 from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
 from bflnode.node.workers.worker_protocol import RecipeRun
 
+from ._divergence import divergence
+from ._old_runs import resumable_state
 from ._own_pay import own_payout_rows
 from ._screening import ScreeningRecord
 from .chain import NO_BLOB, ChainSetup, FinalPayout, Offer, Registration, VirtualChain
@@ -119,14 +123,19 @@ class Simulation(ABC):
 
     def _open(self) -> None:
         """Start the run, or resume it from its checkpoint."""
-        saved = self._folder.state()
+        from bflnode.fl.methods._own_hooks import record_calls
+
+        record_calls(type(self._method))
+        record_calls(type(self._cohort.options.attack))
+        saved = resumable_state(self._folder, self._model, self._method, self._cohort.options.attack)
         self._folder.prepare(saved)
         is_on_chain = self._experiment.is_on_chain(self._plan.entry)
         self.chain = VirtualChain(self._chain_setup(), self._registration) if is_on_chain else None
         hostile, confirming = self._cohort.hostile, self._experiment.confirm_labels
         self._labels = LabelChecks(self.chain, self._folder, self._model, hostile, confirming) if self.chain else None
         self._private = self._private_client()
-        self._state = self._first_state() if saved is None else saved
+        with recording() as self._first_usage:
+            self._state = self._first_state() if saved is None else saved
         self._saved_round, self._saved_s = self._state.round, -CHECKPOINT_INTERVAL_S
         if self.chain is not None:
             self._resume_chain(self.chain)
@@ -151,12 +160,21 @@ class Simulation(ABC):
         return Aggregator(RunFiles(self._folder, model_id(manifest), manifest))
 
     def rounds(self) -> Iterator[RoundRecord]:
-        """Play the rounds that are left; `save` keeps the last of them."""
-        while self._state.round < self._experiment.rounds:
-            record = self._play(self._state.round + 1)
+        """Play the rounds that are left; `save` keeps the last of them. A round that diverges ends the run."""
+        while self._state.round < self._experiment.rounds and not self._state.divergence:
+            try:
+                with recording() as usage:
+                    played = self._play(self._state.round + 1, usage)
+            except Exception as error:
+                if not (reason := divergence(error)):
+                    raise
+                self._state = replace(self._state, divergence=reason, **self._facts(usage))
+                self._folder.save(self._state)
+                self._saved_round = self._state.round
+                return
             if time.monotonic() - self._saved_s >= CHECKPOINT_INTERVAL_S:
                 self.save()
-            yield record
+            yield played
 
     def save(self) -> None:
         """Write a checkpoint, unless there is one of the last round that ended."""
@@ -180,9 +198,8 @@ class Simulation(ABC):
             seed=self._plan.seed,
         )
 
-    def _play(self, number: int) -> RoundRecord:
+    def _play(self, number: int, usage: Usage) -> RoundRecord:
         self._screening.add_round(number, self.chain, self._method)
-        started = time.perf_counter()
         clients = self._state.next_clients or self._clients(number)
         results: dict[int, ClientResult] = {}
         kept, unshared = dict(self._state.kept), []
@@ -191,6 +208,9 @@ class Simulation(ABC):
         duties = self._group_duties(clients)
         if duties:
             jobs = (self._with_group(job, duties.get(job.owners[0])) for job in jobs)
+        # First, while the ledger still offers this round's base models.
+        absent = self._score_absent(number, clients, usage) if number == self._experiment.rounds else []
+        started = time.perf_counter()
         if self._labels is not None:
             jobs = map(self._labels.added_to, jobs)
         for own, result in zip(owners, self._pool.play(jobs), strict=True):
@@ -200,6 +220,7 @@ class Simulation(ABC):
                 if not self._has_something(result.sent):
                     unshared.append(model_id(self._local_model(result.kept)))
             results[own[0]] = replace(result, kept=b"")
+            usage |= result.usage
         if self._labels is not None:
             self._labels.collect(self._plan.name, results)
         self._chosen_bases = {
@@ -219,12 +240,12 @@ class Simulation(ABC):
         retained, final = self._retain_models(number, revealed), []
         if self.chain is not None:
             if self._validation and number == self._experiment.rounds:
-                retained, final = (), self._pay_contributions(self.chain)
+                with recording(is_separate=True):  # coalitions are not the method's aggregation
+                    retained, final = (), self._pay_contributions(self.chain)
             head = self.chain.head
             self._folder.put_blocks(number, self.chain.take_blocks())
         state, measures = self._next_state(number, results, given), self._measures(owners, results, given)
         seconds = time.perf_counter() - started
-        absent = self._score_absent(number, clients) if number == self._experiment.rounds else []
         scored, hostile = [*measures, *absent], self._cohort.hostile
         aggregators = () if given.aggregator is None else (given.aggregator,)
         rows: dict[str, Sequence[Sequence[object]]] = {
@@ -246,20 +267,36 @@ class Simulation(ABC):
             retained=retained,
             seconds=self._state.seconds + seconds,
             device=next(iter(results.values())).device,
+            **self._facts(usage),
         )
         received, post = (mean_of(scored, what) for what in ("received", "post"))
         return RoundRecord(number, received or 0.0, post or 0.0, seconds, mean_metrics(scored, "post"))
 
-    def _score_absent(self, number: int, present: Sequence[int]) -> list[ClientMeasures]:
-        """Measure the honest clients that take no part in a round. They train, but nothing is sent or kept."""
+    def _facts(self, usage: Usage) -> dict[str, Any]:
+        """The checkpoint's record of what has run, with one more round."""
+        counts = {kind: dict(names) for kind, names in (self._state.usage or {}).items()}
+        attack = self._cohort.options.attack if self._cohort.hostile else None
+        defined = {(str(Used.DEFINED), name) for rule in (self._method, attack) for name in meant_to_run(type(rule))}
+        for kind, name in sorted(usage | defined | (set() if self._state.round else self._first_usage)):
+            counts.setdefault(kind, {})[name] = counts.get(kind, {}).get(name, 0) + 1
+        return {"usage": counts, "attackers": tuple(sorted(self._cohort.hostile))}
+
+    def _score_absent(self, number: int, present: Sequence[int], usage: Usage) -> list[ClientMeasures]:
+        """Measure the honest clients that take no part in a round. They train as if drawn, but nothing is kept."""
         experiment = self._experiment
         is_sampled = bool(experiment.sample or self._state.next_clients) and not self._is_centralised
         if experiment.edition < SAMPLING_EDITION or not is_sampled:
             return []
         drawn = self._cohort.sampled(0, min(experiment.clients, MAX_SCORED_CLIENTS))
         owners = [(client,) for client in sorted(set(drawn).difference(present, self._cohort.hostile))]
-        played = zip(owners, self._pool.play(self._jobs(number, owners)), strict=True)
-        measures = (self._measures([own], {own[0]: result}, _Given({}, "", {}))[0] for own, result in played)
+        jobs = self._jobs(number, owners)
+        if self.chain is not None and self._has_group_models:
+            chain, newcomers = self.chain, BlobId(bytes.fromhex(self._state.newcomers))
+            jobs = (self._with_group(job, chain.training_if_drawn(job.owners[0], newcomers)) for job in jobs)
+        measures = []
+        for own, result in zip(owners, self._pool.play(jobs), strict=True):
+            usage |= result.usage
+            measures += self._measures([own], {own[0]: result}, _Given({}, "", {}))
         return [replace(one, bytes_up=0, bytes_down=0) for one in measures]
 
     @property
@@ -296,7 +333,7 @@ class Simulation(ABC):
 
     @property
     def _combination(self) -> RobustRule:
-        robust = self._experiment.robust
+        robust = self._experiment.robust_of(self._plan.entry)
         return RobustRule(name=robust.name, hostile=robust.hostile, clip=robust.clip)
 
     @property
@@ -341,9 +378,11 @@ class Simulation(ABC):
 
     def _gather(self, number: int, results: "Mapping[int, ClientResult]") -> "dict[int, Sent]":
         """What the aggregator has: of hostile clients what they say they have trained."""
+        from bflnode.fl.methods._statistics import statistic_names
         from bflnode.fl.methods.method import Sent
         from bflnode.fl.simulation.client_round import read_tensors
 
+        names, statistics = {spec.name for spec in self._model.table.tensors}, self._model.roles.statistics
         registered = {
             client: self._registration(client) if self._private else Registration(result.samples, result.histogram)
             for client, result in results.items()
@@ -354,7 +393,8 @@ class Simulation(ABC):
                 samples=entry.samples,
                 histogram=entry.histogram,
                 received=self._tensors(self._received_id(client)),
-                tensors=read_tensors(results[client].sent),
+                tensors=(tensors := read_tensors(results[client].sent)),
+                statistics=statistic_names(tensors, names, statistics) if statistics else statistics,
             )
             for client, entry in registered.items()
         }
@@ -456,6 +496,8 @@ class Simulation(ABC):
         settled = chain.play_round(models, later, self._aggregate_offer, self._labels.reports, self._chosen_bases)
         self._labels.keep_models(later, {})
         assert settled.aggregation is not None, "a round that is not void has one"
+        if chain.task.terms is not None and chain.task.terms.adapts_clusters:
+            record(Used.EVENT, Event.AUTOMATIC_CLUSTERS)
         labels = {chain.number_of(client.account): client.cluster for client in settled.clients if client.cluster >= 0}
         newcomers = settled.aggregation.outputs[largest_cluster(settled.aggregation.labels)].hex()
         known = chain.participants() if chain.keeps_bases else revealed

@@ -24,8 +24,9 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.installation import RecipeError
+from bflnode.fl.simulation._rule_checks import uncalled_functions
 from bflnode.fl.simulation._rule_file import NO_RULES, RuleFile, failure_in_rules
-from bflnode.fl.simulation.attacks import NAMES, WITHOUT_STRENGTH, Attack, AttackError
+from bflnode.fl.simulation.attacks import NAMES, WITHOUT_STRENGTH, Attack, AttackError, attackers_of
 from bflnode.fl.simulation.population import (
     Population,
     PopulationOptions,
@@ -51,6 +52,7 @@ from bflnode.storage.errors import InUseError, StorageError
 from bflnode.storage.home_lock import HomeLock
 
 from ._own_code import CodePins, experiment_rules
+from ._usage_text import divergence_text, fallback_warning, run_records, usage_cautions
 from .classifier_run import Run
 from .data_digest import data_digest
 from .file import Experiment, ExperimentError, MethodEntry, RunPlan
@@ -113,6 +115,8 @@ def run_experiment(
 ) -> None:
     """Run all that isn't done yet; what ends this costs the learning round that is played, a kill also a second's.
 
+    A run that diverges ends alone, with a warning.
+
     Raises:
         ExperimentError: data, methods, training or the ledger refuse, and the message names the run; or another process
             is running it.
@@ -132,7 +136,7 @@ def _run_all(
     resources: ExitStack,
 ) -> None:
     experiment = folder.experiment
-    todo = [plan for plan in folder.plans if _round_of(folder, plan) < experiment.rounds]
+    todo = [plan for plan in folder.plans if not _has_ended(folder, plan)]
     rules = experiment_rules(experiment, folder.source)
     pins = CodePins(folder, rules)
     pins.check()
@@ -141,6 +145,7 @@ def _run_all(
         return
     methods = checked_methods(experiment, rules)
     warn_of_other_solver(experiment.task_settings)
+    _warn_of_rules(experiment, rules, methods)
     if experiment.model.needs_code_approval and workers.ray_address is not None:
         raise ExperimentError("a recipe is never sent to other machines: use --jobs without --ray")
     with _refusals(experiment.name), device_setting(lambda: experiment.training.device):
@@ -168,6 +173,29 @@ def _run_all(
                             on_progress(clock.tick(plan, experiment.rounds, record))
                     finally:
                         run.save()
+                clock.end_run(experiment.rounds - _round_of(folder, plan))
+    _warn_of_results(folder)
+
+
+def _warn_of_rules(experiment: Experiment, rules: RuleFile, methods: "Mapping[str, Method]") -> None:
+    """Warn before the first run of own functions and robust functions that will not run."""
+    attacks = [rules.attacks.get(one.attack.name, Attack) for one in experiment.scenarios if one.attack]
+    kinds = (*map(type, methods.values()), *attacks)
+    for name in dict.fromkeys(name for kind in kinds for name in uncalled_functions(kind)):
+        remedy = "correct its name, or remove it" if "." in name else "move it into its class"
+        _log.warning("%s: %s is no hook, and nothing calls it: %s", experiment.rules, name, remedy)
+    for warning in filter(None, (fallback_warning(experiment, entry) for entry in experiment.methods)):
+        _log.warning("%s", warning)
+
+
+def _warn_of_results(folder: ExperimentFolder) -> None:
+    records = run_records(folder)
+    for record in records:
+        if record.state.divergence:
+            advice = "" if record.state.attackers else ": lower training.learning_rate, or check the method's settings"
+            _log.warning("%s %s%s", record.plan.name, divergence_text(record), advice)
+    for caution in usage_cautions(folder.experiment, records):
+        _log.warning("%s", caution)
 
 
 def _check_finished(folder: ExperimentFolder) -> None:
@@ -268,11 +296,14 @@ def check_new_experiment(experiment: Experiment, source: Path) -> None:
         ExperimentError: as for `checked_methods`, or a setting of the attack would have no effect. An experiment that
             an older version began with such a setting can still be resumed.
     """
-    checked_methods(experiment, experiment_rules(experiment, source))
+    checked_methods(experiment, rules := experiment_rules(experiment, source))
     for attack in (scenario.attack for scenario in experiment.scenarios):
         if attack is None or not attack.share:
             continue
-        if not attack.attacker_count(experiment.clients):
+        kind = rules.attacks.get(attack.name, Attack)
+        if not attackers_of(kind(**dict(attack)), experiment.clients):
+            if kind.hostile is not Attack.hostile:
+                raise ExperimentError(f"{attack.name}: hostile returned no client: return at least one")
             raise ExperimentError(
                 f"attack.share is {attack.share:g}, which rounds to no attacker among {experiment.clients} clients: "
                 f"give {1 / experiment.clients:.3g} for one attacker, or more clients"
@@ -291,6 +322,11 @@ def checked_methods(experiment: Experiment, rules: RuleFile = NO_RULES) -> "dict
         ExperimentError: a method, the training or the clients can't be as the experiment asks.
     """
     runtime.preload()
+    from bflnode.fl.methods._own_hooks import refuse_hidden_hooks
+
+    for kind in (rules.attacks.get(one.attack.name, Attack) for one in experiment.scenarios if one.attack):
+        with _refusals(experiment.name):
+            refuse_hidden_hooks(kind)
     for scenario, alpha, seed in product(experiment.scenarios, experiment.spreads, experiment.seeds):
         with _refusals(experiment.name):
             population_options(scenario, alpha, seed, rules)
@@ -430,9 +466,13 @@ class _Clock:
         self._done = 0
         self._started = time.monotonic()
 
+    def end_run(self, unplayed: int) -> None:
+        """A run has ended, perhaps early."""
+        self._left -= unplayed
+
     def tick(self, plan: RunPlan, rounds: int, record: RoundRecord) -> Progress:
         """A round has ended."""
-        self._left -= 1
+        self._left = max(self._left - 1, 0)  # a run may restart
         self._done += 1
         pace = (time.monotonic() - self._started) / self._done
         return Progress(
@@ -503,6 +543,11 @@ def _refusals(name: str, method: "Method | None" = None) -> Iterator[None]:
         if method is None or type(method) in known_methods().values():
             raise
         raise ExperimentError(f"{name}: {failure(method.name, type(method), error)}") from error
+
+
+def _has_ended(folder: ExperimentFolder, plan: RunPlan) -> bool:
+    state = folder.run(plan).state()
+    return state is not None and (state.round >= folder.experiment.rounds or bool(state.divergence))
 
 
 def _round_of(folder: ExperimentFolder, plan: RunPlan) -> int:

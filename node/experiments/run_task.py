@@ -93,7 +93,8 @@ def with_task_defaults(method: "Method", experiment: Experiment, entry: MethodEn
     if type(method) is LocalOnly and _is_node_baseline(experiment, entry):
         defaults = {"warm_up": True, "version": _baseline_version(experiment)}
     elif type(method) is PriorRows and experiment.edition != TASK_EDITION:
-        defaults = {"clusters": STANDARD_TASK.clusters} | ({} if experiment.robust.name == "mean" else {"shared": 1.0})
+        is_robust = experiment.robust_of(entry).name != "mean"
+        defaults = {"clusters": STANDARD_TASK.clusters} | ({"shared": 1.0} if is_robust else {})
         defaults["smooths_rates"] = _smooths_rates(experiment, entry)
     else:
         return method
@@ -195,7 +196,7 @@ def _warms_up(experiment: Experiment, entry: MethodEntry) -> bool:
 
 def method_settings(experiment: Experiment, entry: MethodEntry, method: "Method", similarity: str) -> TaskSettings:
     """The task that an entry of `[[methods]]` stands for. It is not validated here: the ledger checks its genesis."""
-    training = experiment.training
+    training, robust = experiment.training, experiment.robust_of(entry)
     values: dict[str, Any] = {
         **EXPERIMENT.defaults,
         "name": experiment.name,
@@ -207,9 +208,9 @@ def method_settings(experiment: Experiment, entry: MethodEntry, method: "Method"
         "psi": experiment.probe.psi,
         "rule": entry.name,
         "similarity": similarity,
-        "combination": experiment.robust.name,
-        "hostile": experiment.robust.hostile,
-        "clip": experiment.robust.clip,
+        "combination": robust.name,
+        "hostile": robust.hostile,
+        "clip": robust.clip,
         "clusters": getattr(method, "clusters", 1),
         "server_step": getattr(method, "server_step", 1.0),
         "momentum": getattr(method, "momentum", 0.0),

@@ -101,6 +101,10 @@ class RunState:
         has_method_state: whether the method's aggregator has stored a state in this round.
         next_aggregator: the client that a method has elected for the next round.
         next_clients: the clients that a method has selected for the next round.
+        usage: the number of rounds in which each fact was recorded, by `fl.support._usage.Used` and name. None if
+            version 0.11.0 or earlier played all rounds.
+        attackers: the numbers of all attackers; None like `usage`.
+        divergence: the reason for which the round after `round` has ended the run; empty if none has.
     """
 
     round: Count
@@ -118,6 +122,9 @@ class RunState:
     has_method_state: bool = False
     next_aggregator: Count | None = None
     next_clients: tuple[Count, ...] = ()
+    usage: dict[str, dict[str, Count]] | None = None
+    attackers: tuple[Count, ...] | None = None
+    divergence: str = ""
 
 
 _STATE = TypeAdapter(RunState)
@@ -450,7 +457,7 @@ def attack_columns(plan: RunPlan) -> dict[str, object]:
 
 
 def describe(folder: ExperimentFolder) -> dict[str, Any]:
-    """How far an experiment is: runs with their rounds and heads."""
+    """How far an experiment is: runs with their rounds and heads. A run that has diverged counts as finished."""
     runs: list[dict[str, Any]] = []
     for plan in folder.plans:
         state = folder.run(plan).state()
@@ -466,9 +473,10 @@ def describe(folder: ExperimentFolder) -> dict[str, Any]:
                 "rounds": folder.experiment.rounds,
                 "head": None if state is None else state.head,
                 "seconds": 0.0 if state is None else state.seconds,
+                **({"divergence": state.divergence} if state and state.divergence else {}),
             }
         )
-    finished = sum(run["round"] >= run["rounds"] for run in runs)
+    finished = sum(run["round"] >= run["rounds"] or "divergence" in run for run in runs)
     is_running = running_pid(folder.path) is not None
     state_name = "done" if finished == len(runs) else "running" if is_running else "stopped"
     return {

@@ -231,7 +231,7 @@ def _show_runs(answer: Any) -> None:
         (
             (
                 run["name"],
-                f"{run['round']} of {run['rounds']}",
+                f"{run['round']} of {run['rounds']}" + ", diverged" * ("divergence" in run),
                 duration(round(run["seconds"] * 1000)),
                 short(run["head"]),
             )

@@ -60,7 +60,6 @@ device = "cpu"
 """
 PAA = '[[methods]]\nname = "paa"\nclusters = 2\n'
 METHODS = f'{PAA}[[methods]]\nname = "fedper"\n'
-DIVERGING = '[[methods]]\nname = "fedprox"\nmu = 1e38\n'
 FEDAVG = '[[methods]]\nname = "fedavg"\n'
 
 Folder = Callable[..., ExperimentFolder]
@@ -562,7 +561,6 @@ def test_clients_can_have_data_of_their_own(folder: Folder, tmp_path: Path) -> N
             '[[methods]]\nname = "fedprox"\nmy = 1\n',
             "fedprox: method fedprox has no setting 'my': it has interpolation, mu",
         ),
-        (f"{DIVERGING}[training]\nlearning_rate = 1000.0\n", "fedprox-alpha0.5-seed1: training diverged"),
         (f'architecture = "cnn/1x28x28/10"\n{FEDAVG}', "doesn't fit the data: digits has 1x8x8 and 10 classes"),
         (f'{FEDAVG}[data]\nkind = "imaginary"\n', "tiny: unknown dataset kind 'imaginary': use one of digits,"),
         (f"clients = 900\n{FEDAVG}", "alpha 0.5, seed 1: 1168 training samples are too few for 900 clients"),

@@ -1,0 +1,63 @@
+"""Records the choices that code makes while it runs, so that an experiment's report states what really ran.
+
+Outside `recording`, as on a node, nothing is recorded.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from enum import StrEnum
+
+
+class Used(StrEnum):
+    """The kinds of recorded facts. Checkpoints store these values."""
+
+    FUNCTION = "functions"
+    """An aggregation function that was applied, after any fallback."""
+    WEIGHTS = "weights"
+    """The clients' weights in that function: `equal` or `samples`."""
+    PAY = "pay"
+    """The class whose `pay` divided the reward."""
+    HOOK = "hooks"
+    """A hook of a rule file or package that was called, as `Class.function`."""
+    DEFINED = "defined"
+    """A function of a rule file or package that is meant to be called, in the same form."""
+    EVENT = "events"
+    """An `Event`."""
+
+
+class Event(StrEnum):
+    """Circumstances that change the meaning of a run's scores."""
+
+    BOUNDED = "bounded-weights"
+    NON_FINITE = "non-finite-outputs"
+    NEGATIVE_VARIANCE = "negative-variance"
+    MEDIAN_STATISTICS = "median-statistics"
+    NO_BATCH_NORM = "no-batch-norm"
+    BFLN_CLUSTERS = "bfln-clusters"
+    AUTOMATIC_CLUSTERS = "automatic-clusters"
+
+
+Usage = set[tuple[str, str]]
+"""Pairs of a kind and a name."""
+
+_current: ContextVar[Usage | None] = ContextVar("usage", default=None)
+
+
+@contextmanager
+def recording(*, is_separate: bool = False) -> Iterator[Usage]:
+    """Collect the facts of this thread. An enclosing recording gets them too, unless this one is separate."""
+    outer, usage = _current.get(), Usage()
+    token = _current.set(usage)
+    try:
+        yield usage
+    finally:
+        _current.reset(token)
+        if outer is not None and not is_separate:
+            outer |= usage
+
+
+def record(kind: str, name: str) -> None:
+    """Add a fact to the running recording, if there is one."""
+    if (usage := _current.get()) is not None:
+        usage.add((str(kind), str(name)))

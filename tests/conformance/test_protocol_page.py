@@ -1,12 +1,13 @@
 """The constants and formulas of the protocol specification are the code's."""
 
 import re
+from contextlib import nullcontext
 from dataclasses import asdict, replace
 from fractions import Fraction
 from hashlib import sha256
-from itertools import product, zip_longest
-from math import ceil, floor, isqrt, sqrt
-from pathlib import Path
+from itertools import product
+from math import floor, isqrt, sqrt
+from types import SimpleNamespace
 
 import msgpack
 import numpy as np
@@ -14,7 +15,9 @@ import pytest
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.screen_records import SumMeasurement
-from bflnode.consensus.chain.transaction import TaskUnseal
+from bflnode.consensus.chain.task import MAX_ATTEMPTS, Exclusion, Phase, TaskStatus
+from bflnode.consensus.chain.transaction import SumOutcome, TaskCancel, TaskUnseal
+from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.rounds import clustering
 from bflnode.consensus.rounds._sum_bounds import vector_verdict
 from bflnode.consensus.rounds.screening import MEDIAN_CLIP_MULTIPLE
@@ -22,18 +25,23 @@ from bflnode.consensus.store.task_tables import Stage
 from bflnode.fl.aggregate.optimiser import Step
 from bflnode.fl.aggregate.registry import ServerOptimiser
 from bflnode.fl.models.task_model import task_model
-from bflnode.fl.sums import newton_sums, ring
+from bflnode.fl.sums import ring
 from bflnode.fl.sums._gam.state import State as GamState
 from bflnode.fl.sums._screen import measure
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.mean import MeanOfUpdates
 from bflnode.fl.train.momentum import share_of_last_round
+from bflnode.node.workers.round_schemes import check_vector
 from tests.consensus.economy import contract_harness as contracts
 from tests.consensus.economy.test_valuation import ANNA, BEN, CARA, DAN, RESERVED, Chain
+from tests.consensus.harness import opened
+from tests.consensus.rounds import test_sum_bounds as bounds
 from tests.consensus.rounds import test_sums as sums
+from tests.fl.sums import linear_data
 from tests.fl.sums import test_screen as screen
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs" / "internals/protocol.md").read_text(encoding="utf-8")
+from .screened_sums import PAGE, page_measurement
+from .test_newton_page import page_sensitivity, page_share
 
 
 def test_clustering_constants_are_the_codes() -> None:
@@ -137,15 +145,6 @@ def test_only_an_unmasked_reveal_is_shortened(is_masked: bool) -> None:
     assert (harness.round.deadline_ms == deadline_ms, harness.round.is_in_grace) == (is_masked, not is_masked)
 
 
-def _halving_sum(values):
-    values = list(values) or [0.0]
-    while (half := len(values) // 2) > 0:
-        values = [first + second for first, second in zip(values[:half], values[half:], strict=False)] + values[
-            2 * half :
-        ]
-    return values[0]
-
-
 def _ceil_sqrt(value):
     root = isqrt(floor(value))
     return root + (root * root < value)
@@ -161,10 +160,8 @@ def _page_sensitivity(kind, engine, start):
     classes = engine.design.classes
     scores = classes if classes > 2 else 1
     if kind.startswith("newton"):
-        later, first = engine.rounds - 1, max(0.1, 1 / (2 * engine.rounds - 1))
-        share = first if start.number == 1 else (1 - first) * (later + start.number - 2) / (later * (3 * later - 1) / 2)
-        of_logit = newton_sums.sensitivity(engine.design, engine._state(start)).tolist()
-        return of_logit * scores, [5 + logit * len(of_logit) for logit in range(scores)], share
+        schema, is_second = linear_data.schema_of(classes).to_bytes(), kind.endswith("version 2")
+        return *page_sensitivity(schema, "linear", is_second, start.state), page_share(start.number, engine.rounds)
     cells = 2 * 64 + 4 + 3
     if start.number == 1:
         return [1.0] * (cells + max(classes, 2) + 1), range(cells, cells + max(classes, 2)), 0.06
@@ -176,30 +173,23 @@ def _page_sensitivity(kind, engine, start):
 
 @pytest.mark.parametrize("kind", screen.KINDS)
 def test_a_verifier_of_sums_written_from_the_page_gives_the_codes_measurements_and_verdicts(kind) -> None:
-    def integer(value):
-        return ceil(min(1000 * max(value, 0), 2**53 - 1))
-
     engine, data, rounds = screen.KINDS[kind]()
     cases = product(screen.rounds(engine, data, rounds), (1, -1, 9), ([1500], [10, 900, 70_000]), (300, 2000))
     verdicts = set()
     for (start, _, vector), factor, counts, epsilon_milli in cases:
-        used, counted, share = _page_sensitivity(kind, engine, start)
-        y = [factor * x / (delta or 1) for x, delta in zip_longest(vector.values.tolist(), used)]
-        steps = [1 / (2**24 * delta) for delta in used if delta]
-        rho = sqrt(_halving_sum(g * g for g in steps))
-        norm = integer(sqrt(_halving_sum(one * one for one in y)) - len(counts) * rho)
-        deficit = integer(-_halving_sum(y[at] for at in counted) / sqrt(max(len(counted), 1)) - len(counts) * rho)
-        noise, noise_factor = integer(sqrt(vector.noise_variance)), integer((1 + rho) * (1 + rho) / share)
+        total = ring.Total(factor * vector.values, len(counts), vector.noise_variance)
+        expected = page_measurement(total, *_page_sensitivity(kind, engine, start))
+        norm, noise, deficit, dimensions, noise_factor = expected
         epsilon = Fraction(epsilon_milli, 1000)
         variances = [(Fraction(8, 5) * max(15, count.bit_length()) + epsilon) / epsilon**2 for count in counts]
         persons = sum(counts) + sum(6 * _ceil_sqrt(max(100, 10 * variance)) for variance in variances)
         max_noise = _ceil_sqrt(280_000 * noise_factor * sum(variances))
         sigma = min(noise, max_noise)
-        maximum = _ceil_sqrt((1000 * persons) ** 2 + len(steps) * sigma**2) + 6 * sigma
+        maximum = _ceil_sqrt((1000 * persons) ** 2 + dimensions * sigma**2) + 6 * sigma
 
-        measured = measure(engine, start, ring.Total(factor * vector.values, len(counts), vector.noise_variance))
+        measured = measure(engine, start, total)
         verdict = vector_verdict(SumMeasurement(*measured), counts, epsilon_milli)
-        assert measured == (norm, noise, deficit, len(steps), noise_factor)
+        assert measured == expected
         assert (verdict.maximum, verdict.max_noise) == (maximum, max_noise)
         assert verdict.is_oversized == (norm > maximum or noise > max_noise or deficit > 6 * sigma)
         verdicts.add(verdict.is_oversized)
@@ -208,3 +198,84 @@ def test_a_verifier_of_sums_written_from_the_page_gives_the_codes_measurements_a
 
 def test_the_clipping_factor_of_the_page_is_the_codes() -> None:
     assert f"with `clips_near_median`, {MEDIAN_CLIP_MULTIPLE} × median norm × min(r, 4)" in PAGE
+
+
+def _cancel(harness):
+    actor = contracts.REQUESTER
+    return harness.sign(actor, TaskCancel(harness.task_id), nonce=harness.nonce(actor))
+
+
+@pytest.mark.parametrize(("rounds", "status"), [(1, TaskStatus.DONE), (2, TaskStatus.CANCELLED)])
+def test_a_cancelled_task_pays_its_running_round_and_is_done_if_that_was_its_last(rounds, status) -> None:
+    harness = contracts.ordered(rounds=rounds)
+    contracts.cancel(harness)
+    assert harness.rejection(_cancel(harness)).reason is Reason.DUPLICATE
+
+    assert harness.play_round().reward == contracts.ORDER.reward
+    assert (harness.task.status, harness.task.is_cancelled) == (status, status is TaskStatus.CANCELLED)
+    assert harness.rejection(_cancel(harness)).reason is Reason.NOT_OPEN
+
+
+@pytest.mark.parametrize(("phase", "attempts"), [(Phase.COMMIT, 1), (Phase.REVEAL, 1), (Phase.AVAILABLE, MAX_ATTEMPTS)])
+def test_a_cancelled_task_repeats_only_an_attempt_whose_models_are_revealed(phase, attempts) -> None:
+    harness = contracts.ordered(rounds=1)
+    contracts.cancel(harness)
+    harness.play_to(phase)
+    while harness.phase is not None:
+        harness.wait_until_due()
+
+    assert (harness.task.status, harness.settled(1).slot.attempt + 1) == (TaskStatus.CANCELLED, attempts)
+
+
+def test_a_cancelled_task_gets_no_masked_retry() -> None:
+    harness = sums.masked()
+    contracts.cancel(harness)
+    sums.play(harness, sums.commit, sums.ALL)
+    sums.play(harness, sums.reveal, sums.ALL[:3])
+
+    assert (harness.task.status, harness.task.retries) == (TaskStatus.CANCELLED, 0)
+
+
+@pytest.mark.parametrize("has_terms", [False, True])
+def test_a_task_with_terms_that_fails_by_itself_is_marked_as_cancelled(has_terms) -> None:
+    harness = contracts.ordered() if has_terms else opened()
+    for _ in range(1_000):  # nobody commits, so all clients leave and the wait for others expires
+        if harness.task.status is not TaskStatus.CANCELLED:
+            harness.wait(30_000)
+
+    assert (harness.task.status, harness.task.is_cancelled) == (TaskStatus.CANCELLED, has_terms)
+
+
+@pytest.mark.parametrize(
+    ("words", "is_valid"),
+    [
+        ((2**56, -(2**56), 2**56, 0), True),
+        ((0, 0, 0, 1), False),
+        ((0, 0, -1, 0), False),
+        ((0, 0, 2**56 + 1, 0), False),
+        ((0, -(2**56) - 1, 0, 0), False),
+    ],
+)
+def test_only_an_unmasked_vector_is_checked_before_the_availability_vote(words, is_valid) -> None:
+    """Two values, the noise variance and the check word. 2^56 is a magnitude of 2^32."""
+    blobs = SimpleNamespace(size=lambda _: 32, get=lambda _: np.array(words, "<i8").tobytes())
+    masked = replace(sums.terms().sums, update_bytes=32)
+
+    check_vector(blobs, b"", masked)
+    with nullcontext() if is_valid else pytest.raises(ring.SpoiltSumError):
+        check_vector(blobs, b"", replace(masked, is_masked=False))
+
+
+def test_a_round_of_unmasked_sums_continues_without_an_unavailable_vector() -> None:
+    harness = bounds.started()
+    sums.play(harness, bounds.commit, sums.ALL)
+    sums.play(harness, sums.reveal, sums.ALL)
+    sums.vote(harness, (1, 2, 3))
+
+    assert (harness.phase, harness.round.clients[0].exclusion) == (Phase.AGGREGATE, Exclusion.UNAVAILABLE)
+
+
+def test_a_round_without_an_accepted_sum_records_no_reward() -> None:
+    settled = bounds.play(bounds.started(), [bounds.HUGE] * 4, SumOutcome.SPOILT)
+
+    assert (settled.reward, settled.aggregator_income, {one.gross for one in settled.clients}) == (0, 0, {0})

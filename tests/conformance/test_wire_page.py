@@ -3,7 +3,7 @@
 import re
 import types
 from collections.abc import Iterator
-from dataclasses import MISSING, fields
+from dataclasses import MISSING, asdict, fields, replace
 from enum import IntEnum
 from pathlib import Path
 from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
@@ -14,12 +14,16 @@ from nacl.bindings import crypto_secretbox_open
 
 from bflnode.consensus.chain import block, genesis, specification, task, terms
 from bflnode.consensus.chain import transaction as transactions
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.selection_terms import SelectionTerms
+from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.transaction import BODIES, Kind, Transfer, sign_transaction
 from bflnode.consensus.codec.blob import CHUNK_BYTES, manifest_of
 from bflnode.consensus.codec.encoding import encode
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import MAX_INTEGER, TOKEN, AccountId, AtMost, Between, ChainId
+from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.lightclient import verifier as light
 from bflnode.consensus.store import archive, membership, snapshot, state_proof, tables
 from bflnode.consensus.store import task_tables as economy_tables
@@ -35,6 +39,8 @@ from bflnode.node.p2p.transport import streams
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.p2p.transport.streams import framed
 from bflnode.node.tasks.publish import seal_validation
+from tests.consensus.economy.test_repetition import REPEATING
+from tests.consensus.setups import make_keys, make_setup
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "internals/wire.md").read_text(encoding="utf-8")
 ROWS = [
@@ -220,6 +226,45 @@ def test_the_page_has_every_key_of_the_state_with_its_record() -> None:
     shown = {key: row[1] for row in ROWS if len(row) == 3 for key in re.findall(r"`([a-z-]+/[a-z-]*)", row[0])}
 
     assert shown == {key: record.__name__ for key, record in keys.items()}
+
+
+GENESIS_STATE = PAGE.partition("The **genesis state**")[2].partition("\n## ")[0]
+
+
+def _changed_fields(before: dict[str, Any], after: dict[str, Any]) -> Iterator[str]:
+    for name, value in before.items():
+        if isinstance(value, dict):
+            yield from _changed_fields(value, after[name])
+        elif value != after[name]:
+            yield name
+
+
+def test_the_genesis_state_names_exactly_the_terms_that_the_chain_sets() -> None:
+    """Each kind of task is tried with each flag set, so a flag that the chain overwrites must change."""
+    flags = [field.name for field in fields(terms.Terms) if isinstance(field.default, bool)]
+    kinds = [{}, {"selection": SelectionTerms("loss", False, 0, True)}, *({"sums": SumTerms(one, 8)} for one in Method)]
+    changed = set()
+    for kind in kinds:
+        for flag in flags:
+            sent = replace(terms.BFLN_TERMS, **kind, **{flag: True})
+            changed.update(_changed_fields(asdict(sent), asdict(terms.terms_in_force(sent, rules_of(LATEST_EDITION)))))
+    sentence = GENESIS_STATE.partition("In its terms")[2].partition(".")[0]
+
+    assert set(re.findall(r"`(\w+)`", sentence)) == changed
+
+
+def test_the_genesis_state_names_every_key_and_every_optional_field_of_a_task_that_it_has() -> None:
+    setup = make_setup(**REPEATING, members=4, has_fixed_validators=True, rule=specification.Rule.PAA)
+    state = genesis_state(setup.genesis(make_keys(4)))
+    [(_, first)] = tables.TASKS.scan(state, b"")
+    named = {field.name for field in fields(first) if field.default not in (MISSING, getattr(first, field.name))}
+    cells = [entry for entry in LAYOUT if isinstance(entry, Cell) and entry.get(state) is not None]
+    named |= {cell.key.decode().removeprefix("cell/") for cell in cells}
+    records = {one.record_type.__name__ for one in LAYOUT if isinstance(one, Table) and list(one.scan(state, b""))}
+    words = set(re.findall(r"[\w-]+", GENESIS_STATE.lower()))
+
+    assert {"keeps_clusters", "members", "Stake"} < named | records
+    assert {name.lower() for name in named | records} - words == set()
 
 
 @pytest.mark.parametrize(

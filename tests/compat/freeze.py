@@ -35,6 +35,9 @@
                         `carried`)
     reachable.tar.xz    a testnet of `testnet up --address` that has split one private table, and its guest, from format
                         11 on (see `reachable`)
+    screened.tar.xz     four sites with a unit column, screened sums, a cancelled task, and a running task with named
+                        sites, from format 12 on (see `screened`)
+    torchless.tar.xz    model files of tables, and their results without torch, from format 12 on (see `torchless`)
     paa.tar.xz          one home of a finished `make demo`, with the run's report, from format 8 on
     faulty.tar.xz       the same for `testnet run --faulty 1`
     repeating.tar.xz    a testnet that has repeated its task twice, from format 7 on (see `repeating`)
@@ -66,7 +69,17 @@ import numpy as np
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from tests.compat.released import FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, REPOSITORY, Released
+from tests.compat.released import (
+    FORMAT_6,
+    FORMAT_7,
+    FORMAT_8,
+    FORMAT_9,
+    FORMAT_10,
+    FORMAT_11,
+    FORMAT_12,
+    REPOSITORY,
+    Released,
+)
 from tests.ready_python import ready_python_of
 
 BEGIN_S = 1_735_689_600
@@ -174,6 +187,7 @@ NOTEBOOKS = {
     FORMAT_9: "released_program_9.py",
     FORMAT_10: "released_program_10.py",
     FORMAT_11: "released_program_11.py",
+    FORMAT_12: "released_program_12.py",
 }
 
 FORKED = ("demo", "defaults", "valued", "choices", "tabular", "founders", "paa", "faulty", "notebook", "holdout")
@@ -221,6 +235,8 @@ def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
             "gam": partial(make_with_repeating_masks, "gam.py"),
             "carried": partial(make_by, "carried.py"),
             "reachable": partial(make_by, "reachable.py"),
+            "screened": partial(make_by, "screened.py"),
+            "torchless": partial(make_by, "torchless.py"),
             "paa": partial(make_run, ("--rule", "paa", "--faulty", "1")),
             "faulty": partial(make_run, ("--faulty", "1")),
             "repeating": partial(make_by, "repeating.py"),

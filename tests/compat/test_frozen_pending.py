@@ -1,4 +1,4 @@
-"""A testnet of 0.8.0 to 0.10.0 with group models and open work opens whole and verifies (see `pending`).
+"""A testnet of 0.8.0 or later with group models and open work opens whole and verifies (see `pending`).
 
 `test_running_tasks` finishes its work.
 """
@@ -19,7 +19,7 @@ from .test_frozen_invited import set_clock_back
 from .test_frozen_studies import assert_same_values
 
 
-@pytest.fixture(scope="module", params=["9/pending", "10/pending", "11/pending"])
+@pytest.fixture(scope="module", params=["9/pending", "10/pending", "11/pending", "12/pending"])
 def pending(request, tmp_path_factory):
     return unpack(request.param, tmp_path_factory.mktemp("pending"))
 

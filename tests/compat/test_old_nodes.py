@@ -25,6 +25,7 @@ from tests.compat.released import (
     FORMAT_9,
     FORMAT_10,
     FORMAT_11,
+    FORMAT_12,
     RELEASES,
     REPOSITORY,
     Released,
@@ -54,6 +55,7 @@ BY_FORMAT = {
     9: ("ninth", FORMAT_9),
     10: ("tenth", FORMAT_10),
     11: ("eleventh", FORMAT_11),
+    12: ("twelfth", FORMAT_12),
 }
 """Each release's name in test ids, and its commit."""
 
@@ -252,7 +254,7 @@ def test_a_validator_and_a_follower_of_format_5_finish_their_tasks_with_updated_
     assert_reexecuted(verified, len(ARCHIVED + DONE + UNFINISHED) + 1)
 
 
-@pytest.mark.parametrize(("archive", "commit"), archive_cases("defaults", 6, 7, 9, 10, 11))
+@pytest.mark.parametrize(("archive", "commit"), archive_cases("defaults", 6, 7, 9, 10, 11, 12))
 def test_released_validators_finish_a_screened_task_with_updated_ones(
     archive: str, commit: str, short_path: Path, launch: Launch
 ) -> None:
@@ -305,7 +307,7 @@ def test_released_nodes_and_updated_ones_exchange_models_of_several_chunks(
 
 
 @pytest.mark.parametrize(
-    ("archive", "commit"), [*archive_cases("experiment", 5, 6, 7, 8, 9), *archive_cases("sampled", 10, 11)]
+    ("archive", "commit"), [*archive_cases("experiment", 5, 6, 7, 8, 9), *archive_cases("sampled", 10, 11, 12)]
 )
 def test_an_unfinished_experiment_ends_on_the_same_blocks_as_with_its_release(
     archive: str, commit: str, tmp_path: Path

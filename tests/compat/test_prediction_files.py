@@ -1,4 +1,4 @@
-"""`model predict --model` writes the same bytes as 0.10.0, for every kind of table model and form of output."""
+"""`model predict --model` writes the same bytes as 0.11.0, for every kind of table model and form of output."""
 
 import json
 import runpy
@@ -13,10 +13,10 @@ from bflnode.fl.support import _json_text
 from tests.fl.models.gam_models import schema_of
 from tests.fl.serving.table_files import COLUMNS, write_model, write_table
 
-from .released import FORMAT_11, has
+from .released import FORMAT_12, has
 from .shared_releases import preloaded_release
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_11), reason="needs the repository's history")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_12), reason="needs the repository's history")]
 
 RUN_COMMANDS = """
 import json, sys
@@ -59,7 +59,7 @@ def test_every_output_has_the_released_bytes(tmp_path, monkeypatch):
     monkeypatch.setattr(_json_text, "_BLOCK_VALUES", 50)
     monkeypatch.setattr("sys.argv", [str(script), str(new)])
 
-    preloaded_release(FORMAT_11).python(script, old)
+    preloaded_release(FORMAT_12).python(script, old)
     runpy.run_path(str(script))
 
     assert [name for name in cases if (old / name).read_bytes() != (new / name).read_bytes()] == []

@@ -10,10 +10,12 @@ import pytest
 from tests.node.command_line import read
 from tests.ready_python import RECIPE_IMPORTS, ready_python
 
+from . import released_program_12 as rule_file
 from .answers import answer_changes, describe_outputs
 from .archives import recorded, unpack
 from .released_program_11 import experiment, results
 from .test_frozen_studies import assert_same_values, leaves
+from .torchless import run_without_torch
 
 PROGRAM = Path(__file__).with_name("released_program.py")
 
@@ -98,3 +100,48 @@ def test_an_experiment_that_version_0_10_began_with_a_custom_method_resumes_to_i
 
     assert resumed.returncode == 0, resumed.stderr
     assert_same_values(before, results(tmp_path / "stopped"), tolerance=1e-4)
+
+
+@pytest.mark.slow
+def test_the_hooks_of_a_rule_file_of_version_0_11_get_the_same_arguments_and_results(
+    short_path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before = json.loads((unpack("12/notebook", tmp_path) / "program.json").read_text())
+    monkeypatch.setattr(sys, "executable", ready_python())
+    rule_file.install(short_path)
+
+    now = rule_file.run_whole(short_path)
+
+    assert now["notes"].keys() == before["notes"].keys()
+    assert_same_values(before, now, tolerance=1e-4)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("method", rule_file.METHODS)
+def test_an_experiment_that_version_0_11_began_with_a_rule_file_resumes_to_its_results(
+    method: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The notes show that the stopped run continues in round 3, and does not start again."""
+    before = json.loads((unpack("12/notebook", tmp_path) / "program.json").read_text())
+    monkeypatch.setattr(sys, "executable", ready_python())
+    metadata = tmp_path / f"stopped-{method}" / "experiment.json"  # it has the absolute path of the rule file's folder
+    metadata.write_text(json.dumps(json.loads(metadata.read_text()) | {"source": str(tmp_path)}))
+
+    resumed = rule_file.experiment(tmp_path, "resume", f"stopped-{method}", LAB_NOTES=str(tmp_path / "notes"))
+
+    assert resumed.returncode == 0, resumed.stderr
+    assert_same_values(before["results"], rule_file.results(tmp_path / f"stopped-{method}"), tolerance=1e-4)
+    places = [json.loads(line)[0].split() for line in (tmp_path / "notes").read_text().splitlines()]
+    assert {int(number) for name, _, number, *_ in places if name == method} == {3, 4, 5}
+
+
+@pytest.mark.slow
+def test_a_program_of_version_0_11_gets_the_same_results_from_its_model_files_without_torch(tmp_path: Path) -> None:
+    before = json.loads((unpack("12/torchless", tmp_path) / "program.json").read_text())
+
+    now = json.loads(run_without_torch(tmp_path))
+
+    types = {path: value for path, value in leaves(before["calls"]) if path.endswith("/type")}
+    assert types.items() <= dict(leaves(now["calls"])).items()
+    assert answer_changes(describe_outputs(before["commands"]), describe_outputs(now["commands"])) == {}
+    assert_same_values(before, now, tolerance=1e-4)

@@ -23,13 +23,13 @@ from tests.waiting import eventually
 from . import grouped, pending, skewed
 from .archives import awake, unpack, upgrade, without_baselines
 from .conftest import launchers
-from .released import FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, has
+from .released import FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, FORMAT_12, has
 from .shared_releases import preloaded_release, release_case
 from .skewed import KINDS, SITES, scored_kinds
 from .test_frozen_consortium import assert_reexecuted, wait_for_tasks
 from .test_old_nodes import move
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_11), reason="needs the repository's history")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_12), reason="needs the repository's history")]
 
 VERIFY = ("chain", "verify", "--reexecute", "--home")
 
@@ -53,6 +53,7 @@ ARCHIVES = (
     Archive("9/pending", FORMAT_9, 9, pending.RUNNING_ROUNDS, len(pending.TASKS)),
     Archive("10/pending", FORMAT_10, 10, pending.RUNNING_ROUNDS, len(pending.TASKS)),
     Archive("11/pending", FORMAT_11, 11, pending.RUNNING_ROUNDS, len(pending.TASKS)),
+    Archive("12/pending", FORMAT_12, 12, pending.RUNNING_ROUNDS, len(pending.TASKS)),
 )
 """All have the homes of the same `SITES`."""
 

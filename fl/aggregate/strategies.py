@@ -13,7 +13,7 @@ from itertools import islice
 from pkgutil import resolve_name
 
 from bflnode.fl.models.roles import TensorRoles, roles_by_name
-from bflnode.fl.support._usage import Used, record
+from bflnode.fl.support._usage import MEDIAN_STATISTICS, Used, record
 from bflnode.fl.support.threads import ordered_map
 from bflnode.fl.tensors.arithmetic import mean, stepped
 from bflnode.fl.tensors.parts import Part, elements, part_of, sizes, spans
@@ -128,6 +128,7 @@ class Aggregator:
         self._algorithm: ClusterAveraging = resolve_name(f"{__package__}.{rule.strategy.algorithm}")(
             rule, contributions
         )
+        self._record_steps(rule, contributions)
         self._contributions = contributions
         self._count = len(set(labels)) + has_global
         self._clusters: list[Group] = []
@@ -144,6 +145,14 @@ class Aggregator:
         if self._has_own_global and 0 < len(result_clusters) < len(self._clusters):
             members = [index for index, own in enumerate(labels) if own in result_clusters]
             self._grouped = Group.of(rule, contributions, members)
+
+    def _record_steps(self, rule: AggregationRule, contributions: Sequence[Contribution]) -> None:
+        if rule.strategy.needs_class_rows and not all(all(entry.holds) for entry in contributions):
+            record(Used.STEP, rule.strategy.technique)
+        if rule.server_step != 1:
+            record(Used.STEP, f"server learning rate {rule.server_step:g}")
+        if rule.uses_median_statistics and self._algorithm.roles.statistics:
+            record(Used.STEP, MEDIAN_STATISTICS)
 
     @property
     def distinct(self) -> int:

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 import numpy as np
 
 from bflnode.fl.aggregate.batch_statistics import median_statistics
-from bflnode.fl.support._usage import Event, Used, record
+from bflnode.fl.support._usage import MEDIAN_STATISTICS, Used, record
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
 _carried: ContextVar[list[Tensors] | None] = ContextVar("carried", default=None)
@@ -50,7 +50,7 @@ def with_median_statistics(model: Tensors, carried: Sequence[Tensors], members: 
         is_copy = all(name in model and np.array_equal(model[name], tensor) for name, tensor in own.items())
         is_selected = any(_is_same(own, model, arrays_of=member) for member in members)
         if is_copy and not is_selected and (holders := [one for one in members if own.keys() <= one.keys()]):
-            record(Used.EVENT, Event.MEDIAN_STATISTICS)
+            record(Used.STEP, MEDIAN_STATISTICS)
             return {**model, **median_statistics(holders, own)}
     return model
 

@@ -11,6 +11,7 @@ from torch import nn
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.inference import representations
 from bflnode.fl.models.networks import Classifier, get_tensors
+from bflnode.fl.support._usage import Used, record
 from bflnode.fl.tensors.weights import Tensor, Tensors
 from bflnode.fl.train.fitting import fit
 
@@ -183,6 +184,7 @@ def own_hyper_knowledge(
 
 def mean_knowledge(sent: Sequence[Sent], names: Sequence[str], before: Tensors) -> dict[str, Tensor]:
     """Means over clients by their number of samples of a class; a class that nobody reports keeps what was known."""
+    record(Used.STEP, "mean of the clients' class prototypes")
     counts = np.stack([client.tensors[COUNTS] for client in sent])
     total = counts.sum(axis=0)
     result: dict[str, Tensor] = {COUNTS: np.asarray(total, dtype=np.int64)}

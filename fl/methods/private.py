@@ -10,6 +10,7 @@ from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.dp.accounting import noisy_count, task_cost
 from bflnode.fl.dp.dp_sgd import Privacy, learn_privately
 from bflnode.fl.models.networks import get_tensors
+from bflnode.fl.support._usage import Used, record
 from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.train.fine_tuning import own_model
 from bflnode.fl.train.fitting import TrainingConfig
@@ -76,6 +77,8 @@ class Private(Method):
         """The mean by samples, or another combination, which counts clients equally."""
         if gathered.combine.name != "mean":
             return super().aggregate(gathered)
+        record(Used.FUNCTION, "mean")
+        record(Used.WEIGHTS, "samples")
         models = [sent.tensors for sent in gathered.sent]
         return same_for_all(gathered, mean(models, [sent.samples for sent in gathered.sent]))
 

@@ -14,6 +14,10 @@ class Used(StrEnum):
 
     FUNCTION = "functions"
     """An aggregation function that was applied, after any fallback."""
+    STEP = "steps"
+    """A further part of the aggregation, in words, such as a server optimiser."""
+    CLUSTERS = "clusters"
+    """The number of clusters in a round."""
     WEIGHTS = "weights"
     """The clients' weights in that function: `equal` or `samples`."""
     PAY = "pay"
@@ -32,11 +36,13 @@ class Event(StrEnum):
     BOUNDED = "bounded-weights"
     NON_FINITE = "non-finite-outputs"
     NEGATIVE_VARIANCE = "negative-variance"
-    MEDIAN_STATISTICS = "median-statistics"
     NO_BATCH_NORM = "no-batch-norm"
     BFLN_CLUSTERS = "bfln-clusters"
     AUTOMATIC_CLUSTERS = "automatic-clusters"
 
+
+MEDIAN_STATISTICS = "median of BatchNorm's statistics"
+"""A `Used.STEP` of both ledgers and own rules."""
 
 Usage = set[tuple[str, str]]
 """Pairs of a kind and a name."""

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from statistics import fmean
 
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.fl.support._usage import Event, Used
+from bflnode.fl.support._usage import Used
 from bflnode.node.reports.result_table import ResultTable
 
 from ._comparison import INCENTIVE_MEASURES, NEVER_SELECTED, Comparison, Condition, Measure, standard_error
@@ -23,7 +23,7 @@ from ._report_text import (
     setting_text,
     unscored_notes,
 )
-from ._usage_text import NOT_RECORDED, function_text
+from ._usage_text import NOT_RECORDED, aggregation_text
 from .results import BESIDE_ACCURACY, Spread, last_measures
 
 MEBIBYTE = 2**20
@@ -109,12 +109,8 @@ def method_table(comparison: Comparison) -> ResultTable:
         pay = "checked by the ledger" if facts["has_ledger"] else "checked by no ledger" if facts["has_pay"] else "none"
         aggregation = weights = hooks = NOT_RECORDED
         if (usage := facts["usage"]) is not None:
-            own = [name for name in usage[Used.HOOK] if name.endswith(".aggregate")]
-            functions = [function_text(experiment, entries[facts["method"]], name) for name in usage[Used.FUNCTION]]
-            aggregation = ", ".join([*own, *functions]) or "no aggregation function"
-            if Event.MEDIAN_STATISTICS in usage[Used.EVENT]:
-                aggregation += "; median of BatchNorm's statistics"
-            weights = ", ".join(usage[Used.WEIGHTS]) or ("its own" if own else NO_VALUE)
+            aggregation = aggregation_text(experiment, entries[facts["method"]], usage)
+            weights = ", ".join(usage[Used.WEIGHTS]) or ("its own" if ".aggregate" in aggregation else NO_VALUE)
             hooks = ", ".join(sorted(usage[Used.HOOK])) or "none"
             pay = ", ".join([*(f"{name}.pay" for name in usage[Used.PAY]), pay])
         ledger = "yes" if facts["has_ledger"] else "no"

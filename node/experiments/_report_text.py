@@ -10,7 +10,7 @@ from bflnode.fl.support._usage import Event, Used
 from ._comparison import ATTACKER_PAY, Comparison, Condition, Measure
 from ._report_markup import markdown_text
 from ._screening import SCREENING_KINDS
-from ._usage_text import NOT_RECORDED, method_usage, some_runs, usage_cautions
+from ._usage_text import NOT_RECORDED, divergence_text, method_usage, some_runs, usage_cautions
 from .file import CENTRALISED, MAX_SCORED_CLIENTS, SAMPLING_EDITION, SITES, Experiment, HostileClients
 from .results import last_measures
 from .run_task import entry_training, with_fedavg_defaults, with_table_defaults
@@ -152,7 +152,10 @@ def run_cautions(comparison: Comparison, conditions: Sequence[Condition] = ()) -
     """The cautions that follow from the facts that runs have recorded: those of some conditions, or all."""
     plans = {outcome.plan.name for condition in conditions or comparison.conditions for outcome in condition.outcomes}
     records = [record for record in comparison.records if record.plan.name in plans]
-    return [f"Caution: {text}." for text in usage_cautions(comparison.folder.experiment, records)]
+    cautions = list(usage_cautions(comparison.folder.experiment, records))
+    if diverged := [f"{one.plan.name} {divergence_text(one)}" for one in records if one.state.divergence]:
+        cautions.append(some_runs(diverged))
+    return [f"Caution: {text}." for text in cautions]
 
 
 def incentive_notes(comparison: Comparison, conditions: Sequence[Condition]) -> list[str]:

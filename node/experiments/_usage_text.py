@@ -59,7 +59,17 @@ def method_usage(records: Sequence[RunRecord], title: str) -> dict[str, dict[str
     return totals if own else None
 
 
-def function_text(experiment: Experiment, entry: MethodEntry, name: str) -> str:
+def aggregation_text(experiment: Experiment, entry: MethodEntry, usage: Mapping[str, Mapping[str, int]]) -> str:
+    """A method's recorded aggregation: its own hooks, the functions, the number of clusters and further steps."""
+    parts = [name for name in usage[Used.HOOK] if name.endswith(".aggregate")]
+    parts.append(" or ".join(_function_text(experiment, entry, name) for name in usage[Used.FUNCTION]))
+    if (most := max(map(int, usage[Used.CLUSTERS]), default=1)) > 1:
+        least = min(map(int, usage[Used.CLUSTERS]))
+        parts.append(f"{most} clusters" if least == most else f"{least} to {most} clusters")
+    return "; ".join(filter(None, [*parts, *sorted(usage[Used.STEP])])) or "none"
+
+
+def _function_text(experiment: Experiment, entry: MethodEntry, name: str) -> str:
     """An aggregation function with the settings that affect it."""
     robust = experiment.robust_of(entry)
     settings = ", ".join(f"{key} {getattr(robust, key):g}" for key in COMBINATIONS[name].settings)
@@ -73,16 +83,18 @@ def fallback_warning(experiment: Experiment, entry: MethodEntry) -> str:
         return ""
     remedy = "lower robust.hostile, or use more clients" if applied == "median" else "raise robust.hostile"
     return (
-        f"{entry.title}: {function_text(experiment, entry, rule.name)} falls back to the {applied} for {count} updates "
-        f"per round, because {_fallback_reason(applied)}: {remedy}"
+        f"{entry.title}: {_function_text(experiment, entry, rule.name)} falls back to the {applied} for {count} "
+        f"updates per round, because {_fallback_reason(applied)}: {remedy}"
     )
 
 
 def usage_cautions(experiment: Experiment, records: Sequence[RunRecord]) -> Iterator[str]:
     """The ways in which these runs differ from what their names and settings suggest, without a full stop."""
     for entry in experiment.methods:
-        own = [record for record in records if record.plan.entry.title == entry.title and record.state.usage]
-        yield from _function_cautions(experiment, entry, [record for record in own if record.state.round])
+        own = [record for record in records if record.plan.entry.title == entry.title and record.state.round]
+        yield from _function_cautions(experiment, entry, [record for record in own if record.state.usage is not None])
+        if any(record.state.usage is None for record in own) and (warning := fallback_warning(experiment, entry)):
+            yield warning
     uncalled = defaultdict(list)
     ended = [one for one in records if one.state.round >= experiment.rounds or one.state.divergence]
     for entry in experiment.methods:
@@ -151,6 +163,6 @@ def _equal_runs(experiment: Experiment, records: Sequence[RunRecord]) -> Iterato
             found[", ".join(plan.name.removesuffix(f"-seed{plan.seed}") for plan in plans)].append(plans[0].seed)
     for names, seeds in found.items():
         yield (
-            f"{names} have equal run hashes and scores (seed {', '.join(map(str, seeds))}), so the difference in "
-            "their settings had no effect"
+            f"{names} have equal run hashes and scores (seed {', '.join(map(str, seeds))}), so their differences "
+            "had no effect"
         )

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from bflnode.consensus.chain.transaction import AggregateBody
 from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.support._usage import Used, record
 from bflnode.node.workers.round_schemes import ModelScheme, round_inputs, round_labels, round_scheme
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import (
@@ -91,6 +92,8 @@ class Aggregator:
         labels = round_labels(duty, inputs, triangle)
         plan = scheme.plan_outputs(inputs, paths, triangle, labels, folder.output_path)
         assert isinstance(plan.job, AggregateJob)
+        if plan.job.step is not None:
+            record(Used.STEP, str(plan.job.step.optimiser))
         body, outputs = scheme.collect(inputs, plan, self._run(plan.job))
 
         for output in outputs:

@@ -235,6 +235,8 @@ class Simulation(ABC):
         else:
             revealed = self._reveal(sent, Residuals(self._folder, kept, self._experiment.clients, number))
             given, head, settled = self._aggregate_on_chain(self.chain, number, revealed, results)
+        if given.labels:
+            record(Used.CLUSTERS, str(len(set(given.labels.values()))))
         if unshared and self._experiment.edition >= BASELINE_EDITION:  # older runs keep their heads
             head = tagged_hash("experiment-round", head, *unshared)
         retained, final = self._retain_models(number, revealed), []

@@ -104,10 +104,16 @@ def test_processes_give_the_same_results_as_one(folder: Folder, monkeypatch: pyt
 
 OWN_RULES = """
 from dataclasses import replace
+from functools import cache
 from bflnode.methods import Attack, Bfln
+from beside import divided
+
+@cache
+def power(factor, exponent):
+    return factor * power(factor, exponent - 1) if exponent else 1
 
 def slower(config, factor):
-    return replace(config, learning_rate=config.learning_rate / factor)
+    return replace(config, learning_rate=divided(config.learning_rate, power(factor, 2)))
 
 class Mine(Bfln):
     name = "mine"
@@ -129,9 +135,11 @@ def test_a_ray_cluster_gives_the_same_results(folder: Folder, tmp_path: Path) ->
         require_permission()
     except NotPermitted as error:
         pytest.skip(str(error))
-    (tmp_path / "rules.py").write_text(OWN_RULES)
+    (tmp_path / "code").mkdir()  # Ray's workers can import from the current folder
+    (tmp_path / "code" / "rules.py").write_text(OWN_RULES)
+    (tmp_path / "code" / "beside.py").write_text("def divided(one, other):\n    return one / other")
     own = '[[methods]]\nname = "mine"\n[attack]\nname = "shuffle"\n'
-    text = f'rules = "rules.py"{FILE}[[methods]]\nname = "fedper"\n{own}'
+    text = f'rules = "code/rules.py"{FILE}[[methods]]\nname = "fedper"\n{own}'
     here = folder(text.replace("rounds = 3", "rounds = 2"), "here")
     command = [sys.executable, "-m", "bflnode.node.cli", "experiment", "run", "file.toml", "--ray", "local"]
     with_ray = ["sh", "-c", 'ip link set lo up && exec "$@"', "sh", *command, "--jobs", "1", "-o"]
@@ -154,6 +162,7 @@ def test_a_ray_cluster_gives_the_same_results(folder: Folder, tmp_path: Path) ->
 
     assert ended.returncode == 0, ended.stderr
     assert run(here) == heads(open_folder(there))
+    assert open_folder(there).run(here.plans[1]).state().usage["hooks"] == {"Mine.train": 2, "Shuffle.poisoned": 2}
     for table in ("clients.csv", "rounds.csv", "payouts.csv"):
         assert rows(here, table) == rows(open_folder(there), table)
 

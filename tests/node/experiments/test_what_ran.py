@@ -208,10 +208,31 @@ def test_fedbn_without_batch_norm_is_reported_and_personalised_methods_are_not_e
     ]
 
 
-def test_the_weights_of_a_ledger_are_recorded(make):
-    _, numbers = report(run(make(None, ["paa"], task={"weighting": "samples"}, rounds=1)))
+@pytest.mark.slow
+def test_the_table_has_each_methods_aggregation_and_weights(make):
+    task = {"weighting": "samples", "clusters": 1, "server_optimiser": "adam"}
+    methods = ["fedavg", {"name": "paa", "clusters": 2}, "prior-rows", "fedproto", "private", "local"]
 
-    assert [list(one["usage"]["weights"]) for one in numbers["methods"]] == [["samples"], ["equal"]]
+    text, _ = report(run(make(None, methods, task=task, rounds=1)))
+
+    table = [line.split(" | ") for line in text.split("## ")[1].splitlines() if line.startswith("| ")][1:]
+    assert [(cells[4], cells[5]) for cells in table] == [
+        ("mean; server optimiser adam (eta 0.03, beta1 0.9, beta2 0.99, tau 0.001)", "samples"),
+        ("mean", "equal"),
+        ("mean; 2 clusters", "equal"),
+        ("mean; averaging by class; server learning rate 1.25", "equal"),
+        ("mean of the clients' class prototypes", "-"),
+        ("mean", "samples"),
+        ("none", "-"),
+    ]
+
+
+def test_an_attacker_whose_own_training_diverges_is_named(make):
+    attack = {"name": "learning-rate", "strength": 1e30}
+
+    folder = run(make(None, ["fedavg"], attack=attack, training=SGD | {"epochs": 3}, rounds=1))
+
+    assert "diverged in round 1 (the training of attacker 5 gave" in report(folder)[1]["cautions"][-1]
 
 
 def averaged(expression):

@@ -142,11 +142,35 @@ def shared_records(new: bytes, known: bytes) -> int:
     Raises:
         DatasetError: the fingerprints are damaged.
     """
-    pairs = [(one, other) for one in _parse(new) for other in _parse(known)]
-    units = {unit for one, other in pairs for unit in np.intersect1d(one.units, other.units).tolist()}
-    if units:
-        return len(units)
-    return max((_shared_count(one, known) for one in _parse(new)), default=0)
+    return shared_units(new, known) or max((_shared_count(one, known) for one in _parse(new)), default=0)
+
+
+def shared_units(new: bytes, known: bytes) -> int:
+    """The number of unit identifiers in both fingerprints. Raises as `shared_records` does."""
+    return len(np.intersect1d(_units(new), _units(known)))
+
+
+def has_units(known: bytes, units: NDArray[np.uint64], key: bytes) -> NDArray[np.bool_]:
+    """For each of `LabelledData.units`, whether fingerprints under `key` have it. No other unit affects an answer."""
+    return np.isin(unit_hashes(units, subkey(key, "overlap units")), _units(known))
+
+
+def without_known(new: bytes, known: bytes) -> bytes:
+    """The fingerprints of `new` that share nothing with `known`. Raises as `shared_records` does.
+
+    Rows are not linked to units, so a dataset with known records keeps only its other units.
+    """
+    kept, known_units = [], _units(known)
+    for one in _parse(new):
+        if not shared_records(one.to_bytes(), known):
+            kept.append(one)
+        elif len(units := np.setdiff1d(one.units, known_units)):
+            kept.append(_Dataset(units, np.array([(0, 1, 0)], _ROW)))  # the layout needs a row; this one matches none
+    return b"".join(one.to_bytes() for one in kept)
+
+
+def _units(content: bytes) -> NDArray[np.uint64]:
+    return np.concatenate([np.empty(0, _UNIT), *(one.units for one in _parse(content))])
 
 
 def _shared_count(one: _Dataset, known: bytes) -> int:

@@ -62,6 +62,7 @@ from bflnode.node.exception_groups import first_leaf
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.privacy.accounting.history import import_history
+from bflnode.node.privacy.accounting.recovery import recover
 from bflnode.node.privacy.context import Context, ContextReader
 from bflnode.node.privacy.datasets.rebuilt_home import update_origin
 from bflnode.node.privacy.guarantee import epsilon_asked
@@ -194,6 +195,7 @@ class DutyRunner:
         try:
             import_history(self.gate.store, self.context(), tools.journal)
             self.gate.store.record_offers()
+            recover(self.gate.store, self.context(), is_final=False)
         except HomeError as error:  # the node still validates
             _log.error("%s", error)
         tools = replace(tools, gate=self.gate, context=self.context, state=lambda: chain.tree)

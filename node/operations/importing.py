@@ -28,6 +28,7 @@ from bflnode.node.privacy.owner.inheritance import Relatives
 from bflnode.node.privacy.owner.report import policy_json
 from bflnode.node.privacy.policy import Policy
 
+from ._new_budget import earlier_export, with_likely_unit
 from ._older_schemas import dataset_for_chain
 from .datasets import dataset_file, open_datasets
 from .errors import ArgumentError, OperationError
@@ -49,6 +50,8 @@ class NewDataset:
         chosen: the policy fields that the owner has just set, which inheritance leaves alone.
         replaces: whether it may replace a dataset of the same name.
         keeps_dictionary: whether a replaced table's dictionary overrides the source's schema, which is only a default.
+        new_persons: whether to leave out the persons of other budgets. A new name then gets a budget of its own.
+        confirms_loss: whether the owner confirms that the exports which a restored home lacks are gone.
     """
 
     name: str
@@ -60,6 +63,8 @@ class NewDataset:
     chosen: Collection[str] = ()
     replaces: bool = False
     keeps_dictionary: bool = False
+    new_persons: bool = False
+    confirms_loss: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +74,7 @@ class Imported:
     Attributes:
         path: its file.
         policy: as `data policy --json` shows it.
-        note: says if tasks will use another dataset by default; otherwise empty.
+        note: sentences on the privacy budgets, and on the dataset that tasks use by default; may be empty.
         changes: the comparison with the table that it replaced, if any.
     """
 
@@ -80,6 +85,7 @@ class Imported:
     inherited: dict[str, list[str]]
     warnings: tuple[str, ...]
     changes: ExportChanges | None = None
+    used_persons: int = 0
 
 
 def import_dataset(
@@ -143,7 +149,12 @@ def _with_genesis_schema(home: Home, source: Source) -> Source:
 def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Callable[[str], bool] | None) -> Imported:
     store, context, warnings = open_datasets(home)
     name, policy = new.name, new.policy or store.policy(new.name)
-    replacement = Replacement(name, path, new.source, policy.unit)
+    relatives, earlier = Relatives(Gate(store), context), ""
+    if new.new_persons and name not in relatives.holders and "budget" not in new.chosen:
+        policy = policy.model_copy(update={"budget": name})
+    if new.new_persons and not path.exists() and (earlier := earlier_export(store, relatives, new.source)):
+        warnings.append(f"the file is read as the next export of dataset {earlier}, with its columns and mapping")
+    replacement = Replacement(earlier or name, store.path(earlier) if earlier else path, new.source, policy.unit)
     source, replaced = replacement.source, replacement.replaced
     is_chosen = source.table.schema is not None and not new.keeps_dictionary
     if new.stored is None and not new.task:
@@ -154,10 +165,12 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
         warnings += unoffered
     task, is_private = task_inputs(home, new.task) if new.task else (None, False)
     folder = None if new.encoder else own_folder(source, [task] if task else [])
-    relatives = Relatives(Gate(store), context)
     source = replace(source, table=replace(source.table, shared_read=SharedRead(progress)))
     people = source_people(relatives, name, source)
     source, inherited = with_inherited_unit(relatives, name, source, people)
+    if policy.budget != store.policy(name).budget:
+        source, adopted = with_likely_unit(source, people)
+        warnings += adopted
 
     dataset: Shard | FolderDataset
     if folder is not None:
@@ -175,22 +188,39 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
         if not source.columns:
             warnings += withheld_column_warnings(home, name, dataset.schema)
 
-    warnings += _ended_registration(name, replaced, dataset)
+    warnings += [] if earlier else _ended_registration(name, replaced, dataset)
     if context.limit and policy.privacy == "default" and _needs_protection(dataset, replaced, is_private):
         policy = policy.model_copy(update={"privacy": "required"})
-    stored = store_dataset(store, context, name, dataset, policy=policy, chosen=new.chosen, people=people, ask=ask)
+    stored = store_dataset(
+        store,
+        context,
+        name,
+        dataset,
+        policy=policy,
+        chosen=new.chosen,
+        people=people,
+        ask=ask,
+        new_persons=new.new_persons,
+        confirms_loss=new.confirms_loss,
+    )
     remember_source(store, name, source)
     for other, fields in stored.inherited.items():
         inherited.setdefault(other, []).extend(fields)
     return Imported(
         path=path,
         policy=policy_json(Gate(store), context, name),
-        note="" if folder else choice_note(name, {one: store.path(one) for one in store.names()}),
+        note=" ".join(filter(None, (*stored.notes, "" if folder else _choice_note(store, name)))),
         withdrawn_rows=stored.withdrawn_rows,
         inherited=inherited,
         warnings=(*warnings, *stored.warnings),
-        changes=None if new.stored else replacement.changes(stored.shard, store.comparable),
+        changes=None if new.stored or earlier else replacement.changes(stored.shard, store.comparable),
+        used_persons=stored.used_persons,
     )
+
+
+def _choice_note(store: DatasetStore, name: str) -> str:
+    paths = {one: store.path(one) for one in store.by_preference()}
+    return choice_note(name, paths, budgets={one: store.policy(one).budget for one in paths})
 
 
 def _recorded_offer(store: DatasetStore, name: str, source: Source) -> set[str]:

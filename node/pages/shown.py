@@ -24,8 +24,8 @@ from bflnode.node.api.learning_types import OPEN, Clusters, JournalEntry, TaskLi
 from bflnode.node.api.named_metrics import metric_names, stage_metrics
 from bflnode.node.api.site_model_types import Verdict
 from bflnode.node.formatting import duration, percent, plain_tokens, short, task_title, title_of_task_in
+from bflnode.node.privacy.budget_text import budget_text, cost_text, public_text
 from bflnode.node.privacy.disclosure.on_chain import items_text
-from bflnode.node.privacy.guarantee import budget_text, cost_text, told_text
 
 UNIT = 10_000
 """Of similarities on chain."""
@@ -197,7 +197,7 @@ FILTERS: Mapping[str, Callable[..., str]] = {
     "budget": budget_text,
     "privacy_cost": cost_text,
     "disclosed": items_text,
-    "spent": told_text,
+    "spent": public_text,
     "moment": moment,
     "duration": duration,
     "percent": percent,

@@ -37,6 +37,14 @@ def told_text(found: PrivacyTold) -> str:
     return f"epsilon {found['epsilon']:.3g} spent{delta}, {found['agreed_epsilon']:.3g} including reserved budget"
 
 
+def public_text(found: PrivacyTold) -> str:
+    """`told_text` with its limits: the chain shows neither a task's budget nor the free reuse of a noisy count."""
+    return (
+        f"{told_text(found)}; estimated from the chain, which adds up all tasks, also those of separate budgets for "
+        "different persons. The member's own `bflnode status` has each budget exactly"
+    )
+
+
 def budget_text(found: PrivacyBudget, *, is_brief: bool = False) -> str:
     """A privacy budget as text, with the conditions of the guarantee.
 

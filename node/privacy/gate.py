@@ -1,8 +1,8 @@
 """The gate: everything derived from a dataset passes `Gate.release` before it leaves the node.
 
-`release` checks the dataset's policy, the task's binding and the privacy budget, then records the charge durably. A
-task's terms only say how much noise it asks for; whether that is enough is decided here. `checks` has the policy's
-checks for each class of output, and a new kind of task declares its class in `output_classes`.
+`release` checks the dataset's policy, the task's binding and the privacy budget, then records the persons and the
+charge durably. A task's terms only say how much noise it asks for; whether that is enough is decided here. `checks` has
+the policy's checks for each class of output, and a new kind of task declares its class in `output_classes`.
 """
 
 import secrets
@@ -30,6 +30,7 @@ from .accounting.budget import TOLERANCE, balance, last_registration, models_cos
 from .accounting.recovery import recover
 from .checks import Release, check_policy
 from .context import Context, TaskView
+from .datasets._lost_exports import check_persons
 from .datasets.rebuilt_home import ON_HOLD, check_rebuilt_home, is_on_hold
 from .datasets.store import DatasetStore, budget_name, version_of
 from .datasets.table_content import with_view_digest
@@ -92,9 +93,13 @@ class Gate:
         """
         assert not self.stand_in, "a gate with a stand-in only plans"
         entry = replace(entry, task=task.key)
+        if entry.event in RELEASES:
+            self.store.ensure_key()
         recover(self.store, context)
         with self.ledger.locked():
             self.check(context, task, entry)
+            if entry.event in RELEASES:
+                self.store.used_persons.record(entry)
             self.ledger.append(entry)
 
     def check(self, context: Context, task: TaskView, entry: Entry) -> None:
@@ -112,14 +117,16 @@ class Gate:
             check_unmasked_sums(self.store, task, entry)
         if entry.event is Event.MODEL:
             self._check_task_budget(task, entry)
-        if not entry.cost and not entry.reserved:
-            return
-        if (used := self.store.used_budget(entry.dataset)) not in (None, entry.budget):
+        is_charged = bool(entry.cost or entry.reserved)
+        if is_charged and (used := self.store.used_budget(entry.dataset)) not in (None, entry.budget):
             # A restored home learns of earlier use only once its chain has caught up.
             raise PolicyError(
                 f"dataset {entry.dataset} was used under {budget_name(used or '')}, and now has another: correct its "
                 f"`budget` in {self.store.home.policy_file}"
             )
+        check_persons(self.store, context, entry)
+        if not is_charged:
+            return
         after = balance(self.store, context, entry.budget, entry)
         total = after.committed if entry.reserved else after.spent
         if total > after.limit * TOLERANCE:
@@ -127,6 +134,8 @@ class Gate:
                 one.key[:12] for one in context.open_tasks if one.is_private and one.takes_part and one.id != task.id
             ]
             remedy = f", or free reserved budget with `bflnode task leave` ({', '.join(waiting)})" if waiting else ""
+            if entry.unit:
+                remedy += ". `bflnode data add NEW-NAME FILE --new-persons` gives an export's new persons a new budget"
             raise PolicyError(
                 f"it would take {budget_name(entry.budget)} to epsilon {after.epsilon(total):.3g} at delta "
                 f"{after.delta:.2g}, and training.epsilon is {context.limit:g}: "

@@ -169,7 +169,7 @@ def load_gate(home: Home, reader: Questions, *, is_writing: bool = True) -> tupl
     store, context = DatasetStore.of(home), Context.from_json(reader.privacy_context())
     import_history(store, context, Journal(home.rounds), is_durable=is_writing)
     if is_writing:
-        recover(store, context)
+        recover(store, context, is_final=False)
     origins, sources = model_origins(reader, context), split_sources(reader, store, context)
     return Gate(store), replace(context, model_origins=origins, split_sources=sources)
 

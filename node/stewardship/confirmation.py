@@ -2,6 +2,7 @@
 
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.datasets._lost_exports import lost_exports, lost_text
 from bflnode.node.privacy.datasets.offered_columns import load_offers
 from bflnode.node.privacy.datasets.rebuilt_home import load_former_use
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -24,6 +25,8 @@ def safeguard_lines(store: DatasetStore, context: Context) -> list[str]:
     ]
     if (use := load_former_use(home)) is not None:
         lines.append(f"Earlier key: {use.text}.")
+    if lost := lost_exports(store, context):
+        lines.append(f"No new privacy budget can start yet, because {lost_text(lost)}.")
     for name in store.names():
         facts = dict(policy_facts(home, policy_json(Gate(store), context, name)))
         lines += [f"Dataset {name}:", *(f"  {label}: {facts[label]}" for label in _SHOWN)]

@@ -164,6 +164,7 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
         "bflnode data add letters letters.npz",
         "bflnode data add shard patients.csv --force",
         "bflnode data add patients table:patients.csv --schema schema.toml",
+        "bflnode data add year2 cumulative-export.csv --new-persons",
         "bflnode data add march visits.csv --unit patient_id --disjoint",
         "bflnode data add clothes example:fashion-mnist --json",
     ),
@@ -198,6 +199,18 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
 @source_options
 @offer_options
 @policy_options
+@click.option(
+    "--new-persons",
+    is_flag=True,
+    help="Leave out the persons whom tasks have used under another privacy budget. With a new NAME, the other persons "
+    "start a budget of their own.",
+)
+@click.option(
+    "--confirm-lost",
+    is_flag=True,
+    help="In a restored home: confirm that the exports which later tasks used are gone. All persons in this export "
+    "and in earlier imports then count as used. This cannot be undone.",
+)
 @click.option("--force", is_flag=True, help="Replace an existing dataset of the same name.")
 @local_options
 @command_errors()
@@ -225,6 +238,7 @@ def data_add(
     from bflnode.node.operations.importing import NewDataset, check_choices, import_dataset
 
     encoder, (columns, exclude) = table.pop("encoder", ""), pop_offer(table)
+    new_persons, confirms_loss = table.pop("new_persons", False), table.pop("confirm_lost", False)
     shape = _input_shape(table.pop("input_shape", None))
     check_choices(name, task, encoder, has_classes=classes is not None)
     given = {option: table.pop(option) for option in POLICY_OPTIONS if option in table}
@@ -243,6 +257,8 @@ def data_add(
         chosen=chosen_fields(given),
         replaces=force,
         keeps_dictionary=not table.get("schema"),
+        new_persons=new_persons,
+        confirms_loss=confirms_loss,
     )
     ask = ask_same_people if has_terminal() and not as_json else None
     with reading_bar() as progress:
@@ -254,6 +270,7 @@ def data_add(
         **_summary_json(summary(done.path), done.path),
         "is_enabled": load_configuration(home).training.enabled,
         "withdrawn_rows": done.withdrawn_rows,
+        "known_persons": done.used_persons,
         "policy": done.policy,
         "inherited": done.inherited,
         "warnings": done.warnings,
@@ -310,7 +327,7 @@ def _render_added(answer: dict[str, Any], home: "Home") -> None:
         ]
     rows += [("changes", answer["changes"]["text"])] if answer.get("changes") else []
     inherited = [
-        ("inherited", f"{', '.join(fields)} from dataset {other}, which has some of the same people")
+        ("inherited", f"{', '.join(fields)} from dataset {other}, which has {_shared_text(fields)}")
         for other, fields in answer["inherited"].items()
     ]
     facts([*rows, *policy_facts(home, answer["policy"]), *inherited])
@@ -322,6 +339,10 @@ def _render_added(answer: dict[str, Any], home: "Home") -> None:
         click.echo(with_home(answer["note"]))
     if not answer["is_enabled"]:
         click.echo("This node does not train: set training.enabled to true in its config.toml, and restart it.")
+
+
+def _shared_text(inherited: list[str]) -> str:
+    return "the same identifier column" if inherited == ["unit"] else "some of the same people"
 
 
 @data.command("remove", epilog=examples("bflnode data remove photos", "bflnode data remove photos --json"))

@@ -49,7 +49,7 @@ def policy_options(function: Function) -> Function:
     disjoint = click.option(
         "--disjoint",
         is_flag=True,
-        help="Declare that the dataset's people are in no other dataset, which gives it a separate privacy budget.",
+        help="Declare that no task has used the dataset's people, which gives it a separate privacy budget.",
     )
     budget = click.option("--budget", metavar="DATASET", help="Share the privacy budget of DATASET.")
     exact = click.option(
@@ -226,6 +226,7 @@ def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
     No task can weaken a policy. A change applies at once, also to running tasks. NAME defaults to `shard`, the dataset
     from `init`.
     """
+    from bflnode.node.privacy.owner._budget_notes import budget_warnings
     from bflnode.node.privacy.owner.inheritance import Relatives
     from bflnode.node.privacy.owner.overview import budget_json
     from bflnode.node.privacy.owner.report import policy_json
@@ -243,6 +244,7 @@ def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
     gaps = Relatives(gate, context).gaps(name) if is_changing else ()
     answer = policy_json(gate, context, name)
     answer["warnings"] = [f"{gap.text}. Unless you intend that, {gap.advice}" for gap in gaps]
+    answer["warnings"] += budget_warnings(gate.store, context, name) if given["disjoint"] or given["budget"] else ()
     if had_blanket_consent and given["privacy"] == "required" and given["exact"] is None and not given["ask_exact"]:
         answer["warnings"].append(
             "--privacy required has ended your blanket consent to exact analyses, as --no-exact does: to decide for "

@@ -197,13 +197,9 @@ def _render_accounts(accounts: "list[chain_types.AccountLine]", label: Labels) -
     )
 
 
-_FROM_THE_CHAIN = "estimated from the chain, whereas the member's own `bflnode status` has its exact ledger"
-"""The chain cannot show that a site has reused a noisy count for free, or which tasks had separate budgets."""
-
-
 def _render_account(answer: "chain_types.Account", label: Labels) -> None:
     from bflnode.node.formatting import plain_tokens, tokens_text
-    from bflnode.node.privacy.budget_text import told_text
+    from bflnode.node.privacy.budget_text import public_text
 
     position, told = answer["queue_position"], answer.get("privacy")  # older nodes don't say it
     absence = (
@@ -218,7 +214,7 @@ def _render_account(answer: "chain_types.Account", label: Labels) -> None:
             ("nonce", answer["nonce"]),
             ("proposer queue", "not queued" if position is None else f"position {position + 1}"),
             *(("task", f"{title_of_task_in(task)}: {_participation_text(task)}") for task in answer["tasks"]),
-            *([("privacy budget", f"{told_text(told)}; {_FROM_THE_CHAIN}")] if told else []),
+            *([("privacy budget", public_text(told))] if told else []),
         ]
     )
     table(

@@ -25,13 +25,19 @@ from .budget import (
 )
 
 
-def recover(store: DatasetStore, context: Context) -> None:
-    """Complete the ledger from the chain, and an interrupted withdrawal. Raises as `DatasetStore` does."""
+def recover(store: DatasetStore, context: Context, *, is_final: bool = True) -> None:
+    """Complete the ledger from the chain, the record of used persons, and an interrupted withdrawal.
+
+    A task whose dataset is not known is charged to every budget for good. Without `is_final` that waits for the next
+    release, because the owner may be about to import the dataset again. Raises as `DatasetStore` does.
+    """
     with store.ledger.locked():
         finish_withdrawal(store)
         for task in unaccounted_tasks(store, context):
-            if entries := _missing_entries(store, task):
+            entries = _missing_entries(store, task)
+            if entries and (is_final or entries[0].budget != EVERY_BUDGET):
                 store.ledger.append(*entries)
+        store.used_persons.complete()
 
 
 def charge_former_keys(store: DatasetStore, context: Context) -> None:

@@ -79,6 +79,10 @@ class Holder:
         """Whether all these records have this dataset's kind of identifier, which then tells who is among them."""
         return self._has_held(new.complete_identifiers(self.unit)) and not is_renumbered(self.people, new)
 
+    def shares_identifiers(self, new: People) -> bool:
+        """Whether another dataset declares this one's kind of identifier, and has some of the same persons by it."""
+        return self._has_held(new.units) and not is_renumbered(self.people, new)
+
     def has_likely_identifiers_of(self, new: People) -> bool:
         """Whether a file has some of this dataset's identifiers under another heading, which it does not declare."""
         return any(map(self._has_held, new.likely_identifiers([self.unit]).values()))

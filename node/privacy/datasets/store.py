@@ -15,7 +15,7 @@ from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.folder_dataset import FolderDataset, save_folder_dataset, stored_folder
-from bflnode.fl.data.overlap import fingerprints, merged, shared_records
+from bflnode.fl.data.overlap import fingerprints, shared_records, shared_units
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard, save_shard
 from bflnode.fl.data.splitting import is_split_by, split_by_key
 from bflnode.fl.dp.former_people import Former, former_file, load_former
@@ -35,6 +35,7 @@ from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event, Ledger
 from bflnode.storage.durable import atomic_file, write_durably
 from bflnode.storage.errors import disk_errors
 
+from ._used_persons import UsedPersons
 from .offered_columns import save_offer
 from .views import ViewCache, task_derivation
 from .withdrawal_checks import Filtered, finish_withdrawal, staged_path, without_withdrawn
@@ -57,6 +58,7 @@ class DatasetStore:
         self._former = home.privacy_ledger.parent / "former"
         self.sets = DataSets(self._first, self._folder)
         self.views = ViewCache(home.data_sets.with_name("views"))
+        self.used_persons = UsedPersons(self, self._fingerprint_key)
 
     @classmethod
     def of(cls, home: Home) -> Self:
@@ -66,6 +68,12 @@ class DatasetStore:
     def names(self) -> tuple[str, ...]:
         """The datasets that exist, the first one first."""
         return tuple(FIRST if path == self._first else path.stem for path in self.sets.files() if path.is_file())
+
+    def by_preference(self) -> list[str]:
+        """`names` with the newest privacy budget first, since an older budget has older records."""
+        policies = load_policies(self.home)
+        budgets = list(dict.fromkeys(("", *(policy.budget for policy in policies.values()))))
+        return sorted(self.names(), key=lambda name: -budgets.index(policies.get(name, Policy()).budget))
 
     def path(self, name: str) -> Path:
         """The file of a dataset, which may be missing."""
@@ -163,12 +171,12 @@ class DatasetStore:
 
     def keyed(self, path: Path) -> Shard:
         """A dataset or view with its person and row keys, unless it has neither identifiers nor exact values."""
-        self._ensure_key()
+        self.ensure_key()
         return keys.with_keys(load_shard(path), self._secret("keys"))
 
     def person_keys(self, units: keys.Keys) -> keys.Keys:
         """The person keys of identifiers that are hashed as in `LabelledData.units`."""
-        self._ensure_key()
+        self.ensure_key()
         return keys.person_keys(units, self._secret("keys"))
 
     def comparable(self, shard: Shard) -> Shard:
@@ -187,7 +195,7 @@ class DatasetStore:
         return keys.registered(table, self._secret("keys"), self._secret("split"), previous)
 
     def _require_own_keys(self, name: str) -> None:
-        self._ensure_key()
+        self.ensure_key()
         if not is_split_by(summary(self.path(name)).split, self._secret("split")):
             raise DatasetError(
                 f"dataset {name} was not registered with this home's data key: restore {self.home.data_key_file}, or "
@@ -238,20 +246,25 @@ class DatasetStore:
         is_private: bool = False,
         source: Table | None = None,
         pinned: Collection[str] = (),
+        new_persons: bool = False,
     ) -> Filtered:
         """`add` with a policy that has inherited already; `source` is the dataset's file with all its columns.
 
         Tables and private datasets get the keyed split at once; others get it before their first private task.
-        `pinned` are the versions that tasks still depend on.
+        `pinned` are the versions that tasks still depend on. `new_persons` leaves out the persons of other budgets.
         """
-        self._ensure_key()
+        self.ensure_key()
         if shard.is_table:
             shard = self._registered(name, shard)
         elif is_private or shard.schema:
             shard = split_by_key(shard, self._secret("split"))
         with self.ledger.locked():
             finish_withdrawal(self)
+            self.used_persons.complete()
             stored = without_withdrawn(self, name, shard, source)
+            if new_persons:
+                kept, left_out = self.used_persons.without_other_budgets(stored.shard, policy.budget)
+                stored = replace(stored, shard=kept, used_persons=left_out)
             if pinned:
                 stored = replace(stored, shard=self._pinned_form(name, stored.shard, shard.answers, pinned))
             self._set_policy(name, policy.model_copy(update={"unit": shard.unit or policy.unit}), stored.shard)
@@ -302,6 +315,14 @@ class DatasetStore:
         """The copies that `for_private_use` has made of a dataset."""
         return sorted((self._copies / name).glob(f"*{SUFFIX}"))
 
+    def files(self, name: str) -> dict[str, Path]:
+        """A dataset's file and its `copies`, by version, as far as they can be read."""
+        found = {}
+        for path in (self.path(name), *self.copies(name)):
+            with suppress(DatasetError):
+                found[version_of(path)] = path
+        return found
+
     def stage(self, name: str, shard: Shard) -> None:
         """Write a dataset's next content beside it, for a withdrawal; the caller holds the ledger's lock."""
         self._keep_fingerprints(name)
@@ -316,7 +337,7 @@ class DatasetStore:
     def add_folder(self, name: str, dataset: FolderDataset, policy: Policy | None = None) -> None:
         """Register a folder for recipes, in place of any dataset of that name."""
         self.check_folder(dataset)
-        self._ensure_key()
+        self.ensure_key()
         with self.ledger.locked():
             self._set_policy(name, policy or self.policy(name), None)
             self._replace(name, dataset)
@@ -331,7 +352,7 @@ class DatasetStore:
 
     def remove(self, name: str) -> None:
         """Delete a dataset. Its policy and its spent budget stay."""
-        self._ensure_key()
+        self.ensure_key()
         with self.ledger.locked(), disk_errors(self.path(name), "removing a dataset"):
             finish_withdrawal(self)
             self._retire(name)
@@ -348,14 +369,15 @@ class DatasetStore:
 
     def set_policy(self, name: str, policy: Policy) -> None:
         """Change the policy of a stored dataset."""
-        self._ensure_key()
+        self.ensure_key()
         with self.ledger.locked():
+            self.used_persons.complete()
             moves = policy.budget != self.policy(name).budget and not stored_folder(self.path(name))
             self._set_policy(name, policy, load_shard(self.path(name)) if moves else None)
 
     def for_private_use(self, name: str) -> Path:
         """The dataset's file with the keyed split. A file that is not the home's own is copied, never changed."""
-        self._ensure_key()
+        self.ensure_key()
         path, key = self.path(name), self._secret("split")
         if summary(path).is_table:
             self._require_own_keys(name)
@@ -399,7 +421,7 @@ class DatasetStore:
 
     def commitment(self, task: Hash, entry: Entry) -> Hash:
         """The data commitment of a registration: a salted hash of the dataset's content, then one of its name."""
-        self._ensure_key()
+        self.ensure_key()
         content = self._secret("content", task, bytes.fromhex(entry.version))
         return Hash(content[:-TAG_BYTES] + self._tag(task, entry.dataset, entry.budget))
 
@@ -425,8 +447,11 @@ class DatasetStore:
     def _secret(self, purpose: str, *parts: bytes) -> Hash:
         return tagged_hash(f"dataset-{purpose}", read_seed(self.home.data_key_file), *parts)
 
-    def _ensure_key(self) -> None:
-        """Homes of earlier formats have no data key."""
+    def _fingerprint_key(self) -> bytes:
+        return self._secret("fingerprints") if self.home.data_key_file.exists() else b""
+
+    def ensure_key(self) -> None:
+        """Create the data key, which homes of earlier formats lack. The caller must not hold the ledger's lock."""
         path = self.home.data_key_file
         if not path.exists():
             with self.ledger.locked(), disk_errors(path, "writing the data key"):
@@ -436,11 +461,7 @@ class DatasetStore:
 
     def _set_policy(self, name: str, policy: Policy, shard: Shard | None) -> None:
         before = self.policy(name)
-        if policy.budget != before.budget and self._is_used(name):
-            raise PolicyError(
-                f"dataset {name} has been used under {budget_name(before.budget)} and cannot move to another budget: "
-                "add new people as a dataset with a new name"
-            )
+        self._require_unmoved(name, policy.budget)
         if shard is not None:
             self.require_disjoint(name, policy.budget, shard)
         if policy != before:
@@ -456,6 +477,13 @@ class DatasetStore:
             note += f"; privacy unit {policy.unit}" if policy.unit else ""
             self.ledger.append(Entry(event=Event.POLICY, dataset=name, budget=policy.budget, note=note))
 
+    def _require_unmoved(self, name: str, budget: str) -> None:
+        if budget != (before := self.policy(name).budget) and self._is_used(name):
+            raise PolicyError(
+                f"dataset {name} has been used under {budget_name(before)} and cannot move to another budget: add new "
+                "people as a dataset with a new name"
+            )
+
     def _is_used(self, name: str) -> bool:
         """Whether a task has used the dataset or is approved for it; older homes did not record which dataset."""
         entries = self.ledger.entries()
@@ -466,55 +494,54 @@ class DatasetStore:
         return any(entry.event in (*RELEASES, Event.APPROVED) and entry.dataset in names for entry in entries)
 
     def require_disjoint(self, name: str, budget: str, shard: Shard) -> None:
-        """Refuse records that are, or were when it was used, in a dataset of another budget."""
-        self._ensure_key()
-        key = self._secret("fingerprints")
+        """Refuse records that another budget has used, or that are in one of its datasets.
+
+        Shared identifiers are allowed until a task uses them: the gate gives each person to the first budget.
+        """
+        self._require_unmoved(name, budget)
+        self.ensure_key()
+        used, stored = self.used_persons.by_budget(), self.of_other_budgets(name, budget)
+        if not stored and used.keys() <= {budget}:
+            return
+        own = fingerprints(self.comparable(shard), self.used_persons.key())
         known = [
-            (
-                f"dataset {other}",
-                self.policy(other).budget,
-                fingerprints(self.load(other, exact=False), key),
-            )
-            for other in self.names()
-            if other != name and self.policy(other).budget != budget and not stored_folder(self.path(other))
+            (f"dataset {other}", self.policy(other).budget, theirs)
+            for other, theirs in stored.items()
+            if not shared_units(own, theirs)
         ]
-        known += [
-            ("a dataset that was used earlier", used, path.read_bytes())
-            for path in sorted(self.ledger.path.parent.glob("used-*.fingerprints"))
-            if (used := path.stem.removeprefix("used-")) != budget
-        ]
-        own = fingerprints(self.comparable(shard), key) if known else b""
+        known += [("a dataset that was used earlier", other, used[other]) for other in used if other != budget]
         for place, other, theirs in known:
-            if shared := shared_records(own, theirs):
-                remedy = f"give --budget {other}" if other else "do not declare the dataset disjoint"
-                raise PolicyError(
-                    f"{shared} records of dataset {name} are also in {place}, which has {budget_name(other)}: "
-                    f"leave these records out, or {remedy}"
-                )
+            if not (shared := shared_records(own, theirs)):
+                continue
+            has_identifiers = shared_units(own, theirs) > 0
+            remedy = "give --new-persons to leave them out" if has_identifiers else "leave these records out"
+            if any(shared_records(own, used[third]) for third in used if third != other):
+                remedy = f"no single budget covers all its records, so {remedy}"
+            elif not self._is_used(name):
+                remedy += f", or give --budget {other}" if other else ", or do not declare the dataset disjoint"
+            raise PolicyError(
+                f"{shared} {'persons' if has_identifiers else 'records'} of dataset {name} are also in {place}, which "
+                f"has {budget_name(other)}: {remedy}"
+            )
+
+    def of_other_budgets(self, name: str, budget: str) -> dict[str, bytes]:
+        """By name, the fingerprints of the other datasets that have another budget."""
+        others = [other for other in self.names() if other != name and self.policy(other).budget != budget]
+        return {other: self.used_persons.fingerprints_of(self.path(other)) for other in others}
 
     def _retire(self, name: str) -> None:
         """Before a dataset is replaced or removed, keep fingerprints: with its name, and if used with its budget."""
-        self.drop_copies(name)
         self._keep_fingerprints(name)
+        self.drop_copies(name)
 
     def _keep_fingerprints(self, name: str) -> None:
-        key = self._secret("fingerprints")
-        try:
-            shard = self.load(name)
-        except DatasetError:
-            return  # a damaged file must stay replaceable
-        with suppress(DatasetError):
-            file, content = former_file(self._former / name, shard, key)
+        self.used_persons.complete()
+        with suppress(DatasetError):  # a damaged file must stay replaceable
+            file, content = former_file(self._former / name, self.load(name), self._secret("fingerprints"))
             with disk_errors(file, "writing fingerprints of a dataset"):
                 make_private_folder(self._former)
                 make_private_folder(file.parent)
                 write_durably(file, content, mode=KEY_MODE)
-        if not self._is_used(name):
-            return
-        own = fingerprints(shard, key)
-        path = self.ledger.path.with_name(f"used-{self.policy(name).budget}.fingerprints")
-        with disk_errors(path, "writing fingerprints of a dataset"):
-            write_durably(path, merged(path.read_bytes(), own) if path.exists() else own, mode=KEY_MODE)
 
     def drop_copies(self, name: str) -> None:
         """Delete the cached views and the copies of a dataset."""

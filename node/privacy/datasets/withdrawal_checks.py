@@ -69,12 +69,14 @@ class Filtered:
         rows: the number that were left out.
         warning: says so, or that the dataset could not be checked; otherwise empty.
         has_found_all: whether every person on the list was found in it.
+        used_persons: the number of further persons who were left out, because another budget has used them.
     """
 
     shard: Shard
     rows: int = 0
     warning: str = ""
     has_found_all: bool = False
+    used_persons: int = 0
 
 
 def key_check(store: Datasets) -> int:

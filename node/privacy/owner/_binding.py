@@ -67,7 +67,7 @@ def choose_dataset(
     2. The dataset that the task is bound to.
     3. The dataset that was chosen when this home published the task, or that the owner named for an earlier repetition.
     4. A fitting dataset with the task's name.
-    5. The first fitting dataset that may be used.
+    5. The first fitting dataset that may be used, in the order of `DatasetStore.by_preference`.
 
     `found` are the `candidates` under the owner's consents; by default under none, as for automatic approval.
     """

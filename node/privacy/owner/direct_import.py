@@ -9,6 +9,7 @@ from bflnode.node.privacy.datasets.withdrawal import check_numbering, require_id
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import Policy
 
+from ._budget_notes import budget_warnings
 from ._grown_data import ledger_growth_warnings
 from .inheritance import Relatives
 from .setup import genesis_context
@@ -22,6 +23,7 @@ def import_shard(
     policy, warnings = inherited_policy(store, name, comparable, policy)
     numbering = check_numbering(store, People(comparable), policy.budget)
     stored = store.save(name, shard, policy, is_private=is_private)
+    warnings += budget_warnings(store, Context(), name)
     warnings += ledger_growth_warnings(Gate(store), name)
     return stored.shard, [*warnings, *filter(None, [stored.warning]), *numbering.warnings(name, stored)]
 

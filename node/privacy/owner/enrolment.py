@@ -52,7 +52,7 @@ def candidates(
 ) -> dict[str, str]:
     """The datasets that fit a task, each with the reason why it may not be used, or an empty text."""
     found = {}
-    for name in gate.store.names():
+    for name in gate.store.by_preference():
         with suppress(DatasetError):
             if not gate.store.misfit(name, task.specification, task.terms):
                 found[name] = gate_refusal(gate, context, task, name, consent, named=named)

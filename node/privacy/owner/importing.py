@@ -13,6 +13,7 @@ from bflnode.fl.tables.views.keys import NO_IDENTIFIER_WARNING
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.ingest import Source
 from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.datasets._lost_exports import confirm_lost, lost_exports
 from bflnode.node.privacy.datasets.fitted_models import kept_model_warnings
 from bflnode.node.privacy.datasets.people import file_people
 from bflnode.node.privacy.datasets.sent_data import sent_without_noise
@@ -23,9 +24,10 @@ from bflnode.node.privacy.datasets.withdrawal import check_numbering, require_id
 from bflnode.node.privacy.datasets.withdrawal_checks import Filtered
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.outputs.pending_personalisation import load_pending, tasks_with_pending_files
-from bflnode.node.privacy.policy import Policy
+from bflnode.node.privacy.policy import Policy, PolicyError
 from bflnode.node.state.privacy_ledger import Event
 
+from ._budget_notes import budget_warnings, left_out_warning, recovery_note, separate_budget_note
 from ._grown_data import growth_warnings
 from .findings import changed_unit
 from .inheritance import Relatives
@@ -40,12 +42,16 @@ class StoredDataset:
         withdrawn_rows: the number of rows left out because their people have withdrawn.
         inherited: by the name of another dataset, the policy fields that were taken from it.
         warnings: for the owner, each with its next step.
+        used_persons: the number of persons left out because another budget has used them.
+        notes: further sentences for the owner, about the privacy budgets.
     """
 
     shard: Shard | None
     withdrawn_rows: int
     inherited: dict[str, list[str]]
     warnings: tuple[str, ...]
+    used_persons: int = 0
+    notes: tuple[str, ...] = ()
 
 
 def store_dataset(
@@ -59,6 +65,8 @@ def store_dataset(
     people: People | None = None,
     is_private: bool = False,
     ask: Callable[[str], bool] | None = None,
+    new_persons: bool = False,
+    confirms_loss: bool = False,
 ) -> StoredDataset:
     """Store or replace a dataset that has been read. `data add` and both forms of `init` end here.
 
@@ -72,27 +80,42 @@ def store_dataset(
         people: the `source_people`, to find datasets of the same people by columns that are not stored.
         is_private: whether a private task will use it, so that it gets the keyed split at once.
         ask: whether it holds people of the named dataset, where the node cannot tell; None to warn instead.
+        new_persons: whether to leave out the persons whom another budget has used.
+        confirms_loss: the owner confirms that the `lost_exports` are gone, and that this is a current export.
 
     Raises:
         DatasetError: a policy or a withdrawal forbids the import.
     """
     gate, people, before = Gate(store), people or People(), pinned_table(store, context, name)
+    policy, lost = policy or store.policy(name), lost_exports(store, context)
     if isinstance(dataset, FolderDataset):
         store.check_folder(dataset)
     else:
         people = replace(people, shard=store.comparable(dataset))
         require_identifiers(store, people)
-    result = Relatives(gate, context).inherit(name, people, policy or store.policy(name), chosen, ask)
+    _check_budget_options(store, people, policy, new_persons=new_persons, confirms_loss=confirms_loss)
+    result = Relatives(gate, context).inherit(name, people, policy, chosen, ask, new_persons=new_persons)
     replaced = store.version(name) if store.path(name).is_file() else ""
-    shard, withdrawn_rows, warnings = None, 0, result.warnings
+    shard, withdrawn_rows, used_persons, warnings = None, 0, 0, result.warnings
     if isinstance(dataset, FolderDataset):
         store.add_folder(name, dataset, result.policy)
     else:
         is_private = is_private or result.policy.privacy == "required"
         numbering = check_numbering(store, people, result.policy.budget)
-        pinned = _pinned_versions(store, context)
-        saved = store.save(name, dataset, result.policy, is_private=is_private, source=people.table, pinned=pinned)
-        shard, withdrawn_rows = saved.shard, saved.rows
+        saved = store.save(
+            name,
+            dataset,
+            result.policy,
+            is_private=is_private,
+            source=people.table,
+            pinned=_pinned_versions(store, context),
+            new_persons=new_persons,
+        )
+        shard, withdrawn_rows, used_persons = saved.shard, saved.rows, saved.used_persons
+        if confirms_loss:
+            confirm_lost(store, context, dataset)
+        warnings += [left_out_warning(store, name, used_persons)] if new_persons else []
+        warnings += budget_warnings(store, context, name)
         warnings += filter(None, [saved.warning, *numbering.warnings(name, saved)])
         warnings += _earlier_form_warnings(name, dataset, saved)
     warnings += Relatives(gate, context).weaker_datasets(name, people)  # a new object, which sees the new dataset
@@ -102,7 +125,23 @@ def store_dataset(
     if replaced and (shard is None or replaced != store.version(name)):
         warnings += kept_model_warnings(store, name)
     warnings += key_warnings(shard)
-    return StoredDataset(shard, withdrawn_rows, result.inherited, tuple(warnings))
+    recovered = recovery_note(lost, lost_exports(store, context) if lost else [], is_confirmed=confirms_loss)
+    notes = tuple(filter(None, (recovered, separate_budget_note(store, name))))
+    return StoredDataset(shard, withdrawn_rows, result.inherited, tuple(warnings), used_persons, notes)
+
+
+def _check_budget_options(
+    store: DatasetStore, new: People, policy: Policy, *, new_persons: bool, confirms_loss: bool
+) -> None:
+    if new_persons and not len(new.units):
+        raise PolicyError("--new-persons needs an identifier for each person: give --unit COLUMN")
+    if confirms_loss and new.shard is None:
+        raise PolicyError("the node cannot read the persons of a folder dataset: give --confirm-lost with other data")
+    if confirms_loss and policy.budget not in ("", *store.used_persons.used_budgets()):
+        raise PolicyError(
+            "--confirm-lost counts all these persons as used, so they cannot start a new budget: give it with the name "
+            "of a dataset that tasks have used, and --force"
+        )
 
 
 def _pinned_versions(store: DatasetStore, context: Context) -> set[str]:
@@ -140,7 +179,7 @@ def source_people(relatives: Relatives, name: str, source: Source) -> People:
 def with_inherited_unit(
     relatives: Relatives, name: str, source: Source, people: People
 ) -> tuple[Source, dict[str, list[str]]]:
-    """A source that has no privacy unit, with that of a dataset whose identifiers it has; and that inheritance."""
+    """A source that has no privacy unit, with that of a dataset whose identifier column it has, and its origin."""
     has_unit = source.table.unit or source.labels.unit or (people.table and people.table.unit)
     if has_unit or (found := relatives.unit_for(name, people)) is None:
         return source, {}

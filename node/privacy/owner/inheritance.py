@@ -17,6 +17,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tables.views.derivation import listed
 from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.datasets._lost_exports import used_elsewhere
 from bflnode.node.privacy.datasets.people import Holder, Match, datasets_text
 from bflnode.node.privacy.datasets.store import budget_name
 from bflnode.node.privacy.datasets.withdrawal import withdrawal_warnings
@@ -106,8 +107,13 @@ class Relatives:
         return policy.model_copy(update={"privacy": privacy, "unit": holder.unit})
 
     def unit_for(self, name: str, source: People) -> tuple[str, str] | None:
-        """Another dataset whose identifiers a file has, and their column; call this before encoding the file."""
-        return next(((one.name, one.unit) for one in self.others(name) if one.has_identifiers_of(source)), None)
+        """Another dataset whose identifier column a file has, and that column; call this before encoding the file.
+
+        No person need be in both: tasks may use these persons, and a later export may have them again.
+        """
+        holders = [one for one in self.others(name) if len(source.column_identifiers(one.unit))]
+        found = max(holders, key=lambda one: one.has_identifiers_of(source), default=None)
+        return None if found is None else (found.name, found.unit)
 
     def inherit(
         self,
@@ -116,6 +122,8 @@ class Relatives:
         policy: Policy,
         chosen: Collection[str] = (),
         ask: Callable[[str], bool] | None = None,
+        *,
+        new_persons: bool = False,
     ) -> Inheritance:
         """The policy of a dataset that is about to be added or replaced.
 
@@ -125,11 +133,12 @@ class Relatives:
             policy: its policy so far, with the owner's options.
             chosen: the fields that the owner has just set. They stay, with a warning if they are weaker.
             ask: whether the dataset holds people of the named one, where the node cannot tell; None to warn instead.
+            new_persons: whether the persons of other budgets are left out afterwards. The rest inherits as the whole.
 
         Raises:
             PolicyError: a restriction cannot be inherited, and the owner must choose.
         """
-        if new.shard is not None:
+        if new.shard is not None and not new_persons:
             self._store.require_disjoint(name, policy.budget, new.shard)
         result, own = Inheritance(policy), self._resolved(new, policy)
         # Comparing data is slow, and pointless where there is nothing to inherit.
@@ -138,7 +147,7 @@ class Relatives:
         kept = {other: {*chosen, *self._consents(name, other, policy)} for other in related}
         for other in related:
             if matches[other] is Match.SAME or self._store.used_budget(other) is not None:
-                self._check_budget(name, other, result)
+                self._check_budget(name, other, new, result)
             if "unit" in self._lacking(new, result.policy, other):
                 raise PolicyError(_unit_refusal(other, self.holders[other].unit))
             self._take(result, new, other, kept[other])
@@ -198,7 +207,7 @@ class Relatives:
             self._store.require_disjoint(name, budget, shard)
         for other in self._store.names():
             if other != name and self.holders[other].shares_people(self.holders[name].people):
-                self._check_budget(name, other, Inheritance(Policy(budget=budget)))
+                self._check_budget(name, other, self.holders[name].people, Inheritance(Policy(budget=budget)))
 
     def gaps(self, only: str = "") -> Iterator[Gap]:
         """All stored datasets that lack restrictions of another with the same people, or those that involve `only`."""
@@ -206,7 +215,9 @@ class Relatives:
             own, people = self.restrictions(name), self.holders[name].people
             if only not in ("", name, other) or not (fields := self._weaker(own, other, people)):
                 continue
-            match = self.holders[other].match(people)
+            if "budget" in fields and self._is_left_to_gate(name, other):
+                fields.remove("budget")
+            match = self.holders[other].match(people) if fields else Match.DIFFERENT
             if match is Match.SAME:
                 text = f"dataset {name} holds people of dataset {other}"
             elif match is Match.UNKNOWN and "budget" not in fields and self.holders[other].has_size_of(people):
@@ -216,6 +227,12 @@ class Relatives:
             theirs = self.restrictions(other)
             text += f", but lacks {_describe(theirs, fields)}"
             yield Gap(name, other, tuple(fields), text, _advice(name, theirs, fields, own, people))
+
+    def _is_left_to_gate(self, name: str, other: str) -> bool:
+        """Whether two datasets of different budgets share identifiers, which at most one of the budgets has used."""
+        if not self.holders[other].shares_identifiers(self.holders[name].people):
+            return False
+        return not all(used_elsewhere(self._store, one, self._store.policy(one).budget) for one in (name, other))
 
     def _undecided(
         self, name: str, new: People, policy: Policy, others: Sequence[str], chosen: Collection[str]
@@ -296,10 +313,10 @@ class Relatives:
             else []
         )
 
-    def _check_budget(self, name: str, other: str, result: Inheritance) -> None:
-        """A replacement goes ahead in any case, because it may be a withdrawal."""
+    def _check_budget(self, name: str, other: str, new: People, result: Inheritance) -> None:
+        """Only for people whom the gate cannot recognise. A replacement goes ahead, because it may be a withdrawal."""
         budget = self._store.policy(other).budget
-        if RULES["budget"](result.policy.budget, budget) is None:
+        if RULES["budget"](result.policy.budget, budget) is None and not self.holders[other].shares_identifiers(new):
             text = f"dataset {name} holds people of dataset {other}, which has {budget_name(budget)}"
             if name in self._store.names() and self._store.policy(name).budget == result.policy.budget:
                 result.warnings.append(f"{text}, so they spend two budgets: leave them out of one dataset")

@@ -324,7 +324,7 @@ def test_the_noise_of_a_tiny_epsilons_count_does_not_change_the_limits_delta(sit
 
 def test_a_separate_budget_declared_before_a_restored_chain_has_caught_up_is_not_usable(site):
     site.register(0)
-    site.home.privacy_ledger.unlink()
+    shutil.rmtree(site.home.privacy_ledger.parent)
     site.command("data", "policy", "shard", "--disjoint")
     with pytest.raises(PolicyError, match="was used under the home's privacy budget"):
         site.register(site.publish())

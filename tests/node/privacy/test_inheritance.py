@@ -210,11 +210,11 @@ def test_other_people_inherit_nothing_and_a_warning_says_when_that_is_not_certai
     owner.command("data", "remove", "known")
     assert owner.add("apart", owner.file(people("west")), schema("age", "pulse"), "--disjoint")["warnings"] == []
 
-    path = owner.file(people("east"))
+    path = owner.file(people("east"), [column for column in COLUMNS if column != "code"])
     added = owner.add("unknown", path, schema("age", "pulse"))
     assert "cannot tell whether dataset unknown holds people of datasets first or known" in added["warnings"][0]
     assert owner.store.policy("unknown") == Policy()
-    owner.follow(added["warnings"][0], path, "--schema", owner.folder / "schema.toml")
+    owner.follow(added["warnings"][0], owner.file(people("east")), "--schema", owner.folder / "schema.toml")
     assert owner.store.policy("unknown") == owner.store.policy("first")
 
 

@@ -1,0 +1,167 @@
+"""The tasks whose persons a restored home does not know, and the gate's check of a dataset's persons.
+
+The chain commits to the content that each task registered. If the home has neither recorded nor stored that content,
+anybody in a later export may have been in it, so no other budget can take further persons. The owner ends that hold by
+importing the export again, or by confirming its loss. Functions raise as `DatasetStore` does.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from bflnode.fl.data.overlap import fingerprints, shared_records, shared_units, without_known
+from bflnode.fl.data.samples import DatasetError, Shard
+from bflnode.node.data.datasets import MAX_REMEMBERED
+from bflnode.node.formatting import listed, short
+from bflnode.node.privacy.context import NO_TASK, Context, TaskView
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event
+
+from ._used_persons import Use, use_of
+from .store import DatasetStore, budget_name
+from .used_data import may_lack_tasks, predates_ledger
+
+MAX_LISTED_TASKS = 6
+"""Tasks that a message names. The owner starts with the oldest, and the next message has the others."""
+
+_overlaps: dict[object, tuple[str, bool] | None] = {}
+"""Results of `used_elsewhere`: each round and each status asks the gate again, and must not load the dataset."""
+
+
+@dataclass(frozen=True, slots=True)
+class LostExport:
+    """A task whose persons are not recorded.
+
+    Attributes:
+        task: its hexadecimal id.
+        dataset: the name of the dataset that it used; empty if the home cannot tell.
+        budget: None if the home cannot tell; the task's cost then counts against every budget.
+    """
+
+    task: str
+    dataset: str
+    budget: str | None
+
+
+def check_persons(store: DatasetStore, context: Context, entry: Entry) -> None:
+    """Raise `PolicyError` if another budget has used, or may have used, a person of a release or an approval.
+
+    The messages have no counts, because callers of the RPC port can read the obstacles of pending tasks.
+    """
+    used, name, budget = store.used_persons, entry.dataset, entry.budget
+    budgets = used.used_budgets()
+    if not entry.version or {budget, *budgets} == {""}:
+        return
+    if overlap := used_elsewhere(store, name, budget, use_of(entry)[0]):
+        other, has_identifiers = overlap
+        command = f"`bflnode data add {name} FILE --force{' --new-persons' * has_identifiers}`"
+        raise PolicyError(
+            f"dataset {name} has {'persons' if has_identifiers else 'records'} that {budget_name(other)} has used: "
+            f"leave them out {'with' if has_identifiers else 'of its source, and run'} {command}"
+        )
+    if use_of(entry) in used.known_uses():
+        return
+    if budget and budget not in budgets and entry.event in RELEASES and may_lack_tasks(store.home):
+        raise PolicyError(f"this home was restored, so {budget_name(budget)} waits until the node has caught up")
+    if holding := holding_exports(store, lost_exports(store, context), budget):
+        raise PolicyError(f"dataset {name} cannot be used yet, because {lost_text(holding)}")
+
+
+def used_elsewhere(store: DatasetStore, name: str, budget: str, version: str = "") -> tuple[str, bool] | None:
+    """Another budget that has used persons of a stored dataset, and whether their identifiers show that."""
+    used = store.used_persons
+    others = {other: path for other, path in used.files().items() if other != budget}
+    if not others or (path := store.files(name).get(version or store.version(name))) is None:
+        return None
+    state = tuple(map(_file_state, (path, *others.values()))), used.key()
+    with suppress(KeyError):  # another thread may clear the results at any time
+        return _overlaps[state]
+    own, known = used.fingerprints_of(path), used.by_budget()
+    found = ((other, shared_units(own, known[other]) > 0) for other in others if shared_records(own, known[other]))
+    if len(_overlaps) >= MAX_REMEMBERED:
+        _overlaps.clear()
+    _overlaps[state] = overlap = next(found, None)
+    return overlap
+
+
+def _file_state(path: Path) -> tuple[Path, int, int, int]:
+    status = path.stat()
+    return path, status.st_ino, status.st_mtime_ns, status.st_size
+
+
+def lost_exports(store: DatasetStore, context: Context) -> list[LostExport]:
+    """The tasks whose persons are not recorded, oldest first, without the losses that the owner has confirmed."""
+    used = store.used_persons
+    known, stored = used.known_uses(), [version for name in store.names() for version in store.files(name)]
+    found = [LostExport(one.task, one.dataset, one.budget) for one in used.lost_releases()]
+    found += (lost for task in context.tasks for lost in _lost_registration(store, task, known, stored))
+    confirmed = used.confirmed_losses()
+    return [one for one in dict.fromkeys(found) if (one.task, one.budget) not in confirmed]
+
+
+def _lost_registration(
+    store: DatasetStore, task: TaskView, known: Collection[Use], stored: Sequence[str]
+) -> Iterator[LostExport]:
+    """A stored version counts as recorded, because the gate completes the record before any release."""
+    if task.participant is None:
+        return
+    commitment = task.participant.data_commitment
+    entries = (one for one in store.ledger.entries(task.key) if one.event is Event.REGISTRATION)
+    registration = next((one for one in entries if one.commitment == commitment.hex()), None)
+    if registration and use_of(registration) in known and store.commits_to(task.id, commitment, registration.version):
+        return
+    origin = (registration.dataset, registration.budget) if registration else store.recognise(task.id, commitment)
+    if origin is None:
+        if not predates_ledger(store.home, store.ledger, task.key):
+            yield LostExport(task.key, "", None)
+        return
+    versions = (*stored, *(version for version, budget in known if version and budget == origin[1]))
+    if not any(store.commits_to(task.id, commitment, version) for version in versions):
+        yield LostExport(task.key, *origin)
+
+
+def holding_exports(store: DatasetStore, lost: Sequence[LostExport], budget: str) -> list[LostExport]:
+    """All of `lost` if they keep a budget from taking further persons; otherwise none.
+
+    A budget that is in use goes on if it has paid for each of these tasks: its own, and those of an unknown budget.
+    """
+    is_new = bool(budget) and budget not in store.used_persons.used_budgets()
+    return list(lost) if any(is_new or one.budget not in (budget, None) for one in lost) else []
+
+
+def lost_text(lost: Sequence[LostExport]) -> str:
+    """The tasks whose persons are unknown, and both remedies."""
+    uses = [
+        ("the member file" if one.task == NO_TASK.hex() else f"task {short(one.task)}")
+        + (f" (dataset {one.dataset})" if one.dataset else "")
+        for one in lost[:MAX_LISTED_TASKS]
+    ]
+    uses += [f"{len(lost) - len(uses)} more"] * (len(lost) > len(uses))
+    name = lost[0].dataset or "NAME"
+    return (
+        f"this home does not know the persons of {listed(uses)}. Import the export that each one used, oldest first "
+        f"and with its dataset's name and options: `bflnode data add {name} FILE --force`. If an export is gone, add "
+        "--confirm-lost to the import of a current one; all persons imported so far then count as used"
+    )
+
+
+def confirm_lost(store: DatasetStore, context: Context, export: Shard) -> None:
+    """Count as used by the lost tasks' budgets everybody in an export, and in all present and former datasets.
+
+    A person who has a budget keeps it. If the tasks had several budgets, none of them can use the other persons.
+    """
+    used = store.used_persons
+    with store.ledger.locked():
+        used.complete()
+        if not (lost := lost_exports(store, context)):
+            return
+        imported = [fingerprints(store.comparable(export), used.key())]
+        imported += (former.records for name in store.former_names() for former in store.former(name))
+        for name in store.names():
+            with suppress(DatasetError):  # a damaged dataset can give nobody a budget
+                imported.append(used.fingerprints_of(store.path(name)))
+        persons = without_known(b"".join(imported), b"".join(used.by_budget().values()))
+        for budget in sorted({one.budget or "" for one in lost}):
+            used.add(budget, persons)
+        used.confirm_losses([(one.task, one.budget) for one in lost])

@@ -1,0 +1,266 @@
+"""The persons whom tasks have used, by privacy budget. A person belongs to the first budget that uses them, for good.
+
+    data/privacy/used-BUDGET.fingerprints   keyed hashes of their identifiers and rows; see `fl.data.overlap`
+    data/privacy/used.json                  the dataset versions that those files cover
+
+The gate records a dataset version before its first release. Versions up to 0.11.0 recorded a used dataset only when it
+was replaced or removed, and a restored home learns of some uses from the chain. `complete` records both kinds.
+"""
+
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from pathlib import Path
+from typing import Protocol
+
+from pydantic import TypeAdapter, ValidationError
+
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.folder_dataset import stored_folder
+from bflnode.fl.data.overlap import fingerprints, has_units, merged
+from bflnode.fl.data.samples import DatasetError, Shard, load_shard
+from bflnode.fl.data.splitting import light_records
+from bflnode.fl.dp.row_matching import without_rows
+from bflnode.node.config.home import KEY_MODE, HomeError
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event, Ledger
+from bflnode.storage.durable import write_durably
+from bflnode.storage.errors import disk_errors
+
+Use = tuple[str, str]
+"""A dataset version, and the budget under which a task used it."""
+
+
+class Datasets(Protocol):
+    """The part of `DatasetStore` that this module uses; the store imports it."""
+
+    ledger: Ledger
+
+    def names(self) -> tuple[str, ...]:
+        """The datasets that exist."""
+
+    def files(self, name: str) -> dict[str, Path]:
+        """A dataset's file and its copies, by version."""
+
+    def comparable(self, shard: Shard) -> Shard:
+        """A dataset with unkeyed hashes of its identifiers."""
+
+    def commits_to(self, task: Hash, commitment: Hash, version: str) -> bool:
+        """Whether a data commitment is to this content."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Index:
+    """The content of `used.json`.
+
+    Attributes:
+        key_check: a hash of the fingerprints' key. Under another key they match nobody, and cover nothing.
+        recorded: the uses whose persons are in the fingerprints.
+        lost: task id and budget of the uses whose export the owner has confirmed as lost.
+    """
+
+    key_check: str = ""
+    recorded: tuple[Use, ...] = ()
+    lost: tuple[tuple[str, str | None], ...] = ()
+
+
+_INDEX = TypeAdapter(_Index)
+
+
+class _LedgerUses:
+    """The uses that a ledger shows, by the fate of their dataset's file.
+
+    Attributes:
+        current: by dataset, the uses since its file was stored. Formats 1 to 3 recorded no version, and some no name.
+        retired: the uses of files that were replaced or removed since, which every release has recorded then.
+        missing: releases from files that a restore has lost, and registrations that were recovered from the chain.
+        stored_names: the datasets that were stored since the last use without a name.
+        budgets: those with a release.
+        without_identifiers: name and budget of the datasets that had no privacy unit in a release.
+    """
+
+    def __init__(self) -> None:
+        self.current: dict[str, dict[Use, Entry]] = {}
+        self.retired: set[Use] = set()
+        self.missing: list[Entry] = []
+        self.stored_names: set[str] = set()
+        self.budgets: set[str] = set()
+        self.without_identifiers: set[tuple[str, str]] = set()
+
+    def add(self, entry: Entry) -> None:
+        if entry.event in (Event.ADDED, Event.REMOVED):
+            uses = self.current.pop(entry.dataset, {})
+            self.stored_names.add(entry.dataset)
+            if entry.event is Event.REMOVED or entry.note:
+                self.retired.update(use for use, one in uses.items() if one.version)
+            else:  # an import without a note found no file to replace
+                self.missing += (one for one in uses.values() if one.version)
+        elif entry.event in RELEASES:
+            self.budgets.add(entry.budget)
+            if entry.version and not entry.unit:
+                self.without_identifiers.add((entry.dataset, entry.budget))
+            if entry.commitment and not entry.version:
+                self.missing.append(entry)
+                return
+            self.current.setdefault(entry.dataset, {}).setdefault(use_of(entry), entry)
+            if not entry.dataset:
+                self.stored_names.clear()
+
+    def of_file(self, name: str) -> list[Use]:
+        """The uses that the stored file of this name has had, or may have had."""
+        unnamed = () if name in self.stored_names else self.current.get("", ())
+        return [*self.current.get(name, ()), *unnamed]
+
+
+class UsedPersons:
+    """The record of one home. Methods raise as `DatasetStore` does, and writing ones need the ledger's lock."""
+
+    def __init__(self, store: Datasets, key: Callable[[], bytes]) -> None:
+        """`key` returns the key of the fingerprints, which is empty while the home has no data key."""
+        self._store, self.key = store, key
+        self._folder = store.ledger.path.parent
+        self._index_file = self._folder / "used.json"
+
+    def files(self) -> dict[str, Path]:
+        """By budget, the file with the fingerprints of its persons."""
+        return {path.stem.removeprefix("used-"): path for path in sorted(self._folder.glob("used-*.fingerprints"))}
+
+    def by_budget(self) -> dict[str, bytes]:
+        """The fingerprints of each budget's persons."""
+        with disk_errors(self._folder, "reading fingerprints of a dataset"):
+            return {budget: path.read_bytes() for budget, path in self.files().items()}
+
+    def used_budgets(self) -> set[str]:
+        """The budgets under which something has left the node."""
+        with self._store.ledger.tally(_LedgerUses) as uses:
+            return {*uses.budgets, *self.files()}
+
+    def datasets_without_identifiers(self) -> list[tuple[str, str]]:
+        """Name and budget of the used datasets whose persons only their records can show."""
+        with self._store.ledger.tally(_LedgerUses) as uses:
+            return sorted(uses.without_identifiers)
+
+    def fingerprints_of(self, path: Path) -> bytes:
+        """The fingerprints of a dataset's file; none for a folder dataset, which the node never reads."""
+        if stored_folder(path):
+            return b""
+        return fingerprints(self._store.comparable(load_shard(path, exact=False)), self.key())
+
+    def without_other_budgets(self, shard: Shard, budget: str) -> tuple[Shard, int]:
+        """A dataset without the persons of other budgets, and their number. Only a person's own identifier decides."""
+        units = light_records(self._store.comparable(shard)).units
+        assert units is not None, "the caller has checked that the dataset has identifiers"
+        others = b"".join(theirs for other, theirs in self.by_budget().items() if other != budget)
+        if not (is_used := has_units(others, units, self.key())).any():
+            return shard, 0
+        try:
+            kept = without_rows(shard, is_used.tolist())
+        except DatasetError as error:
+            raise PolicyError(
+                f"without the persons whom other budgets have used, {error}: wait for an export with more new persons"
+            ) from error
+        # They have not withdrawn, so the column mapping keeps the entries that the next export needs for them.
+        return replace(kept, answers=shard.answers), len(set(units[is_used].tolist()))
+
+    def record(self, entry: Entry) -> None:
+        """Before a release: add the persons of its dataset version to its budget, unless that is done.
+
+        Raises:
+            PolicyError: the version was replaced before its first release, so its persons are not known.
+        """
+        use = use_of(entry)
+        if not entry.version or use in self._recorded():
+            return
+        if (path := self._store.files(entry.dataset).get(use[0])) is None:
+            raise PolicyError(f"dataset {entry.dataset} was replaced during the round: trying again")
+        self.add(entry.budget, self.fingerprints_of(path), [use[0]])
+
+    def complete(self) -> None:
+        """Record the stored datasets that the ledger shows as used, and that the gate has not recorded."""
+        for path, budget, versions in list(self._unrecorded_files()) if self.key() else ():
+            with suppress(DatasetError):  # a damaged file must stay replaceable
+                self.add(budget, self.fingerprints_of(path), versions)
+
+    def add(self, budget: str, persons: bytes, versions: Collection[str] = ()) -> None:
+        """Add fingerprints to a budget, and then the versions that they cover: a crash in between only repeats this."""
+        path = self._folder / f"used-{budget}.fingerprints"
+        with disk_errors(path, "writing fingerprints of a dataset"):
+            write_durably(path, merged(path.read_bytes() if path.exists() else b"", persons), mode=KEY_MODE)
+        index = self._index()
+        self._save(replace(index, recorded=tuple(sorted({*index.recorded, *((one, budget) for one in versions)}))))
+
+    def known_uses(self) -> set[Use]:
+        """The uses that are recorded, or that `complete` would record."""
+        due = {(version, budget) for _, budget, versions in self._unrecorded_files() for version in versions}
+        return self._recorded() | due
+
+    def lost_releases(self) -> list[Entry]:
+        """One release of each dataset version that the ledger has, and whose persons are not known."""
+        known = self.known_uses()
+        with self._store.ledger.tally(_LedgerUses) as uses:
+            entries = [*uses.missing, *(one for own in uses.current.values() for one in own.values())]
+        return [one for one in entries if one.version and use_of(one) not in known]
+
+    def confirmed_losses(self) -> set[tuple[str, str | None]]:
+        """Task id and budget of the uses whose export the owner has confirmed as lost."""
+        return set(self._index().lost)
+
+    def confirm_losses(self, losses: Collection[tuple[str, str | None]]) -> None:
+        """Add to `confirmed_losses`."""
+        index = self._index()
+        self._save(replace(index, lost=tuple(dict.fromkeys((*index.lost, *losses)))))
+
+    def _recorded(self) -> set[Use]:
+        with self._store.ledger.tally(_LedgerUses) as uses:
+            return {*uses.retired, *self._index().recorded}
+
+    def _unrecorded_files(self) -> Iterator[tuple[Path, str, set[str]]]:
+        """The stored files that a budget has used and not recorded, with all versions that they stand for."""
+        recorded = self._recorded()
+        for name in self._store.names():
+            with self._store.ledger.tally(_LedgerUses) as uses:
+                own, missing = [use for use in uses.of_file(name) if use not in recorded], list(uses.missing)
+            files = self._store.files(name) if own or missing else {}
+            for version, path in files.items():
+                unrecorded = (one for one in missing if (version, one.budget) not in recorded)
+                matches = [*own, *((version, one.budget) for one in unrecorded if self._is_of(one, version))]
+                for budget in dict.fromkeys(budget for _, budget in matches):
+                    versions = {version, *(one for one, used in matches if one and used == budget)}
+                    if any((one, budget) not in recorded for one in versions):
+                        yield path, budget, versions
+
+    def _is_of(self, release: Entry, version: str) -> bool:
+        if release.version:
+            return use_of(release)[0] == version
+        task, commitment = (Hash(bytes.fromhex(text)) for text in (release.task, release.commitment))
+        return self._store.commits_to(task, commitment, version)
+
+    def _index(self) -> _Index:
+        with disk_errors(self._index_file, "reading the list of used datasets"):
+            if not self._index_file.exists():
+                return _Index()
+            index = _parsed(self._index_file, self._index_file.read_bytes())
+        return index if index.key_check == self._key_check() else _Index()
+
+    def _save(self, index: _Index) -> None:
+        with disk_errors(self._index_file, "writing the list of used datasets"):
+            content = _INDEX.dump_json(replace(index, key_check=self._key_check()))
+            write_durably(self._index_file, content + b"\n", mode=KEY_MODE)
+
+    def _key_check(self) -> str:
+        return tagged_hash("dataset-fingerprints", self.key()).hex()
+
+
+def use_of(release: Entry) -> Use:
+    """The version and budget of a release. A folder dataset's version ends with the time of its import."""
+    return release.version.partition("-")[0], release.budget
+
+
+@lru_cache(maxsize=4)
+def _parsed(path: Path, content: bytes) -> _Index:
+    try:
+        return _INDEX.validate_json(content)
+    except ValidationError as error:
+        raise HomeError(f"{path} is damaged, so no dataset is used: delete it, and the node writes it again") from error

@@ -1,0 +1,303 @@
+"""A person belongs to the first privacy budget that uses them, also after a restore."""
+
+import shutil
+
+import pytest
+
+from bflnode.fl.data.samples import load_shard
+from bflnode.node.privacy.datasets._lost_exports import LostExport, lost_exports
+from bflnode.node.privacy.datasets._used_persons import UsedPersons
+from bflnode.node.privacy.owner._binding import choose_dataset
+from bflnode.node.privacy.owner.enrolment import approve
+from bflnode.node.privacy.owner.findings import findings
+from bflnode.node.privacy.policy import PolicyError
+from tests.node.command_line import run
+
+from .exports import Hospital, persons, showing_the_chain
+from .sites import Site, patients
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    """Its first task has used the patients of period 1."""
+    site = Hospital(tmp_path)
+    showing_the_chain(monkeypatch, lambda: site)
+    site.add("shard", 1)
+    site.learn("shard")
+    return site
+
+
+def lost(site):
+    return lost_exports(site.gate.store, site.context)
+
+
+def test_a_spent_budget_names_the_command_that_gives_the_new_persons_of_an_unused_import_a_budget(site):
+    site.learn("shard", 3.1)
+    site.add("shard", 3)
+    with pytest.raises(PolicyError, match="`bflnode data add NEW-NAME FILE --new-persons`"):
+        site.learn("shard")
+    refusal = site.refusal("data", "add", "later", site.export(3), "--disjoint")
+    assert "30 persons" in refusal
+    assert "give --new-persons to leave them out" in refusal
+
+    answer = site.add("later", 3, "--new-persons")
+    assert (answer["known_persons"], answer["policy"]["budget"]) == (30, "later")
+    assert any("30 known persons are left out" in one and "misjudge" in one for one in answer["warnings"])
+    assert "must keep the same patient" in answer["note"]
+    assert site.stored("later") == persons(2, 3)
+    site.learn("later", 4)
+    assert site.budgets() == {one: {"" if one in persons(1, 1) else "later"} for one in persons(1, 3)}
+
+
+@pytest.mark.parametrize(("first", "second"), [("shard", "later"), ("later", "shard")])
+def test_of_two_budgets_that_have_imported_a_person_only_the_first_to_run_a_task_can_use_them(site, first, second):
+    site.add("shard", 3)
+    warnings = site.add("later", 4, "--disjoint", first=3)["warnings"]
+    assert any("30 persons of dataset later are also in dataset shard" in one for one in warnings)
+    approved = site.publish(epsilon_milli=500)
+    approve(site.gate, site.context, site.task(approved), second)
+    site.learn(first)
+
+    before = site.gate.ledger.entries()
+    with pytest.raises(PolicyError, match=f"`bflnode data add {second} FILE --force --new-persons`"):
+        site.register(approved, second)
+    assert site.gate.ledger.entries() == before
+    assert findings(site.gate, site.context) == []
+
+    answer = site.add(second, 4, "--new-persons")
+    assert any(f"{second} keeps" in one for one in answer["warnings"]) == (second == "shard")
+    site.register(approved, second)
+    assert {len(budgets) for budgets in site.budgets().values()} == {1}
+
+
+def test_an_export_with_persons_of_two_budgets_fits_neither(site):
+    site.add("later", 2, "--new-persons")
+    site.learn("later")
+    for options in (("shard", "--force"), ("third", "--budget", "later"), ("third", "--disjoint")):
+        refusal = site.refusal("data", "add", options[0], site.export(3), *options[1:])
+        assert refusal.endswith("no single budget covers all its records, so give --new-persons to leave them out\n")
+
+
+def test_an_export_without_new_persons_changes_nothing(site):
+    assert "more new persons" in site.refusal("data", "add", "later", site.export(1), "--new-persons")
+    assert site.gate.store.names() == ("shard",)
+    assert site.add("later", 2, "--new-persons")["policy"]["budget"] == "later"
+
+
+def test_new_persons_keep_the_restrictions_and_the_column_mapping_of_their_export(site, tmp_path):
+    mapping = tmp_path / "mapping.toml"
+    mapping.write_text('factor.pulse = 0.9\nleave_out.patient = ["P35"]\n')
+    site.add("shard", 1, "--answers", mapping, "--requesters", "north", "--privacy", "required")
+    for name, period in (("second", 2), ("third", 3)):
+        policy = site.add(name, period, "--new-persons")["policy"]
+        assert (policy["requesters"], policy["is_default"]) == (site.command("data", "policy")["requesters"], False)
+        assert load_shard(site.gate.store.path(name)).answers == load_shard(site.home.shard).answers
+    assert site.stored("third") == persons(2, 3) - {35}
+
+
+@pytest.mark.parametrize("options", [("--disjoint",), ()])
+def test_a_dataset_of_other_persons_gets_the_homes_identifier_column(site, options):
+    assert site.add("second", 2, *options, first=2)["policy"]["unit"] == "patient"
+    site.learn("second")
+    assert "30 persons" in site.refusal("data", "add", "third", site.export(3, first=2), "--disjoint")
+
+
+def test_a_separate_budget_takes_a_likely_identifier_and_says_what_it_cannot_compare(tmp_path):
+    site = Site(tmp_path)
+    site.register(0)
+    path = patients(tmp_path, "march")
+    path.write_text(path.read_text().replace("patient,", "PatientNo,"))
+    answer = site.command("data", "add", "march", path, "--disjoint")
+    assert answer["policy"]["unit"] == "PatientNo"
+    assert any("PatientNo is taken as the privacy unit" in one for one in answer["warnings"])
+    assert "Tasks have used shard without identifiers" in answer["note"]
+    unnamed = ("data", "add", "april", patients(tmp_path, "april"))
+    assert "give --unit" in run(*unnamed, "--new-persons", "--home", site.home.root).output
+    assert "cannot notice" in site.command(*unnamed, "--disjoint")["note"]
+
+
+def test_a_withdrawn_person_keeps_their_budget_when_they_return(site):
+    site.command("data", "withdraw", "P3", "--yes")
+    site.command("data", "withdraw", "P3", "--undo", "--yes")
+    site.add("later", 2, "--new-persons")
+    assert site.stored("later") == persons(2, 2)
+
+
+def test_a_withdrawal_does_not_bind_the_persons_of_an_unused_import(site):
+    site.add("shard", 2)
+    site.command("data", "withdraw", "P33", "--yes")
+    site.add("later", 2, "--new-persons")
+    assert site.stored("later") == persons(2, 2) - {33}
+
+
+def test_a_running_task_records_the_export_that_replaces_its_data_before_it_trains_on_it(site):
+    number = site.publish()
+    site.register(number)
+    site.add("shard", 2)
+    stale = site.gate.plan_model(site.context, site.task(number), 1)
+    site.add("shard", 3)
+    with pytest.raises(PolicyError, match="was replaced"):
+        site.gate.release(site.context, site.task(number), stale.entry)
+    site.train(number, 1)
+    assert site.add("later", 4, "--new-persons")["known_persons"] == 90
+
+
+def test_automatic_approval_prefers_the_newest_budget(site):
+    site.add("spring", 2, "--new-persons")
+    site.learn("spring")
+    assert "automatic approval prefers autumn" in site.add("autumn", 3, "--new-persons")["note"]
+    site.add("winter", 4, "--budget", "spring", first=4)
+    choice = choose_dataset(site.gate, site.context, site.task(site.publish()))
+    assert (choice.dataset, choice.others) == ("autumn", ("spring", "winter", "shard"))
+
+
+def test_a_backup_has_the_persons_of_a_dataset_that_was_never_replaced(site):
+    site.restore(site.backup())
+    assert "30 persons" in site.refusal("data", "add", "later", site.export(2), "--disjoint")
+    assert lost(site) == []
+
+
+def test_no_new_budget_is_usable_until_the_exports_since_the_backup_are_imported_again(site):
+    backup = site.backup()
+    tasks = []
+    for period in (2, 3):
+        site.add("shard", period)
+        tasks.append(site.task(site.learn("shard", 1)).key)
+    site.restore(backup)
+    assert lost(site) == [LostExport(key, "shard", "") for key in tasks]
+    assert tasks[0][:12] in run("data", "withdraw", "--confirm-list", "--yes", "--home", site.home.root).output
+    assert any("no task can use dataset later yet" in one for one in site.add("later", 4, "--new-persons")["warnings"])
+
+    for period, key in zip((2, 3), tasks, strict=True):
+        with pytest.raises(PolicyError, match=f"does not know the persons of task {key[:12]}"):
+            site.learn("later")
+        assert f"This is the export of task {key[:12]}" in site.add("shard", period)["note"]
+    with pytest.raises(PolicyError, match="has persons that the home's privacy budget has used"):
+        site.learn("later")
+    site.add("later", 4, "--new-persons")
+    site.learn("later")
+    assert site.stored("later") == persons(4, 4)
+
+
+def test_the_budget_that_the_lost_tasks_were_charged_to_goes_on(site):
+    backup = site.backup()
+    site.add("shard", 2)
+    site.learn("shard")
+    site.restore(backup)
+    assert not any("no task can use" in one for one in site.add("shard", 3)["warnings"])
+    site.confirm()
+    site.learn("shard")
+
+
+def test_an_older_budget_takes_no_further_persons_while_another_budgets_export_is_missing(site):
+    site.add("later", 2, "--new-persons")
+    backup = site.backup()
+    site.learn("later", 4)
+    site.restore(backup)
+    site.add("shard", 1)
+    site.confirm()
+    site.learn("shard", 1)
+    site.add("shard", 2)
+    with pytest.raises(PolicyError, match=r"does not know the persons of task \w+ \(dataset later\)"):
+        site.learn("shard", 1)
+
+
+def test_a_budget_that_the_backup_lacks_gets_its_own_costs_back_when_its_export_is_imported_first(site):
+    backup, spent = site.backup(), site.budget()["epsilon"]
+    site.add("later", 2, "--new-persons")
+    site.learn("later", 3)
+    site.restore(backup)
+    assert [one.budget for one in lost(site)] == [None]
+    site.add("shard", 1)
+    site.add("later", 2, "--new-persons")
+    site.confirm()
+    site.add("third", 3, "--new-persons")
+    site.learn("third", 4)
+    assert site.stored("third") == persons(3, 3)
+    assert [site.budget(name)["epsilon"] for name in ("", "later")] == pytest.approx([spent, 3])
+
+
+def test_a_confirmed_loss_counts_everybody_imported_so_far_as_used(site):
+    site.add("other", 9, "--disjoint", first=9)
+    site.learn("other")
+    backup = site.backup()
+    site.add("shard", 2)
+    site.learn("shard")
+    site.restore(backup)
+    site.add("shard", 6, first=6)  # replaced before the confirmation
+    site.add("shard", 3)
+    site.add("other", 9, first=9)
+    site.confirm()
+    assert "cannot start a new budget" in site.refusal(
+        "data", "add", "a", site.export(3), "--disjoint", "--confirm-lost"
+    )
+    assert "now count as used" in site.add("shard", 3, "--confirm-lost")["note"]
+    assert "had no effect" in site.add("shard", 4, "--confirm-lost")["note"]
+
+    site.add("later", 9, "--new-persons")
+    assert site.stored("later") == persons(4, 5) | persons(7, 8)
+    site.learn("later")
+    site.learn("other")
+
+
+def test_a_new_budget_waits_until_a_restored_node_has_caught_up(site):
+    site.restore(site.backup(), has_caught_up=False)
+    site.add("later", 2, "--new-persons")
+    site.confirm()
+    number = site.publish()
+    approve(site.gate, site.context, site.task(number), "later")
+    with pytest.raises(PolicyError, match="waits until the node has caught up"):
+        site.register(number, "later")
+    site.catch_up()
+    site.register(number, "later")
+
+
+def test_a_new_data_key_makes_the_record_useless_and_holds_new_budgets(site):
+    site.home.data_key_file.unlink()
+    site.add("shard", 1)
+    site.add("later", 2, "--new-persons")
+    with pytest.raises(PolicyError, match="does not know the persons"):
+        site.learn("later")
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_the_used_dataset_of_an_earlier_release_is_recorded_and_its_unused_one_is_not(site, monkeypatch, is_restored):
+    site.add("spare", 3, first=3)
+    with monkeypatch.context() as old:
+        old.setattr(UsedPersons, "record", lambda *_: None)
+        old.setattr(UsedPersons, "complete", lambda *_: None)
+        site.add("shard", 2)
+        key = site.task(site.learn("shard")).key
+    site.home.privacy_ledger.with_name("used.json").unlink()
+    if is_restored:
+        site.restore(site.backup())
+        site.add("shard", 3)
+        assert lost(site) == [LostExport(key, "shard", "")]
+        site.add("shard", 2)
+    site.add("later", 3, "--new-persons")
+    assert (site.stored("later"), lost(site)) == (persons(3, 3), [])
+
+
+def test_persons_whom_an_earlier_release_gave_two_budgets_are_reported_and_used_by_neither(site):
+    backup = site.backup()
+    site.add("later", 2, "--new-persons")
+    site.add("shard", 2)
+    site.learn("later")
+    record = site.home.privacy_ledger.with_name("used-later.fingerprints")
+    shutil.move(record, backup)
+    site.learn("shard")
+    shutil.move(backup / record.name, record)
+    assert {one.kind for one in findings(site.gate, site.context)} == {"weaker-policy"}
+    for name in ("shard", "later"):
+        with pytest.raises(PolicyError, match="has persons that"):
+            site.learn(name, 1)
+
+
+def test_a_damaged_list_of_used_datasets_stops_releases_and_can_be_deleted(site):
+    index = site.home.privacy_ledger.with_name("used.json")
+    index.write_text("{")
+    with pytest.raises(Exception, match="is damaged, so no dataset is used: delete it"):
+        site.learn("shard")
+    index.unlink()
+    site.learn("shard")
+    assert (index.exists(), lost(site)) == (True, [])

@@ -11,6 +11,8 @@ import plyvel
 
 from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, Block, Header
 
+from ._scan import scan_prefix, scan_range
+
 HEADER, BLOCK, COMMIT, BY_ID, BY_TRANSACTION, BALANCE = b"h", b"b", b"c", b"i", b"t", b"a"
 """The tables that grow with every block; `chain_store` describes them."""
 
@@ -27,17 +29,17 @@ def delete_blocks(database: "plyvel.DB", base: int, step: Callable[[], None]) ->
         Rejection: a stored block cannot be read.
     """
     end, deleted = (base + 1).to_bytes(HEIGHT_BYTES), 0
-    with database.iterator(start=BLOCK, stop=BLOCK + end, verify_checksums=True, fill_cache=False) as blocks:
-        while True:
-            step()
-            before = deleted
-            with database.write_batch(transaction=True) as batch:
-                for key, value in islice(blocks, BLOCKS_PER_BATCH):
-                    _delete_block(database, batch, Block.from_bytes(value, max_bytes=MAX_BLOCK_BYTES))
-                    batch.delete(key)
-                    deleted += 1
-            if deleted == before:
-                break
+    blocks = scan_range(database, BLOCK, BLOCK + end, fill_cache=False)
+    while True:
+        step()
+        before = deleted
+        with database.write_batch(transaction=True) as batch:
+            for key, value in islice(blocks, BLOCKS_PER_BATCH):
+                _delete_block(database, batch, Block.from_bytes(value, max_bytes=MAX_BLOCK_BYTES))
+                batch.delete(key)
+                deleted += 1
+        if deleted == before:
+            break
     _delete_balances(database, base, step)
     for table in (BALANCE, BLOCK, COMMIT, HEADER, BY_ID, BY_TRANSACTION):  # LevelDB would free the space much later
         step()
@@ -61,17 +63,16 @@ def _delete_block(database: "plyvel.DB", batch: "plyvel.WriteBatch", block: Bloc
 
 def _delete_balances(database: "plyvel.DB", base: int, step: Callable[[], None]) -> None:
     """Of each account's balances up to the base, keep the last one."""
-    with database.iterator(prefix=BALANCE, include_value=False, fill_cache=False) as keys:
-        for _, changes in groupby(keys, key=lambda key: key[:-HEIGHT_BYTES]):
-            step()
-            with database.write_batch() as batch:
-                for key, following in pairwise(changes):
-                    if int.from_bytes(following[-HEIGHT_BYTES:]) <= base:
-                        batch.delete(key)
+    keys = (key for key, _ in scan_prefix(database, BALANCE, fill_cache=False))
+    for _, changes in groupby(keys, key=lambda key: key[:-HEIGHT_BYTES]):
+        step()
+        with database.write_batch() as batch:
+            for key, following in pairwise(changes):
+                if int.from_bytes(following[-HEIGHT_BYTES:]) <= base:
+                    batch.delete(key)
 
 
 def stored_heights(database: "plyvel.DB", start: int, stop: int) -> list[int]:
     """The heights from `start` to before `stop` whose header is stored."""
     first, end = (HEADER + height.to_bytes(HEIGHT_BYTES) for height in (start, stop))
-    with database.iterator(start=first, stop=end, include_value=False) as keys:
-        return [int.from_bytes(key[len(HEADER) :]) for key in keys]
+    return [int.from_bytes(key[len(HEADER) :]) for key, _ in scan_range(database, first, end)]

@@ -41,6 +41,7 @@ from bflnode.consensus.store.archive import History
 from bflnode.consensus.store.tables import ACCOUNTS, PREVIOUS_VALIDATORS, VALIDATORS, Account, Validators
 from bflnode.consensus.store.tree import Changes, StateReader, StateTree
 
+from ._scan import scan_backwards, scan_prefix, scan_range
 from .block_pruning import BALANCE as BALANCE
 from .block_pruning import BLOCK as BLOCK
 from .block_pruning import BY_ID as BY_ID
@@ -79,7 +80,8 @@ CACHE_BYTES = 1024 * 1024
 """LevelDB's block cache. A node holds the live state in memory and rarely reads old blocks twice, so the default of
 8 MiB would only fill up, over a thousand rounds, with blocks of replaced tables."""
 
-_OPTIONS = {"bloom_filter_bits": BLOOM_BITS, "lru_cache_size": CACHE_BYTES}
+_OPTIONS = {"bloom_filter_bits": BLOOM_BITS, "lru_cache_size": CACHE_BYTES, "paranoid_checks": True}
+"""Without `paranoid_checks`, a compaction would copy damaged records into a new table with valid checksums."""
 
 RecordType = TypeVar("RecordType", bound=Record)
 
@@ -222,9 +224,9 @@ class ChainStore:
         if not path.is_dir() or not any(path.iterdir()):
             raise MissingError(path, "there is no chain here", "Check the home, or create one with `bflnode init`")
         with leveldb_errors(path, "opening the chain store"):
-            if not (path / "CURRENT").is_file():
+            if path / "CURRENT" not in path.iterdir():  # from Python 3.14 on, `is_file` hides the disk's errors
                 raise CorruptStore(path, "the file CURRENT is missing", START_OVER)
-            database = plyvel.DB(str(path), create_if_missing=False, paranoid_checks=True, **_OPTIONS)
+            database = plyvel.DB(str(path), create_if_missing=False, **_OPTIONS)
         try:
             store = cls(path, database, _read_genesis(path, database))
             store._check_tip()
@@ -257,11 +259,8 @@ class ChainStore:
         lowest = max(1, self.base)
         due = {HEADER: lowest, BLOCK: self.base + 1, COMMIT: lowest}
         names = {HEADER: "header", BLOCK: "block", COMMIT: "commit"}
-        with (
-            leveldb_errors(self.path, "checking the chain store"),
-            self._database.iterator(verify_checksums=True, include_value=False) as keys,
-        ):
-            for key in keys:
+        with leveldb_errors(self.path, "checking the chain store"):
+            for key, _ in scan_range(self._database):
                 table = key[:1]
                 if table in due and not 0 < int.from_bytes(key[1:]) < self.base + (table == BLOCK):
                     if key[1:] != _number(due[table]):
@@ -325,10 +324,9 @@ class ChainStore:
         assert self.base <= height <= self._tip.height, f"from {self._tip.height} to {height}"
         with leveldb_errors(self.path, f"going back to block {height}"), self._moving:
             batch = self._database.write_batch(sync=True)
-            with self._database.iterator() as records:
-                for key, value in records:
-                    if key[:1] == STATE or _height_of(key, value) > height:
-                        batch.delete(key)
+            for key, value in scan_range(self._database):
+                if key[:1] == STATE or _height_of(key, value) > height:
+                    batch.delete(key)
             for key, value in state.entries():
                 batch.put(STATE + key, value)
             batch.put(META_TIP, _number(height))
@@ -397,10 +395,8 @@ class ChainStore:
 
     def _ids(self, index: bytes, digits: str) -> list[bytes]:
         first, last = (index + bytes.fromhex(digits.ljust(64, filler)) for filler in "0f")
-        with (
-            leveldb_errors(self.path, "searching for an id"),
-            self._database.iterator(start=first, stop=last, include_stop=True, verify_checksums=True) as entries,
-        ):
+        with leveldb_errors(self.path, "searching for an id"):
+            entries = scan_range(self._database, first, last + b"\0")
             return [key.removeprefix(index) for key, _ in islice(entries, MAX_MATCHING_IDS)]
 
     def commit(self, height: int) -> BlockCommit:
@@ -450,12 +446,8 @@ class ChainStore:
         """
         with leveldb_errors(self.path, "reading the state"), self._moving:
             snapshot = self._database.snapshot()
-        with (
-            leveldb_errors(self.path, "reading the state"),
-            snapshot,
-            snapshot.iterator(prefix=STATE, verify_checksums=True) as entries,
-        ):
-            return StateTree((key[len(STATE) :], value) for key, value in entries)
+        with leveldb_errors(self.path, "reading the state"), snapshot:
+            return StateTree((key[len(STATE) :], value) for key, value in scan_prefix(snapshot, STATE))
 
     def history(self, state: StateReader) -> History:
         """A state of this chain together with the archives; reading one that is absent raises `MissingArchiveError`."""
@@ -514,12 +506,8 @@ class ChainStore:
 
     def _changes_down_from(self, account: AccountId, height: int, limit: int) -> Iterator[BalanceChange]:
         prefix = BALANCE + account
-        with (
-            leveldb_errors(self.path, "reading an account's history"),
-            self._database.iterator(
-                start=prefix, stop=prefix + _number(height), include_stop=True, reverse=True, verify_checksums=True
-            ) as entries,
-        ):
+        with leveldb_errors(self.path, "reading an account's history"):
+            entries = scan_backwards(self._database, prefix, prefix + _number(height))
             for _, (key, value) in zip(range(limit), entries, strict=False):
                 yield BalanceChange(int.from_bytes(key[len(prefix) :]), int.from_bytes(value))
 

@@ -6,7 +6,7 @@ nobody writes meanwhile.
 """
 
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -21,8 +21,12 @@ MEMORY = Path("/dev/shm")
 
 
 @contextmanager
-def open_view(path: Path) -> Iterator[ChainStore]:
+def open_view(path: Path, *, replaced: Mapping[str, bytes] | None = None) -> Iterator[ChainStore]:
     """Open the chain store at `path` for reading, for the time of the context.
+
+    Args:
+        path: the store's folder.
+        replaced: by file name, contents that the view has in place of the stored ones.
 
     Raises:
         MissingError: there is no store.
@@ -43,7 +47,10 @@ def open_view(path: Path) -> Iterator[ChainStore]:
         with folder:
             try:
                 for file in files:
-                    (Path(folder.name) / file.name).symlink_to(file)
+                    if replaced and file.name in replaced:
+                        (Path(folder.name) / file.name).write_bytes(replaced[file.name])
+                    else:
+                        (Path(folder.name) / file.name).symlink_to(file)
                 store = ChainStore.open(Path(folder.name))
             except CorruptStore as error:
                 raise CorruptStore(path, error.cause, error.remedy) from error

@@ -64,6 +64,9 @@ _REMEDIES = {
     errno.ENOENT: "Check that the path is right and that its folder exists",
     errno.ENOTDIR: "Check that the path is right: a file is where a folder should be",
     errno.EMFILE: "Too many open files: raise the limit (ulimit -n) and start again",
+    errno.ENFILE: "The machine has too many open files: close some programs or raise fs.file-max, and start again",
+    errno.ENOMEM: "Free some memory, or raise this process's memory limit, and start again",
+    errno.ENOLCK: "The file system gave no lock: start again, or move the home to a local disk if that recurs",
 }
 
 

@@ -9,6 +9,7 @@ from typing import Any, Self
 
 from bflnode.consensus.chain.block import BlockCommit, Header
 
+from ._scan import scan_prefix
 from .leveldb import leveldb_errors
 
 STATE = b"s"
@@ -46,11 +47,8 @@ class FrozenState:
 
     def scan(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         """All entries whose key starts with the prefix, in key order."""
-        with (
-            leveldb_errors(self._path, "reading the state"),
-            self._snapshot.iterator(prefix=STATE + prefix, verify_checksums=True) as entries,
-        ):
-            for key, value in entries:
+        with leveldb_errors(self._path, "reading the state"):
+            for key, value in scan_prefix(self._snapshot, STATE + prefix):
                 yield key[len(STATE) :], value
 
     def close(self) -> None:

@@ -24,6 +24,7 @@ from bflnode.consensus.store.archive import (
 )
 from bflnode.consensus.store.tree import Changes, StateReader
 
+from ._scan import scan_prefix
 from .errors import CorruptStore, MissingError
 from .frozen_state import STATE
 from .leveldb import START_OVER, leveldb_errors
@@ -112,11 +113,8 @@ class TaskArchives:
         return value
 
     def _scan(self, table: bytes, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-        with (
-            leveldb_errors(self._path, "reading an archived task"),
-            self._database.iterator(prefix=table + prefix, verify_checksums=True) as entries,
-        ):
-            for key, value in entries:
+        with leveldb_errors(self._path, "reading an archived task"):
+            for key, value in scan_prefix(self._database, table + prefix):
                 yield key[len(table) :], value
 
 

@@ -14,6 +14,7 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.tables import current_validators
 from bflnode.consensus.tendermint.messages import MAX_HEIGHT, Step
 from bflnode.node.config.home import Home
+from bflnode.storage._unfinished_write import drop_unfinished_write
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.durable import sync_folder, write_durably
 from bflnode.storage.errors import CorruptStore, disk_errors, from_os_error
@@ -39,6 +40,9 @@ def open_chain(home: Home, account: AccountId) -> ChainStore:
     try:
         return _open_checked(home)
     except CorruptStore as damage:
+        if (height := drop_unfinished_write(home.chain, home.signer_wal)) is not None:
+            _log.warning("block %d was only partly written, as after a power cut: the signer WAL still has it", height)
+            return _open_checked(home)
         _require_others(home, account, damage)
         aside = _move_aside(home.chain, damage)
         _log.error(
@@ -67,7 +71,8 @@ def _require_others(home: Home, account: AccountId, damage: CorruptStore) -> Non
     if validators == [account] and has_begun:
         remedy = (
             "This node is the chain's only validator, so there may be no other copy: restore this folder from a "
-            "backup, or fetch it from a non-validator node: move this folder aside, keep the signer WAL, and start"
+            "backup that has the last block, or fetch it from a non-validator node: move this folder aside, keep the "
+            "signer WAL, and start"
         )
         raise CorruptStore(damage.path, damage.cause, remedy) from damage
 

@@ -193,8 +193,28 @@ class Database(dict):
     def get(self, key, **_):
         return self.state.get(key[len(STATE) :]) if key.startswith(STATE) else super().get(key)
 
-    def iterator(self, prefix, **_):
-        return nullcontext(sorted(item for item in self.items() if item[0].startswith(prefix)))
+    def raw_iterator(self, **_):
+        return nullcontext(Cursor(self))
+
+
+class Cursor:
+    def __init__(self, database):
+        self._database, self._keys = database, []
+
+    def seek(self, start):
+        self._keys = sorted((key for key in self._database if key >= start), reverse=True)
+
+    def valid(self):
+        return bool(self._keys)
+
+    def key(self):
+        return self._keys[-1]
+
+    def value(self):
+        return self._database[self.key()]
+
+    def next(self):
+        self._keys.pop()
 
 
 class Archive:

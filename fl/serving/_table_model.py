@@ -15,7 +15,7 @@ from bflnode.fl.models.model_file import without_description
 from bflnode.fl.scoring.comparison import Outputs
 from bflnode.fl.scoring.decision_rule import Threshold, predicted_labels
 from bflnode.fl.sums._table_outputs import OUTPUTS
-from bflnode.fl.support.dependencies import missing_package
+from bflnode.fl.support.dependencies import is_installed, missing_package
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse
 
@@ -30,7 +30,7 @@ def runs_without_torch(network: Architecture, preprocessing: Preprocessing, reco
 
 
 class TableModel(ModelBase):
-    """A linear, `gam` or trees model of a table, which `load_model` returns if torch is not installed.
+    """A linear, `gam` or trees model of a table, which `load_model` returns if torch is missing or fails to import.
 
     It has the metadata and the prediction methods of `LoadedModel`, and takes and returns NumPy arrays in place of
     tensors. It computes in float64, so its outputs differ from the module's by the rounding of float32.
@@ -60,9 +60,10 @@ class TableModel(ModelBase):
     def _missing_attribute(self, name: str) -> Any:
         if hasattr(type(self), name):  # a property has raised an `AttributeError`, which has its own reason
             return object.__getattribute__(self, name)
+        needed = "a torch that can be imported" if is_installed("torch") else missing_package("torch")
         raise AttributeError(
             f"a TableModel has no attribute {name!r}. To load the model as a torch module, with `classifier`, `to` and "
-            f"`state_dict`, bflnode needs {missing_package('torch')}"
+            f"`state_dict`, bflnode needs {needed}"
         )
 
     if not TYPE_CHECKING:  # a type checker would accept any attribute

@@ -1,4 +1,4 @@
-"""Detects the packages that a validator's installation leaves out, and a torchvision that does not fit torch.
+"""Detects the packages that a validator's installation leaves out, and a torch or torchvision that fails to import.
 
 Nothing here imports them. The texts complete a sentence such as "this command needs ...", and end with the next step.
 """
@@ -47,9 +47,11 @@ def missing_package(package: str) -> str:
 def unmet_dependency(error: BaseException) -> str:
     """The missing or incompatible package behind an error; empty if the error has another cause."""
     for cause in _causes(error):
+        if _is_from_importing("torch", cause):
+            return f"torch, which is installed but fails to import ({cause}): {REINSTALL_PAIR}"
         if isinstance(cause, ModuleNotFoundError) and (package := (cause.name or "").split(".")[0]) in _PIP_ARGUMENTS:
             return missing_package(package)
-        if _is_from_importing_torchvision(cause):
+        if _is_from_importing("torchvision", cause):
             return (
                 f"a torchvision that fits torch {installed_version('torch')}, but torchvision "
                 f"{installed_version('torchvision')} fails to import ({cause}): {REINSTALL_PAIR}"
@@ -83,9 +85,9 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
         cause = cause.__cause__
 
 
-def _is_from_importing_torchvision(error: BaseException) -> bool:
-    """A mismatch raises any of several types, most often "RuntimeError: operator torchvision::nms does not exist"."""
+def _is_from_importing(package: str, error: BaseException) -> bool:
+    """A missing library or a mismatch raises any of several types, such as `OSError` or `RuntimeError`."""
     return not isinstance(error, MemoryError) and any(
-        frame.f_globals.get("__name__") == "torchvision" and frame.f_code.co_name == "<module>"
+        frame.f_globals.get("__name__") == package and frame.f_code.co_name == "<module>"
         for frame, _ in traceback.walk_tb(error.__traceback__)
     )

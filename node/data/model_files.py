@@ -6,6 +6,8 @@ The format of a file that says how to use it is `fl.models.model_file`'s.
 import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict
+from functools import cache
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -26,7 +28,7 @@ from bflnode.fl.models.model_file import (
 )
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes, task_model
 from bflnode.fl.recipes._local_tensor_file import unpacked_tensors
-from bflnode.fl.support.dependencies import is_installed, missing_package
+from bflnode.fl.support.dependencies import is_installed, missing_package, unmet_dependency
 from bflnode.fl.tables.schemas.columns import SchemaError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import InvalidWeights
@@ -109,16 +111,34 @@ def load_model(
 def _model_class(
     network: Architecture, preprocessing: Preprocessing, description: ModelDescription | None
 ) -> "type[LoadedModel]":
-    """The torch module; in an installation without torch, its counterpart for tables."""
-    if not is_installed("torch"):
+    """The torch module; in an installation without a working torch, its counterpart for tables."""
+    subject = f"this {network.name} model" + " of images or texts" * (network.name == "linear")
+    failure = _torch_import_error() if is_installed("torch") else None
+    if failure is not None or not is_installed("torch"):
         from bflnode.fl.serving._table_model import TableModel, runs_without_torch
 
         if runs_without_torch(network, preprocessing, description._record if description else None):
+            if failure is not None:
+                _log.warning("the model is loaded without %s", unmet_dependency(failure))
             return cast("type[LoadedModel]", TableModel)  # a union would break the type checks of released programs
-    _require_torch(f"this {network.name} model" + " of images or texts" * (network.name == "linear"))
+    if failure is not None:
+        raise ImportError(f"{subject} needs {unmet_dependency(failure)}", name="torch") from failure
+    _require_torch(subject)
     from bflnode.fl.serving.loaded_model import LoadedModel
 
     return LoadedModel
+
+
+@cache
+def _torch_import_error() -> Exception | None:
+    """Import torch, and return its error. A second attempt would meet the half-initialised libraries of the first."""
+    try:
+        import_module("torch")
+    except Exception as error:  # without its libraries, torch raises ImportError, OSError or ValueError
+        if not unmet_dependency(error):
+            raise
+        return error
+    return None
 
 
 def _require_torch(subject: str) -> None:

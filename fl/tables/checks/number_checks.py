@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.tables.readers.gaps import CODE_QUESTION, codes_among, missing_line
+from bflnode.fl.tables.readers.gaps import CODE_QUESTION, CODES, codes_among, missing_line
 from bflnode.fl.tables.schemas._finding_kinds import WeakUnitFinding, ZeroFinding
 from bflnode.fl.tables.schemas.columns import DATE, NumberColumn, text_of
 from bflnode.fl.tables.schemas.derived import operands
@@ -105,7 +105,7 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
     if name not in answers.factor and name not in answers.offset:
         about_unit += _check_unit(column, numbers, stated_unit(table.column(own.name)), schema, is_training=is_training)
         yield from about_unit
-    elif (finding := _check_conversion(column, numbers, answers)) is not None:
+    elif (finding := _check_conversion(column, numbers, answers, is_training=is_training)) is not None:
         yield finding
         return
     low, high = column.clipping_range(schema.clip)
@@ -170,7 +170,8 @@ def _check_unit(
         is_safe = is_known and is_confirmed and unit_key(stated) in ("", unit_key(unit.source))
         question = "Is it a proportion?" if unit.source == "1" else f"Is it in {unit.source}?"
         is_large = max(unit.factor, 1 / unit.factor) >= CLEAR_UNIT_RATIO
-        is_clear = declared is not None or bool(unit.offset) or (is_large and (is_known or unit.is_molar))
+        is_unmistakable = bool(unit.offset) or (is_large and (is_known or unit.is_molar))
+        is_clear = declared is not None or (is_unmistakable and _fits_without_codes(numbers, column))
         text += f". {question}" + f" {keep}" * (not is_safe or not is_training)
         yield UnitFinding(name, text, tuple(lines), is_training or is_clear, is_safe)
     elif guessing.distance(numbers, column) >= guessing.UNLIKE:
@@ -190,6 +191,12 @@ def _check_unit(
         yield UnitFinding(name, text, is_serious=schema.version > 1)
 
 
+def _fits_without_codes(numbers: NDArray[np.float64], column: NumberColumn) -> bool:
+    """Whether a unit conversion also fits without the likely missing value codes: 99999 is no weight in grams."""
+    codes = [code for code in CODES if not PLAUSIBLE_CODES[0] < code < PLAUSIBLE_CODES[1]]
+    return guessing.conversion(numbers[~np.isin(numbers, codes)], column) is not None
+
+
 def _is_shifted(column: NumberColumn, numbers: NDArray[np.float64]) -> bool:
     """Whether a standardised column has only moved. Near 0, the ratio of two medians says nothing about a unit."""
     if column.unit or quantity_of(column.name) or len(numbers) < guessing.FEW:
@@ -200,7 +207,9 @@ def _is_shifted(column: NumberColumn, numbers: NDArray[np.float64]) -> bool:
     return bool(is_near_zero and has_same_spread and abs(median - column.centre) <= MAX_SHIFT)
 
 
-def _check_conversion(column: NumberColumn, numbers: NDArray[np.float64], answers: Answers) -> Finding | None:
+def _check_conversion(
+    column: NumberColumn, numbers: NDArray[np.float64], answers: Answers, *, is_training: bool
+) -> Finding | None:
     """Report a mapped conversion if the numbers fit only without it: it is wrong, or was meant for another file."""
     name = column.name
     factor, offset = answers.factor.get(name, 1.0), answers.offset.get(name, 0.0)
@@ -212,7 +221,9 @@ def _check_conversion(column: NumberColumn, numbers: NDArray[np.float64], answer
         f"is about {_rounded(float(np.median(written)))} here, and the schema expects about {_expected(column)}: it "
         f"fits without the unit conversion in the column mapping file. If that is right, write {' and '.join(lines)}"
     )
-    return Finding(name, text, is_serious=True)
+    # A few rows to predict may be extreme cases, such as a child's 70 lb among adults of about 70 kg.
+    is_unmistakable = offset != 0 or not 1 / CLEAR_UNIT_RATIO < factor < CLEAR_UNIT_RATIO
+    return Finding(name, text, is_serious=is_training or is_unmistakable or len(numbers) >= guessing.FEW)
 
 
 def _expected(column: NumberColumn) -> str:

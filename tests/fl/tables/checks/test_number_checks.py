@@ -1,5 +1,6 @@
 """Numeric columns in another unit."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -39,6 +40,32 @@ def test_other_unit_is_refused_until_it_has_a_factor(
 def test_one_extreme_patient_is_not_taken_for_another_unit(tmp_path: Path) -> None:
     schema = schema_of(creatinine={"unit": "mg/dl", "centre": 1, "scale": 0.25})
     assert load_rows(csv_of(tmp_path / "a.csv", creatinine=[8]), schema).inputs.item() == 28
+
+
+@pytest.mark.parametrize("weights", [[99999], [99999, 80], [99999, 80, 75], [99999, 99999, 80], [99999] * 12])
+def test_a_likely_missing_value_code_is_predicted_alike_in_any_batch(tmp_path: Path, weights: list) -> None:
+    schema = replace(schema_of(weight={"unit": "kg", "centre": 80, "scale": 15}), clip=4.0)
+    rows = load_rows(csv_of(tmp_path / "a.csv", weight=weights), schema)
+    assert rows.inputs.ravel()[0] == schema.clip
+    assert rows.notes[0][0].startswith("weight 99999 is clipped to")
+
+
+@pytest.mark.parametrize(("name", "values"), [("weight", [85000]), ("weight", [99999, 85000]), ("creatinine", [99])])
+def test_a_small_batch_in_another_unit_is_refused(tmp_path: Path, name: str, values: list) -> None:
+    usual = {"weight": ("kg", 80, 15), "creatinine": ("mg/dl", 1, 0.25)}[name]
+    schema = schema_of(**{name: dict(zip(("unit", "centre", "scale"), usual, strict=True))})
+    with pytest.raises(MisfitError, match="Is it in"):
+        load_rows(csv_of(tmp_path / "a.csv", **{name: values}), schema)
+
+
+def test_one_extreme_patient_does_not_refute_a_mapped_conversion(tmp_path: Path) -> None:
+    schema, pounds = schema_of(weight={"unit": "kg", "centre": 80, "scale": 15}), "factor.weight = 0.4536"
+    rows = load_rows(csv_of(tmp_path / "a.csv", pounds, weight=[70]), schema)
+    assert rows.inputs.item() == pytest.approx((70 * 0.4536 - 80) / 15)
+    assert "fits without the unit conversion" in " ".join(rows.remarks)
+    for mapping, weights in ((pounds, np.linspace(50, 90, 12)), ("factor.weight = 0.001", [70])):
+        with pytest.raises(MisfitError, match="fits without the unit conversion"):
+            load_rows(csv_of(tmp_path / "a.csv", mapping, weight=weights), schema)
 
 
 def test_stated_unit_without_a_known_conversion_is_refused(tmp_path: Path) -> None:

@@ -84,7 +84,7 @@ groups:
           runbook_url: '{{ or $externalLabels.bflnode_docs "http://127.0.0.1:8000" }}/how-to/troubleshooting.html#health-check-causes'
 
       - alert: BflnodeFewValidators
-        # Offline stake is not updated while the chain is halted; BflnodeProblem covers that case.
+        # Once the chain has halted, BflnodeProblem fires instead.
         expr: bflnode_stake_away_ratio > 0.2 unless on (instance) bflnode_problem{cause="no-quorum"} == 1
         for: 5m
         labels: {severity: warning}

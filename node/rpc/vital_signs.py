@@ -25,7 +25,7 @@ from bflnode.node.config.memory import memory_limits
 from bflnode.node.duties.failures import is_enrolled, is_learning
 from bflnode.node.queries.validators import validators_away
 from bflnode.node.runtime.duty_health import was_expelled
-from bflnode.node.runtime.health import OWNER_ONLY, Cause
+from bflnode.node.runtime.health import OWNER_ONLY, Cause, missing_stake
 from bflnode.storage._free_space import free_bytes
 
 if TYPE_CHECKING:
@@ -92,6 +92,10 @@ def _readiness(node: "Node", is_owner: bool) -> Iterator[Metric]:
     for failure in node.participant.failures.all():
         failures.add_metric([failure.duty, (failure.task or b"").hex()], failure.count)
     yield failures
+    # Blocks record who is absent, so during a halt only the health check knows.
+    state, missing = node.chain.tree, missing_stake(facts) if Cause.NO_QUORUM in causes else 0
+    share = (missing or current_validators(state).weight_of(validators_away(state))) / facts.total_stake
+    yield _gauge("stake_away_ratio", "Stake of offline validators; the chain halts at one third", share)
     yield _gauge("head_age_seconds", "Time since the last block, by this machine's clock", -facts.date_ahead_ms / 1000)
     yield _gauge("block_late_seconds", "Time by which the next block is overdue", facts.late_s)
     clock_s = node.watch.clock_offset_ms / 1000
@@ -125,9 +129,6 @@ def _stake(node: "Node") -> Iterator[Metric]:
     )
     slashed = sum(offence.slashed for _, offence in OFFENCES.scan(state, account))
     yield _gauge("slashed_microtokens", "Stake slashed for double-signing or an invalid aggregation", slashed)
-    validators = current_validators(state)
-    share = validators.weight_of(validators_away(state)) / validators.total
-    yield _gauge("stake_away_ratio", "Stake of offline validators; the chain halts at one third", share)
 
 
 def _memory() -> Iterator[Metric]:

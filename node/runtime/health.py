@@ -8,7 +8,7 @@ A chain stands still when its next block is late. One is due when a transaction 
 heartbeat is over; until then no block is as it should be, provided that a quorum of validators is reachable.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
@@ -289,36 +289,55 @@ def _own_clock(facts: Facts) -> Finding | None:
 # A chain that stands still
 
 
+def missing_stake(facts: Facts) -> int:
+    """The stake that does not vote, as the finding `no-quorum` counts it; 0 without that finding."""
+    for view, _ in _quorum_views(facts):
+        if not is_quorum(present := _voting_stake(view), view.total_stake):
+            return view.total_stake - present
+    return 0
+
+
 def _standstill(facts: Facts) -> Finding | None:
     """Why the next block is late: the cause that explains it best."""
+    for view, since in _quorum_views(facts):
+        if finding := _no_quorum(view, since):
+            return finding
     if not facts.is_late:
-        return _no_first_quorum(facts) or _no_reachable_quorum(facts)
-    since = f"no new block for {_ago(facts.late_s)}, although one is due"
-    return _no_quorum(facts, since) or _differing_clocks(facts, since) or _date(facts, since) or _unknown(facts, since)
-
-
-def _no_first_quorum(facts: Facts) -> Finding | None:
-    """Too few validators are connected to produce the first block. Only a validator connects to all others."""
-    if facts.height or facts.is_syncing or not (facts.stake and facts.peers):
         return None
-    expected = tuple(replace(voter, has_voted=voter.has_voted or voter.is_connected) for voter in facts.others)
-    return _no_quorum(replace(facts, others=expected, silence=None, signer=None), "the chain has no block yet")
+    since = _overdue(facts)
+    return _differing_clocks(facts, since) or _date(facts, since) or _unknown(facts, since)
 
 
-def _no_reachable_quorum(facts: Facts) -> Finding | None:
-    """Too few validators are online. An idle chain would show that only when its next block is late."""
-    if facts.is_syncing or not any(voter.is_unreachable for voter in facts.others):
-        return None
-    expected = tuple(replace(voter, has_voted=not voter.is_unreachable, has_left=False) for voter in facts.others)
-    return _no_quorum(replace(facts, others=expected, silence=None, signer=None), "this node sees no quorum")
+def _overdue(facts: Facts) -> str:
+    return f"no new block for {_ago(facts.late_s)}, although one is due"
+
+
+def _quorum_views(facts: Facts) -> Iterator[tuple[Facts, str]]:
+    """The facts by which to judge the quorum, each with its occasion. Until a block is late, votes are expected."""
+    if facts.is_late:
+        yield facts, _overdue(facts)
+    if facts.is_late or facts.is_syncing:
+        return
+    # Too few validators may be connected to produce the first block. Only a validator connects to all others.
+    if not facts.height and facts.stake and facts.peers:
+        expected = tuple(replace(voter, has_voted=voter.has_voted or voter.is_connected) for voter in facts.others)
+        yield replace(facts, others=expected, silence=None, signer=None), "the chain has no block yet"
+    # Too few may be online. An idle chain would show that only when its next block is late.
+    if any(voter.is_unreachable for voter in facts.others):
+        expected = tuple(replace(voter, has_voted=not voter.is_unreachable, has_left=False) for voter in facts.others)
+        yield replace(facts, others=expected, silence=None, signer=None), "this node sees no quorum"
+
+
+def _voting_stake(facts: Facts) -> int:
+    own = facts.stake if facts.silence is None and facts.signer is None else 0
+    return own + sum(voter.stake for voter in facts.others if voter.takes_part)
 
 
 def _no_quorum(facts: Facts, since: str) -> Finding | None:
     """Too little stake takes part."""
     missing = [voter for voter in facts.others if not voter.takes_part]
     is_silent = facts.silence is not None or facts.signer is not None
-    own = 0 if is_silent else facts.stake
-    present = own + facts.total_stake - facts.stake - _stake(missing)
+    present = _voting_stake(facts)
     if is_quorum(present, facts.total_stake):
         return None
     states = [f"{voter.name} ({_share(voter.stake, facts)}, {voter.state})" for voter in _largest(missing)]

@@ -50,7 +50,7 @@ tests:
       - series: bflnode_problem{cause="no-quorum", instance="b:1"}
         values: 0x10
       - series: bflnode_stake_away_ratio{instance="a:1"}
-        values: 0.25x10
+        values: 0.5x10
       - series: bflnode_stake_away_ratio{instance="b:1"}
         values: 0.25x10
     promql_expr_test:

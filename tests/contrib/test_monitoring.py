@@ -59,3 +59,20 @@ def test_each_alert_leads_to_what_to_do() -> None:
 def test_promtool_is_content(arguments: tuple[object, ...]) -> None:
     done = subprocess.run(["promtool", *map(str, arguments)], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool (Debian's package prometheus) isn't installed")
+def test_the_panel_of_model_metrics_shows_the_last_task_by_its_short_id(tmp_path: Path) -> None:
+    panels = json.loads(DASHBOARD.read_text(encoding="utf-8"))["panels"]
+    [query] = [one["targets"][0]["expr"] for one in panels if one["title"].startswith("Model metrics")]
+    query, series = query.replace("$instance", ".*"), 'bflnode_model_metric{{instance="a",task="{}"}}'.format
+    inputs = [
+        {"series": series("a" * 64), "values": "1 1 stale"},
+        {"series": series("b" * 64), "values": "_ _ 2 2"},
+    ]
+    over_range = {"labels": f'{{instance="a",task="{"b" * 12}"}}', "value": 2}
+    check = {"expr": f"max_over_time(({query})[4m:1m])", "eval_time": "3m", "exp_samples": [over_range]}
+    test = {"interval": "1m", "input_series": inputs, "promql_expr_test": [check]}
+    (path := tmp_path / "panel.json").write_text(json.dumps({"tests": [test]}))
+    done = subprocess.run(["promtool", "test", "rules", path], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr

@@ -43,6 +43,14 @@ async def test_who_misses_commits_sees_the_jail_come_nearer(tmp_path: Path) -> N
     assert found["bflnode_stake_away_ratio"] == 0.25
 
 
+async def test_offline_stake_during_a_halt_is_that_of_the_health_check(tmp_path: Path, monkeypatch) -> None:
+    async with opened([home_of(tmp_path / "home", missing(7))]) as [node]:
+        monkeypatch.setattr(node.watch, "_late_s", lambda now_s: 600.0)  # no peers, and no WAL to vote with
+        found = values(vital_signs(node, {}))
+        assert "with 0 % of the stake are voting" in " ".join(map(str, node.watch.look()))
+    assert (found["bflnode_problem no-quorum"], found["bflnode_stake_away_ratio"]) == (1, 1)
+
+
 async def test_a_jailed_validator_says_so(tmp_path: Path) -> None:
     found = await signs(home_of(tmp_path / "home", missing(9), ABSENT_VALIDATOR))
     assert (found["bflnode_standing active"], found["bflnode_standing jailed"]) == (0, 1)

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.node.runtime.health import Cause, Facts, Finding, Voter, diagnose
+from bflnode.node.runtime.health import Cause, Facts, Finding, Voter, diagnose, missing_stake
 
 HOUR_MS = 3_600_000
 
@@ -40,6 +40,15 @@ def test_a_block_that_is_due_has_the_time_that_a_few_rounds_take() -> None:
     halted = with_others(LATE, away(20), away(20))
     assert diagnose(replace(halted, late_s=15.0)) == ()
     assert diagnose(replace(halted, late_s=15.1)) != ()
+
+
+def test_missing_stake_is_that_of_the_finding_about_the_quorum() -> None:
+    unreachable = {"is_connected": False, "is_unreachable": True}
+    assert missing_stake(with_others(LATE, away(20), away(20))) == 10
+    assert missing_stake(replace(with_others(LATE, away(20), away(20)), silence="its WAL is missing")) == 15
+    assert missing_stake(with_others(WELL, unreachable, unreachable)) == 10
+    assert missing_stake(with_others(LATE, away(20))) == 0
+    assert missing_stake(with_others(WELL, *[{"has_voted": False}] * 3)) == 0
 
 
 def test_validators_that_are_away_are_named_with_their_stake_and_since_when() -> None:

@@ -58,13 +58,13 @@ def advance_queue(work: Workspace, current: LearningRound, aggregation: Aggregat
     clients = [current.clients[position].account for position in current.included]
     validators = current_validators(work.view)
     if task.rotates_queue:
-        entrants = _entrants(task, aggregation, clients, validators)
+        entrants = queue_entrants(task, aggregation, clients, validators)
     else:
         entrants = _entrants_before_rotation(task, aggregation, clients, validators, waiting)
     put_packing_queue(work, task, waiting + entrants)
 
 
-def _entrants(
+def queue_entrants(
     task: Task, aggregation: Aggregation, clients: list[AccountId], validators: ValidatorSet
 ) -> list[AccountId]:
     """The included validators, by rank in their cluster, then larger cluster first, then by key; the aggregator last.

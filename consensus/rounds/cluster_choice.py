@@ -100,9 +100,14 @@ def round_history(reader: StateReader, task: Task, current: LearningRound) -> Cl
     """The `cluster_history` without a round's newcomers, whose earlier updates say nothing about them now."""
     history = cluster_history(reader, task)
     newcomers = {client.account for client in current.clients if client.is_newcomer}
-    if history is None or not newcomers:
+    return None if history is None else without_sites(history, newcomers)
+
+
+def without_sites(history: ClusterHistory, accounts: Collection[AccountId]) -> ClusterHistory:
+    """A history that has forgotten these accounts."""
+    if not accounts:
         return history
-    return _with_only(history, [index for index, site in enumerate(history.sites) if site.account not in newcomers])
+    return _with_only(history, [index for index, site in enumerate(history.sites) if site.account not in accounts])
 
 
 def record_similarities(work: Workspace, current: LearningRound, task: Task) -> None:

@@ -349,6 +349,17 @@ def parse_samples(data: bytes | memoryview, limits: SampleLimits) -> LabelledDat
     return LabelledData(inputs, labels, numbered_classes(limits.classes), targets=targets)
 
 
+def sample_labels(data: bytes | memoryview, classes: int) -> Labels | None:
+    """The labels in a file of samples of any shape, which may be hostile; None unless it has valid ones."""
+    try:
+        labels = parse(data, read_table(data)).get("labels")
+    except InvalidWeights:
+        return None
+    if labels is None or labels.dtype.kind != "i" or labels.ndim != 1 or not len(labels):
+        return None
+    return np.array(labels, dtype=np.int64) if 0 <= labels.min() <= labels.max() < classes else None
+
+
 def _targets(samples: int, limits: SampleLimits) -> list[TensorSpec]:
     return [TensorSpec("targets", DType.F32, (samples,))] if limits.classes == 1 else []
 

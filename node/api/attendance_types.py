@@ -3,6 +3,10 @@
 from typing import NotRequired, TypedDict
 
 from bflnode.node.formatting import duration
+from bflnode.node.reports._bars import Bar
+
+BARRED = "could not register, for low reputation"
+"""The phrase of `absence_groups` for the accounts with a `Bar`."""
 
 
 class SiteCounts(TypedDict):
@@ -34,6 +38,8 @@ class Attendance(TypedDict):
     """The present keys of the sites that the task names, if it names any. The other lists then have only these."""
     left_out: NotRequired[list[str]]
     """The members that such a task does not name."""
+    barred: NotRequired[list[Bar]]
+    """The accounts whose reputation has kept them from registering, if there are any."""
 
 
 def absence_groups(attendance: Attendance | None) -> dict[str, list[str]]:
@@ -41,8 +47,11 @@ def absence_groups(attendance: Attendance | None) -> dict[str, list[str]]:
     if attendance is None:
         return {}
     unaccepted, joining = attendance["unaccepted"], attendance.get("joining", [])
+    barred = [bar["account"] for bar in attendance.get("barred", ()) if bar["account"] in attendance["absent"]]
+    explained = {*unaccepted, *joining, *barred}
     groups = {
-        "took no part": [account for account in attendance["absent"] if account not in (*unaccepted, *joining)],
+        "took no part": [account for account in attendance["absent"] if account not in explained],
+        BARRED: barred,
         "had no update accepted": unaccepted,
         "had no round yet": joining,
     }

@@ -6,6 +6,9 @@ Units are those of `chain_types`. Accuracies range from 0 to 1.
 from collections.abc import Sequence
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
+from bflnode.node.reports._bars import Bar
+
+from ._cluster_types import ClusterEvidence
 from .attendance_types import Attendance, SiteCounts
 from .round_view import RoundView
 from .selection_types import Selection
@@ -198,6 +201,15 @@ class TaskParticipant(TypedDict):
     """Privacy loss so far; None without differential privacy."""
     is_newcomer: NotRequired[bool]
     """In a task with group models: it belongs to no group yet."""
+    unchanged: NotRequired[int]
+    agreement_sum: NotRequired[int]
+    expected_sum: NotRequired[int]
+    sketch: NotRequired[str]
+    accepted_rounds: NotRequired[int]
+    is_opposed: NotRequired[bool]
+    is_confirmed: NotRequired[bool]
+    label_strikes: NotRequired[int]
+    """These eight are as in the chain's `Participant`, which omits defaults."""
 
 
 class AwaitedValidator(TypedDict):
@@ -508,6 +520,8 @@ class Clusters(TypedDict):
     """Empty where several clients' vectors were summed."""
     aggregator: str
     aggregate: str
+    evidence: NotRequired[ClusterEvidence]
+    """Only where there are `similarities`."""
 
 
 class TimelineCell(TypedDict):
@@ -515,6 +529,8 @@ class TimelineCell(TypedDict):
 
     cluster: int | None
     is_centroid: bool
+    is_tied: NotRequired[bool]
+    """Whether it is as central as its cluster's centroid, which is another client."""
     is_aggregator: bool
     exclusion: str
 
@@ -653,6 +669,9 @@ class WorthRound(TypedDict):
     counts: bool
     alone: int | None
     last: int | None
+    loss_before: NotRequired[int | None]
+    loss_after: NotRequired[int | None]
+    """The validation losses with no client's update and with all, to which the two reductions refer."""
 
 
 class WorthTerms(TypedDict):
@@ -697,6 +716,10 @@ class Reward(TypedDict):
     """The sentence of `explanation` that summarises `worth`; None if the task does not pay by contribution."""
     derivation: NotRequired[list[str]]
     """The same payout in the symbols of the BFLN paper; empty unless its formula has paid the client."""
+    contribution_derivation: NotRequired[list[str]]
+    """The contribution payout in the terms of Wang et al.; empty unless Shapley values have decided it."""
+    bar: NotRequired[Bar | None]
+    """The account's bar from the task, if it was no client for that reason."""
     gross: NotRequired[int]
     fee: NotRequired[int]
     aggregator_income: NotRequired[int]
@@ -732,6 +755,9 @@ class Standing(BookEntry):
     is_own: bool
     standing: float
     is_barred: bool
+    bar: NotRequired[Bar | None]
+    barred_from: NotRequired[list[int]]
+    """The numbers of the ended tasks that it was barred from, as far as the node can replay the table."""
 
 
 class Reputation(TypedDict):
@@ -753,6 +779,10 @@ class Step(BookEntry):
     task_number: NotRequired[int]
     shown: str | None
     standing: float
+    standing_before: NotRequired[float]
+    """The score that was in force during the task."""
+    bar: NotRequired[Bar | None]
+    """The bar that kept the account out of the task."""
 
 
 class ReputationHistory(TypedDict):
@@ -762,6 +792,7 @@ class ReputationHistory(TypedDict):
     account: str
     standing: float
     is_barred: bool
+    bar: NotRequired[Bar | None]
     new: float
     tasks: list[Step]
 

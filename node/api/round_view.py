@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Literal, NotRequired, TypeAlias, TypedDict
 
 from bflnode.node.formatting import listed, plain_tokens, short
+from bflnode.node.reports._bars import Bar, bars_text
 
 ElectionMethod: TypeAlias = Literal["cacc", "race", "stake"]
 
@@ -65,6 +66,8 @@ class ViewClient(TypedDict):
     cluster: int | None
     """None also in a task without clusters."""
     is_centroid: bool
+    is_tied: NotRequired[bool]
+    """Whether it is as central as its cluster's centroid, which is another client."""
     is_unchanged: bool
     exclusion: str
     reason: str
@@ -131,6 +134,8 @@ class RoundView(TypedDict):
     """None while the round runs."""
     notes: list[str]
     """Remarks on the round, and the parts that this node lacks."""
+    barred: NotRequired[list[Bar]]
+    """The accounts whose reputation has kept them out of the task."""
     summary: list[SummaryLine]
 
 
@@ -154,8 +159,10 @@ def summary_lines(view: RoundView) -> list[SummaryLine]:
         *_election_facts(view),
         *_approval_facts(view),
         ("hashes", _hash_text(view)),
+        *_input_facts(view),
         *_pay_facts(view),
         *_exclusion_facts(view["clients"]),
+        *([("barred", bars_text(bars))] if (bars := view.get("barred")) else []),
         *(("note", note) for note in view["notes"]),
         (OWN_TOPIC, f"{short(view['own_account'])}: {_own_text(view)}"),
     )
@@ -263,6 +270,13 @@ def _hash_text(view: RoundView) -> str:
     return text
 
 
+def _input_facts(view: RoundView) -> Iterator[Fact]:
+    """The aggregator's transaction lists no input hashes, unlike BFLN's: they follow from the chain."""
+    if view["aggregate"] is not None:
+        count = sum(client["is_aggregated"] for client in view["clients"])
+        yield "inputs", f"{count} model hash{'es' * (count != 1)}, derived from the reveals: the block lists none"
+
+
 def _pay_facts(view: RoundView) -> Iterator[Fact]:
     pay = view["pay"]
     if pay is None:
@@ -307,11 +321,14 @@ def _exclusion_facts(clients: Sequence[ViewClient]) -> Iterator[Fact]:
 def _own_text(view: RoundView) -> str:
     own = next((client for client in view["clients"] if client["is_own"]), None)
     if own is None:
-        return "not a client of this round"
+        is_barred = any(bar["account"] == view["own_account"] for bar in view.get("barred", ()))
+        return "not a client of this round" + ", because it is barred" * is_barred
     if own["exclusion"] != "none":
         part = "its model was excluded" if own["model"] else "it delivered no model"
+        part += ", so it is no input" * (view["aggregate"] is not None and own["model"] is not None)
     elif own["is_aggregated"]:
-        part = "its model was aggregated" + ("" if own["cluster"] is None else f" in cluster {own['cluster']}")
+        block = "the aggregation" if view["aggregate_height"] is None else f"block {view['aggregate_height']}"
+        part = f"its model is an input of {block}"
     elif view["status"] == "void":
         part = "its model was not aggregated"
     else:

@@ -1,6 +1,6 @@
 """The plot of what a node measured, round by round: places of points, for a template to draw."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from math import ceil, floor, log10
 from typing import Literal, cast
@@ -9,10 +9,14 @@ from bflnode.node.api.comparison_text import METRICS
 from bflnode.node.api.learning_types import JournalEntry
 from bflnode.node.api.named_metrics import format_metric, stage_metrics
 from bflnode.node.api.selection_types import Selection
+from bflnode.node.reports.statement import RoundLoss
 
 WIDTH, HEIGHT, LEFT, BOTTOM = 640, 240, 44, 28
 
 _CHARACTER_WIDTH = 8
+
+_END_LABEL_WIDTH = 100
+"""The room that a label such as "round 100" takes in the larger font of narrow screens."""
 
 _LARGEST = 1e100
 """Larger values are not drawn, so that the arithmetic of the axis cannot overflow."""
@@ -73,6 +77,13 @@ class Chart:
     bottom: int = BOTTOM
     title: str = "Accuracy"
 
+    @property
+    def round_ticks(self) -> tuple[Point, ...]:
+        """Labels for round numbers between the first and the last, clear of those two."""
+        numbers = (int(value) for value in value_axis(self.first, self.last) if value == int(value))
+        points = (Point(_round_x(one, self.first, self.last, self.left), self.height, str(one)) for one in numbers)
+        return tuple(point for point in points if self.left + _END_LABEL_WIDTH < point.x < WIDTH - _END_LABEL_WIDTH)
+
 
 def chart(journal: Sequence[JournalEntry], metric: str = "accuracy") -> Chart | None:
     """A metric with federated and with local-only training; None where fewer than two rounds were measured."""
@@ -103,7 +114,7 @@ def chart(journal: Sequence[JournalEntry], metric: str = "accuracy") -> Chart | 
     first, last = measured[0]["number"], measured[-1]["number"]
 
     def point(index: int, name: str, value: float) -> Point:
-        x = round(left + (WIDTH - left - 8) * (measured[index]["number"] - first) / max(1, last - first), 1)
+        x = _round_x(measured[index]["number"], first, last, left)
         text = f"{value:.1%}" if is_percentage else format_metric(metric, value)
         return Point(x, height(value), f"round {measured[index]['number']}, {name}: {text}")
 
@@ -145,8 +156,22 @@ def pooled_chart(selection: Selection | None) -> Chart | None:
     """A task's pooled metric by round; None where fewer than two global models were scored."""
     if selection is None or len(rounds := selection["rounds"]) < 2:
         return None
-    metric, first, last = selection["metric"], rounds[0]["round"], rounds[-1]["round"]
-    axis = value_axis(min(one["value"] for one in rounds), max(one["value"] for one in rounds))
+    metric = selection["metric"]
+    return _single_line(f"Pooled {metric}", "all sites", metric, {one["round"]: one["value"] for one in rounds})
+
+
+def loss_chart(losses: Sequence[RoundLoss]) -> Chart | None:
+    """The validation loss before the first evaluated round, and after each; None without any."""
+    if not losses:
+        return None
+    values = {losses[0]["round"] - 1: losses[0]["before"]} | {one["round"]: one["after"] for one in losses}
+    nats = {number: value / 10**6 for number, value in values.items()}
+    return _single_line("Validation loss", "all clients' updates", "loss", nats)
+
+
+def _single_line(title: str, name: str, metric: str, values: Mapping[int, float]) -> Chart:
+    """A chart of one metric's values by round."""
+    axis, first, last = value_axis(min(values.values()), max(values.values())), min(values), max(values)
     lowest, highest = min(axis), max(axis)
     left = max(LEFT, 8 + _CHARACTER_WIDTH * max(map(len, axis.values())))
 
@@ -154,12 +179,12 @@ def pooled_chart(selection: Selection | None) -> Chart | None:
         return round(8 + (HEIGHT - BOTTOM - 8) * (1 - (value - lowest) / (highest - lowest)), 1)
 
     points = tuple(
-        Point(
-            round(left + (WIDTH - left - 8) * (one["round"] - first) / max(1, last - first), 1),
-            height(one["value"]),
-            f"round {one['round']}: {format_metric(metric, one['value'])}",
-        )
-        for one in rounds
+        Point(_round_x(number, first, last, left), height(value), f"round {number}: {format_metric(metric, value)}")
+        for number, value in values.items()
     )
     ticks = tuple(Point(left, height(value), text) for value, text in axis.items())
-    return Chart((Line("all sites", "network", points),), ticks, first, last, left=left, title=f"Pooled {metric}")
+    return Chart((Line(name, "network", points),), ticks, first, last, left=left, title=title)
+
+
+def _round_x(number: int, first: int, last: int, left: int) -> float:
+    return round(left + (WIDTH - left - 8) * (number - first) / max(1, last - first), 1)

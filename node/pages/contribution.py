@@ -10,10 +10,18 @@ from math import ceil, floor, log10
 from typing import NamedTuple
 
 from bflnode.node.api.learning_types import WorthRound
+from bflnode.node.reports.statement import RoundLoss
 
 from .chart import BOTTOM, HEIGHT, WIDTH, Point
 
 HEADERS = ("round", "contribution", "standalone gain", "leave-one-out gain", "note")
+
+LOSS_HEADERS = ("round", "loss before", "loss after", "gain", "counted")
+
+LOSS_LEGEND = (
+    "The loss after a round is that of all clients' clipped updates together. The next round starts from the task's "
+    "own aggregation, whose loss can differ."
+)
 
 LEGEND = (
     "Gains are reductions in validation loss, in nats. A round's contribution (approximate Shapley value) is the mean "
@@ -89,6 +97,18 @@ def contribution_rows(rounds: Sequence[WorthRound]) -> list[Row]:
             mean, standalone, leave_one_out = map(format_nats, (_contribution(entry), entry["alone"], entry["last"]))
             rows.append(Row(str(entry["number"]), mean, standalone, leave_one_out, ""))
     return rows
+
+
+def loss_rows(losses: Sequence[RoundLoss]) -> list[tuple[str, ...]]:
+    """The cells under `LOSS_HEADERS`."""
+    return [
+        (
+            str(one["round"]),
+            *map(format_nats, (one["before"], one["after"], one["before"] - one["after"])),
+            "yes" if one["counts"] else "no",
+        )
+        for one in losses
+    ]
 
 
 def contribution_chart(rounds: Sequence[WorthRound]) -> BarChart | None:

@@ -9,6 +9,7 @@ from typing import Any
 from markupsafe import Markup, escape
 
 from bflnode.consensus.codec.types import TOKEN
+from bflnode.node.api._cluster_evidence import EXACT_CLIENTS, Matrix
 from bflnode.node.api.comparison_text import (
     METRICS,
     baseline,
@@ -20,18 +21,24 @@ from bflnode.node.api.comparison_text import (
 )
 from bflnode.node.api.comparison_text import score as score
 from bflnode.node.api.comparison_text import worth as worth
-from bflnode.node.api.learning_types import OPEN, Clusters, JournalEntry, TaskLine
+from bflnode.node.api.learning_types import OPEN, JournalEntry, TaskLine
 from bflnode.node.api.named_metrics import metric_names, stage_metrics
 from bflnode.node.api.site_model_types import Verdict
 from bflnode.node.formatting import duration, percent, plain_tokens, short, task_title, title_of_task_in
 from bflnode.node.privacy.budget_text import budget_text, cost_text, public_text
 from bflnode.node.privacy.disclosure.on_chain import items_text
 
-UNIT = 10_000
-"""Of similarities on chain."""
+MIN_SQUARE, LETTER_WIDTH = 14, 8
+"""In pixels. The squares of a large similarity matrix are as high as its names."""
 
-MAP_WIDTH, MIN_SQUARE, LETTER_WIDTH = 384, 14, 8
-"""In pixels: the similarity matrix grows beyond its usual width where its rows would be lower than their names."""
+NUMBERED_CLIENTS = 30
+"""Up to this many clients, a matrix fits the page with a number in each square."""
+
+SCALE = (-1, -0.5, 0, 0.5, 1)
+"""The correlations in a matrix's legend."""
+
+STRONGEST_FILL = 0.75
+"""The opacity of a correlation of 1, on which the number is still legible."""
 
 BIDI_CONTROLS = frozenset(map(chr, (*range(0x202A, 0x202F), *range(0x2066, 0x206A))))
 
@@ -163,30 +170,48 @@ STATES = {
 }
 
 
-def heat_map(found: Clusters, said: Callable[[str], str]) -> Markup:
-    """An SVG of what the method `clusters` answers: a square for each two clients, those of a cluster side by side.
+def matrix_figure(matrix: Matrix, said: Callable[[str], str]) -> Markup:
+    """An SVG with a square for each two clients: blue if positive, orange if negative. Clusters have a frame.
 
     It is put together here, since a template takes 60 ms for 64 clients.
     """
-    order = sorted(range(len(found["clients"])), key=lambda place: (found["labels"][place], place))
-    plain = [said(short(found["clients"][place])) for place in order]
-    names, side = list(map(escape, plain)), max(MIN_SQUARE, MAP_WIDTH // max(1, len(order)))
-    squares = []
-    for y, row in enumerate(order):
-        middle = y * side + side // 2
-        squares.append(f'<text x="-6" y="{middle}" text-anchor="end">{names[y]}</text>')
-        squares.append(f'<text x="6" y="{middle}" transform="rotate(-90)">{names[y]}</text>')
-        for x, column in enumerate(order):
-            value = found["similarities"][row][column] / UNIT
-            squares.append(
-                f'<rect x="{x * side}" y="{y * side}" width="{side}" height="{side}" fill-opacity="{value}">'
-                f"<title>{names[y]} and {names[x]}: {value:.2f}</title></rect>"
+    plain, size = [said(short(account)) for account in matrix.accounts], len(matrix.accounts)
+    is_exact = size <= EXACT_CLIENTS
+    width, height = (56, 32) if is_exact else (30, 26) if size <= NUMBERED_CLIENTS else (MIN_SQUARE, MIN_SQUARE)
+    names = list(map(escape, plain))
+    rows = [(name, y * height, row) for y, (name, row) in enumerate(zip(names, matrix.rows, strict=True))]
+    for label, means in enumerate(matrix.mean_rows if is_exact else ()):
+        rows.append((Markup("mean {}").format(label), (size + label) * height + 8, means))
+    middles = [x * width + width // 2 for x in range(size)]
+    parts = [f'<text x="6" y="{middles[x]}" transform="rotate(-90)">{name}</text>' for x, name in enumerate(names)]
+    for name, top, row in rows:
+        parts.append(f'<text x="-6" y="{top + height // 2}" text-anchor="end">{name}</text>')
+        for x, value in enumerate(row):
+            title = "not compared" if value is None else f"{value:z.4f}"
+            parts.append(
+                f'<rect x="{x * width}" y="{top}" width="{width}" height="{height}" {_fill(value or 0)}>'
+                f"<title>{name} and {names[x]}: {title}</title></rect>"
             )
-    margin = LETTER_WIDTH * (max(map(len, plain), default=0) + 1)
-    size = margin + side * len(order)
-    label = "Client similarity matrix, ordered by cluster"
-    frame = f'width="{size}" viewBox="-{margin} -{margin} {size} {size}"'
-    return Markup(f'<svg class="map" {frame} role="img" aria-label="{label}">{"".join(squares)}</svg>')
+            if size <= NUMBERED_CLIENTS:
+                text = "-" if value is None else title if is_exact else f"{100 * value:z.0f}"
+                parts.append(f'<text class="value" x="{middles[x]}" y="{top + height // 2}">{text}</text>')
+    for label, count in Counter(matrix.labels).items():
+        first = matrix.labels.index(label)
+        box = f'x="{first * width}" y="{first * height}" width="{count * width}" height="{count * height}"'
+        parts.append(f'<rect class="cluster" {box}/>')
+    scale_top, margin = rows[-1][1] + height + 12, LETTER_WIDTH * (max(6, *map(len, plain)) + 1)
+    for step, value in enumerate(SCALE):
+        text = f"{value:g}" if is_exact else f"{100 * value:g}"
+        parts.append(f'<rect x="{40 * step}" y="{scale_top}" width="40" height="20" {_fill(value)}/>')
+        parts.append(f'<text class="value" x="{40 * step + 20}" y="{scale_top + 10}">{text}</text>')
+    whole = margin + max(width * size, 40 * len(SCALE)) + 2
+    frame = f'width="{whole}" viewBox="-{margin} -{margin} {whole} {margin + scale_top + 20}"'
+    label_text = escape(f"{matrix.title}, ordered by cluster")
+    return Markup(f'<svg class="map" {frame} role="img" aria-label="{label_text}">{"".join(parts)}</svg>')
+
+
+def _fill(value: float) -> str:
+    return f'class="{"below" if value < 0 else "above"}" fill-opacity="{abs(value) * STRONGEST_FILL:.2f}"'
 
 
 FILTERS: Mapping[str, Callable[..., str]] = {

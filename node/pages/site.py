@@ -23,6 +23,7 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from bflnode.node.api import comparison_text, member_types, site_model_text
+from bflnode.node.api._cluster_evidence import EXACT_CLIENTS, centroid_facts, evidence_facts, matrices
 from bflnode.node.api._private_findings import private_finding_texts
 from bflnode.node.api._verdict_headline import verdict_headline
 from bflnode.node.api.chain_types import QUEUE_ROLES
@@ -42,6 +43,7 @@ from bflnode.node.api.site_model_types import Verdict
 from bflnode.node.api.wait_types import download_text, phase_text, wait_texts
 from bflnode.node.config.account_names import account_label, with_names
 from bflnode.node.reports import analysis_files
+from bflnode.node.reports._bars import bars_text
 from bflnode.node.reports.sections import report_sections
 from bflnode.node.reports.statement import Statement, legend_text, sorted_sites, statement_table
 from bflnode.storage.task_archives import MissingArchiveError
@@ -49,7 +51,7 @@ from bflnode.storage.task_archives import MissingArchiveError
 from . import contribution, shown
 from ._curves import CurveSections
 from .calibration import calibration_plot
-from .chart import chart, pooled_chart
+from .chart import chart, loss_chart, pooled_chart
 from .forms import USER
 from .links import linked_content
 from .mechanisms import member_marks
@@ -147,6 +149,8 @@ class Pages:
         self._templates.globals.update(
             statement_table=statement_table, sorted_sites=sorted_sites, pay_legend=legend_text
         )
+        self._templates.globals.update(evidence_facts=evidence_facts, centroid_facts=centroid_facts)
+        self._templates.globals.update(exact_clients=EXACT_CLIENTS, bars_text=bars_text, loss_chart=loss_chart)
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {
             "/": self._home,
             "/me": self._me,
@@ -288,13 +292,14 @@ class Pages:
         task = found["id"]
         timeline = await self._maybe(lambda node: node.timeline(task, before))
         statement = await self._statement(task)
+        barred = {bar["account"] for bar in found["attendance"].get("barred", ())}
         return {
             "found": found,
             "task": task,
             "rounds": (await self._maybe(lambda node: node.rounds(task, count=SHOWN_ROUNDS)) or [])[::-1],
             "timeline": timeline,
             "statement": statement,
-            "members": {} if timeline is None else member_marks(timeline, self._name),
+            "members": {} if timeline is None else member_marks(timeline, self._name, barred),
             "queue": await self._maybe(lambda node: node.queue(task)),
             **await self._measured(found),
         }
@@ -337,7 +342,7 @@ class Pages:
         verdict = None if task is None else await self._verdict(task)
         custom = metric_names(journal) if any(map(has_custom_metrics, journal)) else []
         compared = _last_compared(journal)
-        plotted = custom[:SHOWN_CHARTS] or ["accuracy"]
+        plotted = custom[:SHOWN_CHARTS] or ["accuracy", "loss"]
         if compared and compared["comparison"]:
             plotted = list(comparison_text.main_metrics(compared["comparison"]))
         charts = [chart(curve, name) for name in plotted]
@@ -385,15 +390,13 @@ class Pages:
         listed = {client["account"] for client in found["clients"]}
         registered = (await self._ask(lambda node: node.task(found["task"])))["participants"]
         client = self._account_called(request.query_params.get("client", ""))
+        drawn = matrices(clusters, self._name) if clusters and len(clusters["clients"]) <= LARGEST_MAP else []
         return {
             "round": found,
             "absent": [client for client in registered if client["account"] not in listed],
             "task": found["task"],
-            "similarities": (
-                shown.heat_map(clusters, self._said)
-                if clusters and 0 < len(clusters["similarities"]) <= LARGEST_MAP
-                else None
-            ),
+            "clusters": clusters,
+            "matrices": [(one, shown.matrix_figure(one, self._said)) for one in drawn],
             "payments": {one["account"]: one for one in rewards["clients"]} if rewards else {},
             "reward": await self._maybe(lambda node: node.reward(number, client, task)),
         }
@@ -438,6 +441,7 @@ class Pages:
         return {
             "account": await self._ask(lambda node: node.account(reference)),
             "validator": await self._ask(lambda node: node.validator(reference)),
+            "reputation": await self._maybe(lambda node: node.reputation(reference)),
             "sent": await self._ask(lambda node: node.account_transactions(reference, _before(request))),
         }
 

@@ -27,6 +27,8 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.learning_types import Prospect, ReputationTerms, WorthRound, WorthTerms
 from bflnode.node.formatting import plain_tokens
 
+from ._valuation import round_losses
+
 MICRO = 10**6
 """Micro-nats in a nat."""
 
@@ -189,7 +191,7 @@ def _rounds_json(state: StateReader, task: Task, valuation: Valuation, account: 
     found = tuple(gains(players(rounds), valuation.losses))
     unpaid = unpaid_players(rounds)
     own = {gain.round: gain for gain in found if gain.account == account and (gain.round, account) not in unpaid}
-    counting = {gain.round for gain in found}
+    counting, losses = {gain.round for gain in found}, round_losses(rounds, valuation)
     return [
         {
             "number": settled.slot.number,
@@ -197,6 +199,8 @@ def _rounds_json(state: StateReader, task: Task, valuation: Valuation, account: 
             "counts": index in counting,
             "alone": own[index].alone if index in own else None,
             "last": own[index].last if index in own else None,
+            "loss_before": losses[index][0] if index in losses else None,
+            "loss_after": losses[index][1] if index in losses else None,
         }
         for index, settled in enumerate(rounds)
     ]

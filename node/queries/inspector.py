@@ -28,6 +28,7 @@ from bflnode.consensus.governance.votes import decision_votes
 from bflnode.consensus.rounds.aggregators import packing_queue
 from bflnode.consensus.rounds.duties import last_part, last_settled
 from bflnode.consensus.rounds.registration import newcomers_base
+from bflnode.consensus.rounds.screening import after_screening
 from bflnode.consensus.store.archive import History
 from bflnode.consensus.store.membership import REMOVED, lineage, voting_members
 from bflnode.consensus.store.tables import (
@@ -63,6 +64,7 @@ from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state._round_findings import private_findings
 from bflnode.node.state._site_findings import Severity
+from bflnode.node.state._task_reputation import task_bars
 from bflnode.node.state.journal import Journal, RoundEntry, thinned
 from bflnode.node.state.participation import task_notes
 from bflnode.node.state.result_groups import last_group_cautions, result_groups
@@ -82,6 +84,8 @@ from bflnode.storage.errors import StorageError
 
 from . import rewards as inspection_rewards
 from . import rounds as inspection_rounds
+from ._cluster_evidence import cluster_evidence
+from ._valuation import with_evaluation
 from .contribution import prospect_json
 from .manifests import manifest_json
 from .references import by_prefix, completed_id, find_account, find_task
@@ -418,11 +422,13 @@ class Inspector:
             details["remarks"] += cautions
         if has_group_models(task.terms):
             details["remarks"] += last_group_cautions(self._state, task, self.names())
-        prospect = prospect_json(self._state, task, self.account_id)
+        prospect, attendance = prospect_json(self._state, task, self.account_id), self._roster().attendance(task)
+        if bars := task_bars(self._state, task):  # the roster reads no archives
+            attendance["barred"] = bars
         return {
             **details,
             "prospect": prospect,
-            "attendance": self._roster().attendance(task),
+            "attendance": attendance,
             "has_clusters": profile_of(task).has_clusters,
             "is_founding": task.number < len(self._store.genesis.tasks),
         }
@@ -678,16 +684,23 @@ class Inspector:
         Raises:
             InspectionError: no such round, or not aggregated.
         """
-        found, _ = self.find_round(number, task)
+        found, owner = self.find_round(number, task)
+        found = after_screening(found) if isinstance(found, LearningRound) else found
         if found.aggregation is None:
             raise InspectionError(f"learning round {found.slot.number} has no clusters: it was not aggregated (yet)")
-        return inspection_rounds.clusters_json(found, found.aggregation)
+        answer = inspection_rounds.clusters_json(found, found.aggregation)
+        if answer["similarities"] and profile_of(owner).has_clusters:
+            validators = inspection_rounds.round_validators(self._store, found)
+            answer["evidence"] = cluster_evidence(self._state, self._sources.blobs, found, owner, validators)
+        return answer
 
     def statement(self, task: str = "") -> Statement | None:
         """Each site's pay for a whole task; None while rounds are left for another request."""
         owner = self.task_with_rounds(task)
         found = self._statements.statement(self._store.genesis, self._state, owner)
-        return None if found is None else with_refund_check(self._store, self._state, owner, found)
+        if found is None:
+            return None
+        return with_evaluation(self._state, owner, with_refund_check(self._store, self._state, owner, found))
 
     def rewards(self, number: str = "latest", task: str = "") -> learning_types.Rewards:
         """Who got what in a settled learning round.

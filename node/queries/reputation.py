@@ -4,16 +4,17 @@ What belongs here: finding entries and naming them. The rules are in `consensus.
 points.
 """
 
+from collections.abc import Sequence
+
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.history import noted_tasks, steps
+from bflnode.consensus.economy.history import NotedTask, noted_tasks, steps
 from bflnode.consensus.economy.reputation import (
     BAD_WEIGHT,
     BAR,
     NEW,
     POINT,
     advanced,
-    earned,
     is_barred,
     present_entry,
     standing,
@@ -21,6 +22,7 @@ from bflnode.consensus.economy.reputation import (
 from bflnode.consensus.economy.scheduling import requester_of
 from bflnode.consensus.store.task_tables import BOOK, BookEntry
 from bflnode.node.api import learning_types
+from bflnode.node.state._task_reputation import bar_of, replayed_tasks, score_of
 
 from .inspector import Inspector
 
@@ -44,10 +46,12 @@ def reputation(inspector: Inspector, account: str = "", requester: str = "") -> 
         known = [inspector.resolve_account(account)]
     else:
         known = [AccountId(key[len(owner) :]) for key, _ in BOOK.scan(state, owner)]
+    entries = {each: present_entry(state, owner, each) for each in known}
+    noted = replayed_tasks(state, owner) if any(entry.tasks > entry.good for entry in entries.values()) else ()
     return {
         "requester": account_text(owner),
         "ended_tasks": requester_of(state, owner).ended,
-        "new": _standing(NEW),
+        "new": score_of(NEW),
         "bad_cost": BAD_WEIGHT,
         "bar": BAR / POINT,
         "accounts": [
@@ -55,10 +59,12 @@ def reputation(inspector: Inspector, account: str = "", requester: str = "") -> 
                 "account": account_text(each),
                 "is_own": each == inspector.account_id,
                 "standing": standing(state, owner, each) / POINT,
-                **_entry_json(present_entry(state, owner, each)),
+                **_entry_json(entry),
                 "is_barred": is_barred(state, owner, each),
+                "bar": bar_of(each, entry),
+                "barred_from": [step["task_number"] for step in _steps_json(noted, each) if step["bar"]],
             }
-            for each in known
+            for each, entry in entries.items()
         ],
     }
 
@@ -86,27 +92,31 @@ def reputation_history(
         "account": account_text(whose),
         "standing": standing(state, owner, whose) / POINT,
         "is_barred": is_barred(state, owner, whose),
-        "new": _standing(NEW),
-        "tasks": [
-            {
-                "task": step.task.id.hex(),
-                "name": step.task.specification.name,
-                "task_number": step.task.number,
-                "shown": None if step.shown is None else step.shown.value,
-                "standing": _standing(step.entry),
-                **_entry_json(step.entry),
-            }
-            for step in steps(noted_tasks(state, owner), whose)
-        ],
+        "bar": bar_of(whose, present_entry(state, owner, whose)),
+        "new": score_of(NEW),
+        "tasks": _steps_json(noted_tasks(state, owner), whose),
     }
+
+
+def _steps_json(noted: Sequence[NotedTask], account: AccountId) -> list[learning_types.Step]:
+    found = steps(noted, account)
+    return [
+        {
+            "task": step.task.id.hex(),
+            "name": step.task.specification.name,
+            "task_number": step.task.number,
+            "shown": None if step.shown is None else step.shown.value,
+            "standing": score_of(step.entry),
+            "standing_before": score_of(before),
+            "bar": bar_of(account, before) if step.shown is None else None,
+            **_entry_json(step.entry),
+        }
+        for before, step in zip((NEW, *(one.entry for one in found)), found, strict=False)
+    ]
 
 
 def _requester(inspector: Inspector, reference: str) -> AccountId:
     return inspector.resolve_account(reference) if reference else inspector.resolve_task().requester
-
-
-def _standing(entry: BookEntry) -> float:
-    return (earned(entry) + advanced(entry)) / POINT
 
 
 def _entry_json(entry: BookEntry) -> learning_types.BookEntry:

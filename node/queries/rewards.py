@@ -34,11 +34,14 @@ from bflnode.consensus.store.task_tables import WORTH
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.learning_types import ClientReward, ContributionPayout, Place, Reward, Rewards, RewardTransactions
 from bflnode.node.formatting import listed, plain_tokens
+from bflnode.node.reports._bars import BAR_EFFECT, Bar, bar_reason
 from bflnode.node.state._round_findings import round_findings
 from bflnode.node.state._site_findings import SiteFinding, by_site, predicate
+from bflnode.node.state._task_reputation import task_bar
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.chain_store import ChainStore
 
+from ._valuation import contribution_derivation
 from .contribution import (
     clipping_sentences,
     reputation_json,
@@ -177,6 +180,7 @@ def explain(
     worth = worth_json(state, task, account) if is_valued else None
     sites = (account_text(account), None)
     findings = [one for one in round_findings(state, found, with_routine=True) if one.site in sites]
+    bar = task_bar(state, task, account) if position is None else None
     head = {
         "task": task.id.hex(),
         "number": found.slot.number,
@@ -188,10 +192,13 @@ def explain(
         "findings": [one.to_json() for one in findings],
         "worth": worth,
         "contribution_summary": None if worth is None else summarise_contribution(worth),
+        "contribution_derivation": [] if worth is None else contribution_derivation(worth),
+        "bar": bar,
     }
     for_task = [] if worth is None else worth_sentences(worth)
     if isinstance(found, LearningRound):
-        return cast(Reward, {**head, "net": None, "explanation": [*_progress(found, position), *for_task]})
+        explanation = [*_progress(found, position), *(_bar_sentences(bar) if bar else ()), *for_task]
+        return cast(Reward, {**head, "net": None, "explanation": explanation})
     income = _income(found, account)
     if position is None:
         before = found.aggregator_balance_before if income else store.balance_at(account, found.height - 1)
@@ -203,7 +210,7 @@ def explain(
             "balance_after": before + income,
             "transactions": _transactions(store, found, None),
             "explanation": [
-                *_why_absent(state, found, task, participant),
+                *(_bar_sentences(bar) if bar else _why_absent(state, found, task, participant)),
                 *(_last_exclusion(state, found, account) if is_expelled(participant) else ()),
                 *_aggregator_sentences(found, task, income),
                 *for_task,
@@ -457,6 +464,10 @@ def _aggregator_sentences(settled: SettledRound, task: Task, income: int) -> lis
     return [
         f"As the aggregator, the account received {plain_tokens(income)} tokens: {what} and the rounding remainder."
     ]
+
+
+def _bar_sentences(bar: Bar) -> list[str]:
+    return [f"The account has no client payout, because it is barred from this task: {bar_reason(bar)}.", BAR_EFFECT]
 
 
 def _why_absent(state: StateReader, settled: SettledRound, task: Task, participant: Participant | None) -> list[str]:

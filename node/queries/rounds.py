@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, cast
 
+from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.chain.screen_records import COSINE_SCALE, ScreenedUpdate
 from bflnode.consensus.chain.task import (
     Aggregation,
@@ -43,12 +44,14 @@ from bflnode.node.api.wait_types import Download, Wait
 from bflnode.node.formatting import listed, short
 from bflnode.node.privacy.guarantee import epsilons_told
 from bflnode.node.state._round_findings import round_findings, spoilt_cause
+from bflnode.node.state._task_reputation import task_bars
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.screening_text import label_report_text
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError
 
+from ._cluster_evidence import tied_centroids
 from .rewards import REASONS, pay_text, round_status
 from .sum_tasks import SPOILT, strategy_text
 from .task_remarks import NO_STATE, UNCHANGED, lone_cluster_sentence, lone_positions, round_remarks, screening_sentences
@@ -337,6 +340,7 @@ def _add_round(members: Mapping[AccountId, learning_types.TimelineMember], settl
     clients, aggregation = {client.account: client for client in settled.clients}, settled.aggregation
     places = () if aggregation is None else aggregation.centroids
     centroids = {settled.clients[settled.included[place]].account for place in places}
+    tied = _tied_accounts(settled)
     for account, member in members.items():
         client = clients.get(account)
         is_aggregator = aggregation is not None and aggregation.aggregator == account
@@ -344,6 +348,7 @@ def _add_round(members: Mapping[AccountId, learning_types.TimelineMember], settl
             {
                 "cluster": None if client is None or client.cluster < 0 else client.cluster,
                 "is_centroid": account in centroids,
+                "is_tied": account in tied,
                 "is_aggregator": is_aggregator,
                 "exclusion": learning_types.NO_CLIENT if client is None else client.exclusion.name.lower(),
             }
@@ -352,6 +357,12 @@ def _add_round(members: Mapping[AccountId, learning_types.TimelineMember], settl
             member["pay"] += client.gross - client.fee
         if is_aggregator:
             member["pay"] += settled.aggregator_income
+
+
+def _tied_accounts(found: LearningRound | SettledRound) -> set[AccountId]:
+    """The clients that are as central as their cluster's recorded centroid, without that one."""
+    clusters = () if found.aggregation is None else tied_centroids(found.aggregation)
+    return {found.clients[found.included[at]].account for tied in clusters for at in tied[1:]}
 
 
 def _client_json(
@@ -423,10 +434,12 @@ def round_view(
     aggregator = found.aggregator if isinstance(found, LearningRound) else None
     aggregator = aggregator if aggregation is None else aggregation.aggregator
     clients = [_view_client(store, state, found, task, position) for position in range(len(found.clients))]
-    epsilons = epsilons_told(state, task, found.slot.number)
+    epsilons, tied = epsilons_told(state, task, found.slot.number), _tied_accounts(found)
+    validators = round_validators(store, found)
     for position, entry in enumerate(clients):
         account = found.clients[position].account
         entry["is_own"], entry["epsilon"] = account == own, epsilons.get(account)
+        entry["is_tied"] = account in tied
     view: view_types.RoundView = {
         "task": task.id.hex(),
         "task_name": task.specification.name,
@@ -445,10 +458,11 @@ def round_view(
         "approval": {
             "approved": [account_text(vote.account) for vote in found.attestations if vote.fault is Fault.NONE],
             "rejected": [account_text(vote.account) for vote in found.attestations if vote.fault is not Fault.NONE],
-            "validators": _committee_size(store, found),
+            "validators": None if validators is None else len(validators),
         },
         "pay": None if isinstance(found, LearningRound) else _round_pay(state, found, task),
         "notes": _view_notes(store, found, task, clients),
+        "barred": task_bars(state, task),
         "summary": [],
     }
     if any(client.committed is not None and client.committed.key is not None for client in found.clients):
@@ -552,16 +566,16 @@ def election_method(task: Task) -> view_types.ElectionMethod:
     return cast(view_types.ElectionMethod, election.name.lower())
 
 
-def _committee_size(store: ChainStore, found: LearningRound | SettledRound) -> int | None:
-    """A settled round does not store its committee, which is the validator set unless that changed meanwhile."""
+def round_validators(store: ChainStore, found: LearningRound | SettledRound) -> ValidatorSet | None:
+    """A round's committee. That of a settled round is the validator set, or None if the set changed meanwhile."""
     if isinstance(found, LearningRound):
-        return len(found.committee)
+        return ValidatorSet(found.committee)
     try:
         at_open = store.validator_set(store.header(found.opened_height).next_validators_hash)
         at_end = store.validator_set(store.header(found.height).validators_hash)
     except MissingError:
         return None
-    return len(at_end) if at_open is not None and at_end is not None and at_open.accounts == at_end.accounts else None
+    return at_end if at_open is not None and at_end is not None and at_open.accounts == at_end.accounts else None
 
 
 def _round_pay(state: StateReader, settled: SettledRound, task: Task) -> view_types.RoundPay:

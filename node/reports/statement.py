@@ -1,10 +1,11 @@
 """A task's pay statement: the record, and the table and sentences that all front ends show. `audit` computes it."""
 
 from collections.abc import Callable, Iterator
-from typing import TypeAlias, TypedDict
+from typing import NotRequired, TypeAlias, TypedDict
 
 from bflnode.node.formatting import natural_order, plain_tokens
 
+from ._bars import Bar
 from .result_table import ResultTable
 
 Label: TypeAlias = Callable[[str], str]
@@ -48,6 +49,18 @@ class SiteStatement(TypedDict):
     aggregation_fees: int
     evaluation_fee: int
     total: int
+    reputation: NotRequired[float | None]
+    """Its reputation score with the requester during the task, in points; None if unknown, or if the task used none."""
+
+
+class RoundLoss(TypedDict):
+    """The validation loss before and after one evaluated round, in micro-nats, as the computing centre found it."""
+
+    round: int
+    before: int
+    after: int
+    counts: bool
+    """Whether the round gained enough to count for the Shapley values."""
 
 
 class Statement(TypedDict):
@@ -76,6 +89,11 @@ class Statement(TypedDict):
     reserved: int
     """The part of the escrow that is paid once contributions are evaluated."""
     notes: list[str]
+    losses: NotRequired[list[RoundLoss]]
+    """Empty until contributions are evaluated."""
+    centre: NotRequired[str | None]
+    """The computing centre that was paid for that evaluation."""
+    barred: NotRequired[list[Bar]]
 
 
 def participant_status(misses: int, *, is_leaving: bool, is_expelled: bool) -> str:

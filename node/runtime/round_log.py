@@ -24,8 +24,10 @@ from bflnode.node.api.named_metrics import format_metric, metric_names
 from bflnode.node.config.account_names import account_label
 from bflnode.node.formatting import plain_tokens, printable
 from bflnode.node.privacy.guarantee import is_of_table
+from bflnode.node.reports._bars import BAR_EFFECT, bar_reason
+from bflnode.node.state._task_reputation import task_bar
 from bflnode.node.state.journal import Journal, RoundEntry
-from bflnode.node.state.participation import EXCLUSION_REASONS, task_label
+from bflnode.node.state.participation import EXCLUSION_REASONS, has_expelled, task_label
 from bflnode.node.state.served_task import was_cancelled
 from bflnode.node.state.verdicts import running_verdict
 from bflnode.node.task_profile import profile_of
@@ -78,6 +80,7 @@ class RoundLog:
         self._started_ms = position.started_ms
         self._logged = {Hash(bytes.fromhex(task)): number for task, number in position.rounds.items()}
         self._announced: Hash | None = None
+        self._explained_bar: Hash | None = None
 
     def follow(self, state: StateReader) -> None:
         """Log the rounds since the last call, also of tasks that have ended meanwhile."""
@@ -97,11 +100,24 @@ class RoundLog:
             ROUND_LOGGER.info(text, name, skipped[0], skipped[-1], task.number)
         for number in numbers[-MAX_LOGGED_ROUNDS:]:
             if (settled := self._new_round(state, task, number)) is not None:
-                outcome = self._outcome(settled, has_clusters=profile_of(task).has_clusters)
+                is_client = any(client.account == self._account for client in settled.clients)
+                absence = "" if is_client else self._explain_absence(state, task)
+                outcome = self._outcome(settled, absence, has_clusters=profile_of(task).has_clusters)
                 ROUND_LOGGER.info("%s round %d: %s", name, number, printable(outcome))
                 if task.repeats:
                     self._announce(task)
                     self._log_progress(state, task, settled)
+
+    def _explain_absence(self, state: StateReader, task: Task) -> str:
+        """Why this node was no client of a round, in a few words. A bar also gets a line of its own, once per task."""
+        if (bar := task_bar(state, task, self._account)) is None:
+            return "this node did not train" + " (expelled)" * has_expelled(state, task, self._account)
+        if task.id != self._explained_bar:
+            self._explained_bar = task.id
+            ROUND_LOGGER.info(
+                "this node is barred from %s: %s. %s", printable(task_label(task)), bar_reason(bar), BAR_EFFECT
+            )
+        return f"this node did not train (barred: reputation {bar['earned']:g} is below {bar['threshold']:g})"
 
     def _new_round(self, state: StateReader, task: Task, number: int) -> SettledRound | None:
         settled = SETTLED.get(state, settled_key(task.id, number))
@@ -138,7 +154,7 @@ class RoundLog:
         entry = present_entry(state, task.requester, self._account)
         if settled.slot.number == task.specification.rounds and entry.tasks:
             points, advance = earned(entry) / POINT, advanced(entry) / POINT
-            text = "task %d has ended: reputation score %.2f (%g earned, %.2f advance for newcomers)"
+            text = "task %d has ended: reputation score %.2f (%g earned, %.2f newcomer credit)"
             ROUND_LOGGER.info(text, task.number, points + advance, points, advance)
 
     def _baseline_text(self, task: Task) -> str:
@@ -151,13 +167,13 @@ class RoundLog:
             clusters.setdefault(client.cluster, []).append(account_label(account_text(client.account), self._names()))
         return " ".join(f"[{' '.join(sorted(names))}]" for _, names in sorted(clusters.items()))
 
-    def _outcome(self, settled: SettledRound, *, has_clusters: bool) -> str:
+    def _outcome(self, settled: SettledRound, absence: str, *, has_clusters: bool) -> str:
         if settled.aggregation is None:
             return "no result, nobody was paid"
         aggregator = settled.aggregation.aggregator
         own = next((client for client in settled.clients if client.account == self._account), None)
         if own is None:
-            parts = ["this node did not train"]
+            parts = [absence]
         elif own.exclusion is not Exclusion.NONE:
             parts = [f"left out ({EXCLUSION_REASONS[own.exclusion]})"]
         else:

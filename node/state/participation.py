@@ -3,7 +3,7 @@
 from bflnode.consensus.chain.task import Exclusion, Phase, SettledRound, Task, TaskStatus
 from bflnode.consensus.chain.terms import Screen, screen_of
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.reputation import is_barred
+from bflnode.consensus.economy.reputation import present_entry
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.registration import has_broken_too_often, is_expelled
@@ -11,6 +11,8 @@ from bflnode.consensus.store.membership import is_left_out, is_removed
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, round_of, settled_key
 from bflnode.consensus.store.task_tables import VALUATIONS, Stage
 from bflnode.consensus.store.tree import StateReader
+from bflnode.node.reports._bars import bar_reason
+from bflnode.node.state._task_reputation import bar_of, task_bar
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.task_profile import profile_of
 
@@ -47,6 +49,7 @@ def registration_refusal(state: StateReader, task: Task, account: AccountId) -> 
     if participant is not None and not participant.is_leaving:
         return ""
     is_contract = task.terms is not None
+    bar = bar_of(account, present_entry(state, task.requester, account)) if is_contract else None
     reasons = (
         (is_removed(state, account), "a decision has removed this account or replaced its key: see `bflnode health`"),
         (is_left_out(state, task.terms, account), NOT_NAMED),
@@ -61,9 +64,9 @@ def registration_refusal(state: StateReader, task: Task, account: AccountId) -> 
             "see `bflnode reward explain`, and run `bflnode doctor` before the next task",
         ),
         (
-            is_contract and is_barred(state, task.requester, account),
-            "this account's reputation with the requester is too low, and recovers as the requester's tasks end: see "
-            "`bflnode reputation show`",
+            bar is not None,
+            f"this account is barred from training for the requester: {bar and bar_reason(bar)}. It recovers as the "
+            "requester's tasks end: see `bflnode reputation history`",
         ),
         (
             task.clients >= task.specification.clients_max,
@@ -93,6 +96,8 @@ def task_notes(state: StateReader, account: AccountId) -> list[str]:
     for task in tasks:
         if is_expelled_here := has_expelled(state, task, account):
             notes.append(f"{expulsion_text(task)}: see `bflnode reward explain --task {task.number}`")
+        elif bar := task_bar(state, task, account):
+            notes.append(f"barred from {task_label(task)}: {bar_reason(bar)}; see `bflnode reputation history`")
         elif unpaid := _unpaid_note(state, task, account):
             notes.append(unpaid)
         if task.status is TaskStatus.REGISTRATION and not is_expelled_here:

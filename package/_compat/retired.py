@@ -433,6 +433,11 @@ RETIRED = {
         "MemberRow": "_compat.names.commands.pages_mechanisms",
         "member_rows": "_compat.names.commands.pages_mechanisms",
     },
+    "node.pages.shown": {
+        "MAP_WIDTH": "_compat.names.node.pages_shown",
+        "UNIT": "node.api._cluster_evidence",
+        "heat_map": "_compat.names.node.pages_shown",
+    },
     "node.pages.steward_actions": {
         "POLL_S": "node.operations.sending",
         "VALID_FOR_MS": "node.operations.sending",

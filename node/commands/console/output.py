@@ -51,14 +51,19 @@ def _in_single_lines(value: Any) -> Any:
     return type(value)(map(_in_single_lines, value)) if type(value) in (list, tuple) else value
 
 
-def table(headings: Sequence[str], rows: Iterable[Sequence[object]], empty: str = "nothing to show") -> None:
-    """Print a table; where a terminal is too narrow for its words, each row as a list of facts."""
+def table(
+    headings: Sequence[str], rows: Iterable[Sequence[object]], empty: str = "nothing to show", *, has_gap: bool = True
+) -> None:
+    """Print a table; where a terminal is too narrow for its words, each row as a list of facts.
+
+    `has_gap` puts a blank line above it.
+    """
     headings = [printable(heading) for heading in headings]
     cells = [[printable(cell) for cell in row] for row in rows]
     if not cells:
         paragraph(empty)
     elif grid := grid_lines(headings, cells, terminal_width(sys.stdout)):
-        click.echo("\n".join(["", *grid, ""]))
+        click.echo("\n".join([*[""] * has_gap, *grid, ""]))
     else:
         for row in cells:
             click.echo()

@@ -8,13 +8,14 @@ import click
 
 from bflnode.node.api import learning_types
 from bflnode.node.api._private_findings import PRIVATE_TOPIC, private_finding_texts
-from bflnode.node.api.attendance_types import absence_groups
+from bflnode.node.api.attendance_types import BARRED, absence_groups
 from bflnode.node.api.record_text import chain_facts, setting_facts
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_labels import named_account
 from bflnode.node.formatting import duration, moment, natural_order, plain_tokens, short, task_title
 from bflnode.node.operations.quote import BY_CLUSTERS as BY_CLUSTERS
 from bflnode.node.operations.quote import PARTS, Plan, division_text, plan_text
+from bflnode.node.reports._bars import bars_text
 from bflnode.node.reports.statement import (
     _NOISY_COUNTS,
     Statement,
@@ -128,6 +129,7 @@ def render_task(
         paragraph(
             f"{counts}--full adds {more}all settings and cautions."
             + f" `bflnode reward --task {answer['number']}` has the pay." * (statement is None)
+            + f" Next: `bflnode round latest --task {answer['number']}`." * bool(paid and paid["pay"] == "shapley")
         )
 
 
@@ -241,8 +243,9 @@ def _attendance_facts(answer: learning_types.Task, label: Labels, *, has_stateme
         "declined": ", ".join(sorted(map(label, found["declined"]))),
         "to start sooner": sooner_text(answer),
         **{phrase: ", ".join(sorted(map(label, accounts))) for phrase, accounts in absence_groups(found).items()},
+        "barred": bars_text(found.get("barred", ()), label),
     }
-    return [(name, text) for name, text in lines.items() if text]
+    return [(name, text) for name, text in lines.items() if text and name != BARRED]
 
 
 def expulsion_facts(accounts: Sequence[str], label: Labels) -> list[tuple[str, object]]:

@@ -260,13 +260,14 @@ def _election_facts(answer: "chain_types.Queue", label: Labels) -> list[tuple[st
                 "not used by this task" if role == "unused" else f"only proposes blocks: {queued or '-'}",
             ),
         ]
-    eligible = "cluster centroids, but only validators are queued"
+    eligible = "each cluster's centroid, with its ties, or else its most central validator"
     if answer.get("queues_all_validators"):
         eligible = "validators whose models were aggregated, the most central of each cluster first"
     return [
         ("packing queue", queued or "empty" + ": validators are drawn by stake" * (role not in ("ended", "no_task"))),
         ("effect", QUEUE_ROLES.get(role)),
         ("eligible", eligible),
+        *([("last entrants", task_command("clusters latest", answer["task"]))] if answer.get("task") else []),
     ]
 
 

@@ -322,6 +322,8 @@ def learning_rounds(home: "Home", as_json: bool, task: str) -> None:
         answer = reader.rounds(task=task)
         label = labels_of(reader, home)
     emit(answer, as_json, partial(_render_rounds, label=label, task=title))
+    if answer and not as_json:
+        paragraph(f"One round in detail: {task_command('round latest', task)}")
 
 
 def _render_rounds(rounds: "list[learning_types.RoundLine]", label: Labels, task: str) -> None:
@@ -349,31 +351,18 @@ def _render_rounds(rounds: "list[learning_types.RoundLine]", label: Labels, task
 @round_selector("latest")
 @reading_options
 @task_option
-def clusters(number: str, home: "Home", as_json: bool, task: str) -> None:
-    """Show a learning round's clusters, centroids and models.
+@full_option
+def clusters(number: str, home: "Home", as_json: bool, task: str, is_full: bool = False) -> None:
+    """Show how a learning round's clusters and centroids came about.
 
-    A centroid is the most typical member of its cluster. With --json the output also has the similarity matrix.
+    Lists the probe samples behind the prototypes, the Pearson correlation matrix, the clusters with their models, each
+    client's distance to its cluster's mean, and the validators that join the packing queue. If the clusters rest on
+    the mean correlations of all rounds so far, that matrix comes first.
     """
+    from ._cluster_text import render_clusters
+
     with reading(home) as reader:
         task, title = chosen_task(reader, task)
         answer = reader.clusters(number=number, task=task)
         label = labels_of(reader, home)
-    emit(answer, as_json, partial(_render_clusters, label=label, task=title))
-
-
-def _render_clusters(answer: "learning_types.Clusters", label: Labels, task: str) -> None:
-    counts = f"{len(answer['clusters'])} clusters of {len(answer['clients'])} clients"
-    paragraph(f"task {task}, learning round {answer['number']}: {counts}")
-    table(
-        ["cluster", "size", "members", "centroid", "model id"],
-        [
-            (
-                entry["label"],
-                entry["size"],
-                label.listed(entry["members"]),
-                label(entry["centroid"]),
-                short(entry["output"]),
-            )
-            for entry in answer["clusters"]
-        ],
-    )
+    emit(answer, as_json, partial(render_clusters, label=label, task=title, is_full=is_full))

@@ -6,10 +6,12 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import Labels, labels_of
 from bflnode.node.commands.console.options import examples, reading, reading_options
 from bflnode.node.commands.console.output import emit, facts, paragraph, table
-from bflnode.node.formatting import title_of_task_in
+from bflnode.node.formatting import listed, natural_order, title_of_task_in
+from bflnode.node.reports._bars import BAR_EFFECT, bar_reason, bars_text
 
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
@@ -60,8 +62,9 @@ def reputation_show(account: str, home: "Home", as_json: bool, requester: str) -
 
 def _render_book(answer: "learning_types.Reputation", label: Labels) -> None:
     facts([("requester", label.with_id(answer["requester"])), ("ended tasks", answer["ended_tasks"])])
+    accounts = sorted(answer["accounts"], key=lambda entry: natural_order(label(entry["account"])))
     table(
-        ["account", "score", "good tasks", "bad tasks", "advance", "barred"],
+        ["account", "score", "good tasks", "bad tasks", "newcomer credit", "barred now"],
         [
             (
                 label(entry["account"]) + " (own)" * entry["is_own"],
@@ -71,14 +74,23 @@ def _render_book(answer: "learning_types.Reputation", label: Labels) -> None:
                 f"{entry['advance']:.3f}",
                 entry["is_barred"],
             )
-            for entry in answer["accounts"]
+            for entry in accounts
         ],
         empty="this requester's tasks have not rated any account yet",
     )
     paragraph(
-        f"Unlisted accounts have a score of {answer['new']:.3f}. A bad task costs {answer['bad_cost']} points. An "
-        f"account whose score without the advance is below {answer['bar']:g} is barred."
+        f"Score = good tasks - {answer['bad_cost']} x bad tasks + newcomer credit (Z = T + W in Wang et al.). The "
+        f"credit starts at {answer['new']:g}, the score of unlisted accounts, and halves with each task. An account "
+        f"whose score without the credit is below {answer['bar']:g} is barred."
     )
+    for entry in accounts:
+        if numbers := entry.get("barred_from"):
+            paragraph(f"{label(entry['account'])} was barred from task{'s' * (len(numbers) > 1)} {listed(numbers)}.")
+    if bars := [bar for entry in accounts if (bar := entry.get("bar"))]:
+        paragraph(f"Barred now: {bars_text(bars, label)}")
+    elif any(entry.get("barred_from") for entry in accounts):
+        paragraph(BAR_EFFECT)
+    paragraph(with_home("`bflnode reputation history ACCOUNT` shows the score that each task used."))
 
 
 @reputation.command("history", epilog=examples("bflnode reputation history", "bflnode reputation history south"))
@@ -105,11 +117,12 @@ def _render_history(answer: "learning_types.ReputationHistory", label: Labels) -
         ]
     )
     table(
-        ["task", "outcome", "good", "bad", "advance", "score after"],
+        ["task", "score used", "outcome", "good", "bad", "newcomer credit", "score after"],
         [
             (
                 title_of_task_in(step),
-                SHOWN[step["shown"]],
+                f"{step['standing_before']:.3f}" if "standing_before" in step else None,
+                f"barred: {bar_reason(bar)}" if (bar := step.get("bar")) else SHOWN[step["shown"]],
                 step["good"],
                 step["bad"],
                 f"{step['advance']:.3f}",
@@ -119,3 +132,10 @@ def _render_history(answer: "learning_types.ReputationHistory", label: Labels) -
         ],
         empty=f"no task of this requester has ended: every account has the initial score of {answer['new']:.3f}",
     )
+    if present := answer.get("bar"):
+        paragraph(f"Barred now: {bar_reason(present)}.")
+    if present or any(step.get("bar") for step in answer["tasks"]):
+        paragraph(BAR_EFFECT)
+    if any(step["standing"] < step.get("standing_before", 0) and step["shown"] == "good" for step in answer["tasks"]):
+        paragraph("Good tasks count only up to a limit. Beyond it the score falls, as the newcomer credit halves.")
+    paragraph(with_home("`bflnode reward income` shows each member's pay from all tasks."))

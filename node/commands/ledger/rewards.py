@@ -2,12 +2,13 @@
 
 import sys
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Literal
 
 import click
 from click.core import ParameterSource
 
 from bflnode.node.api._private_findings import private_finding_texts
+from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import Labels, chosen_task, labels_of
 from bflnode.node.commands.console.options import (
     CommandError,
@@ -20,12 +21,26 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, grid_lines, paragraph, progress_bar, table, terminal_width
 from bflnode.node.commands.console.spellings import round_selector
-from bflnode.node.formatting import short, task_title
+from bflnode.node.formatting import natural_order, short, task_title
+from bflnode.node.reports._bars import bars_text
+
+from .round_text import task_command
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types
     from bflnode.node.config.home import Home
     from bflnode.node.reports.statement import Statement
+
+_INCOME: dict[Literal["round_pay", "contribution_pay", "aggregation_fees", "evaluation_fee", "total"], str] = {
+    "round_pay": "round pay",
+    "contribution_pay": "Shapley pay",
+    "aggregation_fees": "as aggregator",
+    "evaluation_fee": "as computing centre",
+    "total": "total pay",
+}
+"""The amounts of a statement's row, with their headings."""
+
+_NOT_EVALUATED = "Shapley values follow when the task ends. For an earlier one, give --task: `bflnode task` lists them."
 
 
 @click.group(
@@ -33,6 +48,7 @@ if TYPE_CHECKING:
         "bflnode reward --task 1",
         "bflnode reward show --round 3",
         "bflnode reward explain --round 3 --client south",
+        "bflnode reward income",
         "bflnode reward audit",
     )
 )
@@ -92,12 +108,70 @@ def _render_statement(answer: "Statement", label: Labels) -> None:
     table(found.headings, found.rows, empty="no site has registered")
     for note in found.notes:
         paragraph(note)
+    if bars := answer.get("barred"):
+        paragraph(f"Barred from this task: {bars_text(bars, label)}")
+    if answer["pay"] == "shapley":
+        _print_evaluation(answer, label)
     if answer["rounds"]:
         paragraph(f"Pay is in tokens. {legend_text(answer)}")
         task = f"--task {answer['number']}"
-        paragraph(
-            f"`bflnode reward show latest {task}` shows one round, and `bflnode reward explain {task}` one site's pay."
-        )
+        advice = f"One round: `bflnode reward show latest {task}`. One site: `bflnode reward explain {task}`."
+        scores = " Scores: `bflnode reputation`." * (answer["pay"] == "shapley")
+        paragraph(with_home(f"{advice} All tasks: `bflnode reward income`.{scores}"))
+
+
+def _print_evaluation(answer: "Statement", label: Labels) -> None:
+    """Print the inputs of pay by reputation and contribution: the scores, and the validation loss by round."""
+    from bflnode.node.pages.contribution import format_nats
+
+    names: dict[float, list[str]] = {}
+    for site in answer["sites"]:
+        if (score := site.get("reputation")) is not None:
+            names.setdefault(score, []).append(label(site["account"]))
+    scores = [f"{score:g} for {', '.join(sorted(names[score], key=natural_order))}" for score in sorted(names)[::-1]]
+    if [len(sites) for sites in names.values()] == [len(answer["sites"])]:
+        scores = [f"{next(iter(names)):g} for every row"]
+    if scores:
+        paragraph(f"Reputation in this task: {'; '.join(scores)}.")
+    if losses := answer.get("losses"):
+        curve = ", ".join(f"{format_nats(one['after'])} (round {one['round']})" for one in losses)
+        centre, start = label(answer["centre"]), format_nats(losses[0]["before"])
+        paragraph(f"Validation loss, from the computing centre {centre}: {start} at the start, then {curve}.")
+    elif answer["reserved"]:
+        paragraph(with_home(_NOT_EVALUATED))
+
+
+@reward.command("income", epilog=examples("bflnode reward income", "bflnode reward income --json"))
+@reading_options
+def reward_income(home: "Home", as_json: bool) -> None:
+    """Show each member's pay from all tasks.
+
+    Adds up the tasks' statements: round pay, Shapley pay, and the fees for aggregating and for evaluating
+    contributions. Transfers, deposits and refunds are not pay; `bflnode tx list --totals` has them.
+    """
+    with reading(home) as reader:
+        tasks = reader.tasks()
+        members: dict[str, dict[str, int]] = {}
+        for site in (site for task in tasks for site in reader.statement(task["id"])["sites"]):
+            sums = members.setdefault(site["account"], dict.fromkeys(_INCOME, 0))
+            for part in _INCOME:
+                sums[part] += site[part]
+        label = labels_of(reader, home)
+    accounts = sorted(members, key=lambda account: natural_order(label(account)))
+    answer = {"tasks": len(tasks), "members": [{"account": account, **members[account]} for account in accounts]}
+    emit(answer, as_json, partial(_render_income, label=label))
+
+
+def _render_income(answer: "dict[str, Any]", label: Labels) -> None:
+    from bflnode.node.formatting import plain_tokens
+
+    paragraph(f"Pay in tokens from {answer['tasks']} task{'s' * (answer['tasks'] != 1)}")
+    table(
+        ["member", *_INCOME.values()],
+        [(label(one["account"]), *(plain_tokens(one[part]) for part in _INCOME)) for one in answer["members"]],
+        empty="no member has taken part in a task",
+    )
+    paragraph(with_home("`bflnode reward statement --task NUMBER` shows one task."))
 
 
 def _render_rewards(answer: "learning_types.Rewards", label: Labels, task: str) -> None:
@@ -242,19 +316,24 @@ def _render_explanation(answer: "learning_types.Reward", label: Labels, task: st
         click.echo()
         table(HEADERS, contribution_rows(worth["rounds"]))
         paragraph(LEGEND)
+    elif worth is not None and worth["stage"] != "done":
+        paragraph(with_home(_NOT_EVALUATED))
     places = answer.get("transactions")
     if places is None:
         return
+    formula = [*answer.get("derivation", ()), *answer.get("contribution_derivation", ())]
+    statement = f"Everybody's pay: {task_command('reward statement', answer['task'])}."
     if not is_full:
-        click.echo(f"--full adds {'the formula and ' * bool(answer.get('derivation'))}the supporting transactions.")
+        paragraph(f"--full adds {'the formula and ' * bool(formula)}the supporting transactions. {statement}")
         return
-    for sentence in answer.get("derivation", ()):
+    for sentence in formula:
         paragraph(sentence)
     named = (("commit", places["commit"]), ("reveal", places["reveal"]), ("aggregate", places["aggregate"]))
     rows = [(name, place["height"], short(place["id"])) for name, place in named if place is not None]
     rows += [(f"attest: {vote['verdict']}", vote["height"], short(vote["id"])) for vote in places["attestations"]]
     click.echo()
     table(["evidence", "block", "transaction id"], rows)
+    paragraph(statement)
 
 
 @reward.command("audit", epilog=examples("bflnode reward audit", "bflnode reward audit --json"))

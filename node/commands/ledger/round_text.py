@@ -78,18 +78,21 @@ def render_view(view: "RoundView", label: Labels, before: Facts, after: Facts) -
         columns["paid"] = [plain_tokens(one["pay"] or 0) for one in clients]
     if view["pay"] is not None and view["pay"]["is_evaluated"]:
         columns["Shapley pay"] = [plain_tokens(one["contribution_pay"] or 0) for one in clients]
-    table(list(columns), zip(*columns.values(), strict=True))
+    table(list(columns), zip(*columns.values(), strict=True), has_gap=False)
 
 
 def print_next_steps(view: "RoundView", *, is_full: bool) -> None:
-    """Print the commands that explain the pay, or that show a settled round."""
-    number, task = view["number"], view["task"]
+    """Print the commands that explain the pay and the clusters, or that show a settled round."""
+    number, task = view["number"], str(view.get("task_number", view["task"]))
     if view["pay"] is not None:
-        advice = f"Why this pay: {task_command(f'reward explain {number}', task)}"
-    elif number > 1:
+        has_clusters = view["has_clusters"] and view["aggregate"] is not None
+        screens = ("reward explain", "clusters") if has_clusters else ("reward explain",)
+        commands = [task_command(f"{words} {number}", task) for words in screens]
+        paragraph(f"Next: {', '.join([*commands, *['--full'] * (not is_full)])}")
+        return
+    advice = "No round of this task is settled yet"
+    if number > 1:
         advice = f"Last settled round: {task_command(f'round {number - 1}', task)}"
-    else:
-        advice = "No round of this task is settled yet"
     paragraph(advice if is_full else f"{advice}; details: --full")
 
 
@@ -105,7 +108,8 @@ def _place(client: "ViewClient", view: "RoundView") -> str:
         return "excluded"
     if not client["is_aggregated"]:
         return "-"
-    return f"{client['cluster']}{' centroid' * client['is_centroid']}" if view["has_clusters"] else "yes"
+    role = " centroid" if client["is_centroid"] else " tied" * client.get("is_tied", False)
+    return f"{client['cluster']}{role}" if view["has_clusters"] else "yes"
 
 
 def _epsilons(answer: "Round") -> dict[str, str]:

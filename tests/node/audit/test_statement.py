@@ -192,11 +192,12 @@ def home(harness, tmp_path):
     return home_of(tmp_path / "home", harness)
 
 
-def test_all_views_show_the_same_statement(home, harness):
+def test_all_views_show_the_same_statement(home, harness, monkeypatch):
+    monkeypatch.setenv("BFLNODE_HOME", str(home.root))
     own = row(statement_at(home), harness, 3)
     with open_reader(home) as reader:
         views = [str(pay_table(reader, "1", {}))]
-    views += [one_screen(*command, 1, "--home", home.root) for command in (("reward", "--task"), ("task", "show"))]
+    views += [one_screen(*command, 1) for command in (("reward", "--task"), ("task", "show"))]
     with visitor(home) as browser:
         views.append(re.sub("<[^>]*>", " ", browser.get("/tasks/1").text))
     figures = f"{own['total'] / TOKEN:.6f}", f"{own['contribution'] / 1e6:.4f}"
@@ -242,6 +243,9 @@ def test_an_earlier_node_gives_the_same_amounts(home, harness, monkeypatch):
 
     whole = statement_at(home)
     row(whole, harness, 3).update(samples=10_000, capped_from=None)
+    del whole["losses"], whole["centre"], whole["barred"]
+    for site in whole["sites"]:
+        del site["reputation"]
     monkeypatch.setitem(INSPECTIONS, "statement", refuse)
     assert statement_at(home) == {**whole, "notes": [OLDER_NODE]}
     assert "Deposit and refund are unknown" in run("reward", "--task", 0, "--home", home.root).stdout

@@ -109,8 +109,9 @@ def test_a_round_names_its_aggregator_the_own_model_and_the_pay(queued):
     assert "signed 4 of 4 validators" in text
     assert "hashes 5 of 5 match" in text
     assert "to clusters of 3 and 2 by size^2" in text
-    assert "this node * node4: its model was aggregated in cluster 0; paid 4.307692 tokens" in text
-    assert f"node4 * {own.revealed.model.hex()[:12]} {own.committed.commitment.hex()[:8]} yes 0 4.307692" in text
+    assert "this node * node4: its model is an input of block 5; paid 4.307692 tokens" in text
+    assert "inputs 5 model hashes, derived from the reveals: the block lists none" in text
+    assert f"node4 * {own.revealed.model.hex()[:12]} {own.committed.commitment.hex()[:8]} yes 0 tied 4.307692" in text
     assert re.findall(r"(node\d) \w+ \w+ yes (\d) centroid", text) == [("node0", "0"), ("node1", "1")]
     assert "4.307692 tokens" in run(*re.search("`bflnode (.*?)`", text)[1].split(), "--home", home.root).stdout
 
@@ -237,7 +238,7 @@ def test_a_screened_out_site_reads_why_once(tmp_path):
 
     assert "excluded node0: The client's update was rejected as oversized: its L2 norm" in text
     assert text.count("oversized") == 1
-    assert "node0: its model was excluded; paid 0 tokens" in text
+    assert "node0: its model was excluded, so it is no input; paid 0 tokens" in text
 
 
 def test_an_open_round_has_no_check_before_the_reveals_and_no_pay(tmp_path):

@@ -26,7 +26,7 @@ from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.node.config.home import FOUNDING, HomeError, read_founded_genesis
 
 from ._reachable_testnet import is_reachable_testnet
-from .member import SignedMember
+from .member import SignedMember, beacon_of
 
 if TYPE_CHECKING:
     from bflnode.fl.tables.schemas.schema import Schema
@@ -146,8 +146,6 @@ def read_founding_file(path: Path) -> FoundingFile | None:
 
 def _parsed(genesis: Genesis, content: Any) -> FoundingFile:
     from bflnode.fl.tables.schemas.schema import Schema
-
-    from .genesis import beacon_of
 
     members = tuple(map(SignedMember.from_hexadecimal, content["members"]))
     keys = tuple(map(bytes.fromhex, content["network_keys"]))

@@ -14,7 +14,6 @@ from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.genesis import Genesis, GenesisAccount, GenesisTask, Mode, default_parameters
 from bflnode.consensus.chain.terms import Election
-from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, AccountId, Hash
 from bflnode.consensus.economy.treasury import treasury_account
@@ -27,6 +26,7 @@ from bflnode.node.tasks.builder import unsupported_setting
 from bflnode.node.tasks.conflicts import missing_rule
 
 from .member import Member, SignedMember
+from .member import beacon_of as beacon_of
 from .network_file import Agreement, NetworkFile, founding_task
 
 POCKET = TOKEN
@@ -85,15 +85,6 @@ def found(agreement: Agreement, given: Iterable[SignedMember], edition: int = LA
     members = tuple(latest[account] for account in sorted(latest))
     _check(agreement, sorted((signed.member for signed in members), key=lambda member: member.name))
     return _founded(agreement, members, beacon_of(members), edition)
-
-
-def beacon_of(members: Sequence[SignedMember]) -> Hash:
-    """The first beacon, which binds a genesis to who founded it, and to what they agreed to.
-
-    Args:
-        members: ascending by account.
-    """
-    return tagged_hash("founding", *(tagged_hash("member", signed.to_bytes()) for signed in members))
 
 
 def _without_rare(network: NetworkFile, edition: int) -> NetworkFile:

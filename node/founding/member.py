@@ -13,11 +13,13 @@ What belongs here: what such a file says, and whether it is whole and signed. Wh
 """
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Self
 
 from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME
+from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import AccountKey, account_text, is_signed, signed_message
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Rejection
@@ -157,3 +159,12 @@ def read_members(path: Path) -> tuple[SignedMember, ...]:
     except ValueError as error:
         remedy = "have it sent again, preferably as an attachment"
         raise HomeError(f"{path} was damaged in transit ({error}): {remedy}") from error
+
+
+def beacon_of(members: Sequence[SignedMember]) -> Hash:
+    """The first beacon, which binds a genesis to who founded it, and to what they agreed to.
+
+    Args:
+        members: ascending by account.
+    """
+    return tagged_hash("founding", *(tagged_hash("member", signed.to_bytes()) for signed in members))

@@ -90,9 +90,9 @@ class ClassRates:
         return f"{label} ({', '.join(shares)})"
 
 
-def equal_rates_notice(remedy: str) -> str:
+def equal_rates_notice(remedy: str, subject: str = "The model") -> str:
     """The sentence for a model that is handed over without class rates."""
-    return f"The model assumes that all classes are equally frequent, so it overestimates rare ones: {remedy}."
+    return f"{subject} assumes that all classes are equally frequent, so it overestimates rare ones: {remedy}."
 
 
 def _parse(text: str, names: Sequence[str]) -> list[Any]:

@@ -23,6 +23,7 @@ class ResultTable:
         records: the unrounded figures, which `pandas.DataFrame` accepts; empty if the cells lose nothing.
         notes: lines to show under the table.
         hidden: the headings of columns that the text and the HTML leave out, because a note summarises them.
+        details: the notes that the text leaves out, because `summary` stands for them.
     """
 
     title: str
@@ -32,6 +33,8 @@ class ResultTable:
     records: Sequence[Record] = ()
     notes: Sequence[str] = ()
     hidden: Sequence[str] = ()
+    details: Sequence[str] = ()
+    summary: str = ""
 
     def with_cautions(self, cautions: Sequence[str]) -> "ResultTable":
         """With cautions under the cells and in each record. A matrix has no records, and must stay square."""
@@ -49,7 +52,8 @@ class ResultTable:
             [cell + " " * (width - _columns(cell)) for cell, width in zip(row, widths, strict=True)] for row in rows
         )
         lines = ("  ".join(row).rstrip() for row in padded)
-        return "\n".join([visible_text(self.title), *lines, *map(visible_text, self.notes)])
+        notes = [*filter(None, [self.summary]), *(note for note in self.notes if note not in self.details)]
+        return "\n".join([visible_text(self.title), *lines, *map(visible_text, notes)])
 
     def to_html(self) -> str:
         """A `table` element, in which all text is escaped."""

@@ -48,6 +48,7 @@ from bflnode.node.operations.site_models import record_export
 from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, ignore
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.task_profile import defines_inputs
+from bflnode.node.wait_notices import long_step
 
 from .errors import SettingsError, StudyError
 from .sites import Sites
@@ -208,7 +209,7 @@ class Delivery:
         content = self._described(home, found)
         if rates is None:
             if complete_description(found, ()).class_rates is not None:
-                self._report(equal_rates_notice("give `class_rates` to save() or to load_model()"))
+                self._report(equal_rates_notice("give `class_rates` to save() or to load_model()", "The saved file"))
             return content
         if (wanted := self._given_rates(found, site, rates)).source == EQUAL:
             return content
@@ -230,7 +231,7 @@ class Delivery:
         _require_exportable(found)
         content = self._described(home, found)
         if rates is None and complete_description(found, ()).class_rates is not None:
-            self._report(equal_rates_notice("give `class_rates` to save()"))
+            self._report(equal_rates_notice("give `class_rates` to save()", "The saved file"))
         with open_predictor(home, found, False, False, self._warn) as predictor:
             return self._program(
                 predictor.with_rates(None if rates and rates.source == EQUAL else rates), content, form
@@ -283,8 +284,8 @@ class Delivery:
                 scores[name] = {**plain[0], "class_rates": None}
         if not (self._applies_rates and scores):
             return scores
-        self._announce("scoring the global model with pooled class rates on each site's test data")
-        with shared_evaluations():
+        step = "scoring the global model with pooled class rates on each site's test data"
+        with long_step(self._report, step), shared_evaluations():
             return {
                 name: {**score, "class_rates": POOLED, "metrics": self._pooled_metrics(self._sites.homes[name])}
                 for name, score in scores.items()

@@ -19,7 +19,7 @@ from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.api.learning_types import Task, TaskLine
 from bflnode.node.config.home import Home
 from bflnode.node.config.toml_file import first_fault
-from bflnode.node.formatting import moment, tokens_text
+from bflnode.node.formatting import moment, task_title, tokens_text
 from bflnode.node.operations._own_dataset import DataRequest, OwnDataset, other_binding_text, review_dataset
 from bflnode.node.operations.drafting import draft_task
 from bflnode.node.operations.plan_trial import trial_notes
@@ -158,7 +158,7 @@ class Request:
             if payment["status"] == "included":
                 when = f"at {moment(payment['time_ms'])}"
         self.report(
-            f"Reusing task {found['name']} (number {found['number']}), and paying nothing. It was paid for {when}. "
+            f"Reusing task {task_title(found['number'], found['name'])}, and paying nothing. It was paid for {when}. "
             f"{self._REPEATING}, give another name."
         )
         for warning in filter(None, (repetition.weights_warning(found), self._difference(found, order))):
@@ -188,7 +188,8 @@ class Request:
         for note in plan["notes"]:
             if note.startswith("Warning") or note in shown:
                 self.report(note)
-        for line in chain_notice(plan["on_chain"]):
+        kept, *warnings = chain_notice(plan["on_chain"])
+        for line in warnings if self._is_temporary else (kept, *warnings):
             self.report(line)
         if self.sites is not None:
             self.sites.prepare(order, self.recipe_site.readable if self.recipe_site else ())
@@ -201,11 +202,17 @@ class Request:
         if not repetition.has_signed(found["id"]):
             self._report_reuse(reader, found, order)
             return found
-        self.report(
-            f"Published task {found['name']} (number {found['number']}) for {tokens_text(plan['cost'])}. Unspent "
-            f"escrow is refunded. {plan['start']}"
-        )
+        published = f"Published task {task_title(found['number'], found['name'])}"
+        if self._is_temporary:
+            lookup = f"{'training' if found['has_model'] else 'task'}({found['number']})"
+            self.report(f"{published}. `{lookup}.on_chain()` lists what the chain keeps about each site.")
+        else:
+            self.report(f"{published} for {tokens_text(plan['cost'])}. Unspent escrow is refunded. {plan['start']}")
         return found
+
+    @property
+    def _is_temporary(self) -> bool:
+        return self.sites is not None and self.sites._is_temporary
 
     def _is_attempt(self, reader: Reader, order: Draft, repetition: Repetition, transaction: Transaction) -> bool:
         """Whether an unconfirmed transaction is this request's. Its task may have been cancelled since."""
@@ -226,6 +233,8 @@ class Request:
             raise SettingsError(": ".join(filter(None, first_fault(error)))) from None
         dataset = self.call.data if self.call is not None else ""
         site = self.recipe_site if settings.needs_code_approval else None
+        if site is not None and self._is_temporary:  # drafting reports a long wait by itself
+            site = replace(site, notify=lambda _: None)
         with translated(SettingsError):
             order = draft_task(self.home, settings, Path(), site=site, notify=self.report, dataset=dataset)
         if self.is_named:

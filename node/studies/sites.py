@@ -33,6 +33,9 @@ class Sites:
     _approves_tasks = False
     """Whether `approve` makes the sites take part."""
 
+    _is_temporary = False
+    """Whether the chain never leaves this machine, and is deleted with the program's objects."""
+
     def __init__(self, home: Home, report: Report) -> None:
         self.home, self._report = home, report
         self.returned_tasks: set[str] = set()

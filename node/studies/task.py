@@ -12,11 +12,13 @@ from bflnode.node.api.learning_types import ENDED, Task, TaskLine
 from bflnode.node.api.wait_types import phase_text
 from bflnode.node.config.account_names import known_names, named_account
 from bflnode.node.config.home import Home
-from bflnode.node.formatting import printable
+from bflnode.node.formatting import printable, task_title
 from bflnode.node.operations.publishing import cancel_task
 from bflnode.node.operations.waiting import RECONNECT_S, PhaseLines, Reconnection
 from bflnode.node.privacy.disclosure.objections import own_objections
+from bflnode.node.privacy.disclosure.on_chain import chain_notice
 from bflnode.node.queries.reader import Reader, open_reader
+from bflnode.node.wait_notices import FIRST_LINE_S
 
 from .errors import AnalysisFailed, PublicationError, StudyError, translated
 from .results import Results, require_success
@@ -65,6 +67,11 @@ class PublishedTask(ABC):
         if task["status"] == "running" and "progress" in task:
             return f"{line}; {phase_text(task['progress'], self._node_label)}"
         return line
+
+    def on_chain(self) -> list[str]:
+        """The facts about each site that the chain keeps for good, and any warning, as sentences."""
+        with translated(), open_reader(self._home) as reader:
+            return chain_notice(reader.task(reference=self.id)["on_chain"])
 
     def cancel(self) -> None:
         """Cancel a task that this home published. Unspent escrow is refunded; raises `PublicationError`."""
@@ -132,7 +139,8 @@ class PublishedTask(ABC):
             self._reconnection.note_answer()
             if is_late:
                 raise TimeoutError(f"no result after {timeout_s:g} s. Task {self.name}: {line}. {self._resuming}")
-            if line != said:
+            is_routine = self.is_approved and task["status"] == "registration" and now - began < FIRST_LINE_S
+            if line != said and not is_routine:
                 said = line
                 self._report(f"{self.name}: {line}")
             heading = f"{self.name}: round {number}" if task["status"] == "running" else self.name
@@ -188,7 +196,7 @@ class PublishedTask(ABC):
         return printable(f" at {', '.join(sorted(named_account(account, names) for account in accounts))}")
 
     def __repr__(self) -> str:
-        return f"Task {self.name} (number {self.number})"
+        return f"Task {task_title(self.number, self.name)}"
 
 
 class AnalysisTask(PublishedTask):

@@ -214,7 +214,9 @@ def start_testnet(
         testnet, _ = stack.enter_context(launched(root, make))
         processes.up(testnet)
         loaders = SiteLoaders.of(datasets, sources)
-        return Testnet(_AllSites(testnet, report, stack.pop_all(), scratch.pop_all()), report, loaders)
+        all_sites = _AllSites(testnet, report, stack.pop_all(), scratch.pop_all())
+        all_sites._is_temporary = not directory and "p2p" not in (config or {})  # which may give it an address
+        return Testnet(all_sites, report, loaders)
 
 
 def _datasets(

@@ -7,7 +7,8 @@ from statistics import fmean
 from typing import Any
 
 from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE
-from bflnode.node.api.comparison_text import verdict_text
+from bflnode.node.api._verdict_headline import verdict_headline
+from bflnode.node.api.comparison_text import steps_text, verdict_text
 from bflnode.node.api.learning_types import JournalEntry, Timeline
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.site_model_text import baseline_text, previous_text
@@ -21,7 +22,7 @@ from bflnode.node.api.site_scores import (
     site_warnings,
 )
 from bflnode.node.config.account_names import account_label
-from bflnode.node.formatting import natural_order
+from bflnode.node.formatting import listed, natural_order
 from bflnode.node.queries.reader import Reader
 from bflnode.node.reports.result_table import ResultTable, plain_table
 from bflnode.node.reports.statement import statement_table
@@ -103,7 +104,29 @@ def final_table(
     verdicts = [f"{name}: {verdict_text(found)}" for name, site in sites.items() if (found := site.get("verdict"))]
     verdicts += [f"{name}: {text}" for name, site in sites.items() if (text := previous_text(site))]
     notes = [*calls.values(), *verdicts, *unfinished, *site_warnings(sites), *advice]
-    return ResultTable(f"Test {metric} on each site's own data", headings, rows, "metrics", records, notes, hidden)
+    table = ResultTable(f"Test {metric} on each site's own data", headings, rows, "metrics", records, notes, hidden)
+    return _summarised(table, sites, list(calls.values())) if len(sites) > 1 else table
+
+
+def _summarised(table: ResultTable, sites: Mapping[str, SiteModels], calls: Sequence[str]) -> ResultTable:
+    """With one line for the calls and the ordinary verdicts. A verdict with a loss, a doubt or advice stays whole."""
+    names: dict[str, list[str]] = defaultdict(list)
+    details = list(calls)
+    for name, site in sites.items():
+        found = site.get("verdict")
+        if (
+            not found
+            or found["outcome"] == "worse"
+            or found["margin"] is None
+            or found["obstacle"]
+            or steps_text(found)
+        ):
+            continue
+        names[verdict_headline(found)].append(name)
+        details.append(f"{name}: {verdict_text(found)}")
+    verdicts = "".join(f"{headline} at {listed(group)}. " for headline, group in sorted(names.items(), reverse=True))
+    rest = f"`.notes` has {'the evidence, and ' * bool(names)}the call for each column."
+    return replace(table, details=details, summary=f"{'Against training alone: ' * bool(names)}{verdicts}{rest}")
 
 
 def final_text(sites: Mapping[str, SiteModels], site_count: int = 0) -> str:

@@ -70,7 +70,7 @@ def test_invited_hospitals_get_a_model_and_the_hazard_ratio_on_the_page(folder: 
 def test_the_notebook_gives_the_results_of_r_and_pays_once(folder: Path, monkeypatch, capsys) -> None:
     output = (folder / "output").read_text()
 
-    assert (output.count("Published task paper"), output.count("Reusing task paper")) == (1, 1)
+    assert re.findall(r"(Published|Reusing) task \d+ \(paper\)", output) == ["Published", "Reusing"]
     awaited = r"0 of 4 sites have registered; .* `bflnode task approve 2 --exact` at (.*?)\. The task goes on"
     assert re.findall(r"(\w+) \(", re.search(awaited, output)[1]) == ["east", "north", "south", "west"]
 

@@ -8,7 +8,7 @@ from functools import partial
 from bflnode.node.api.errors import ElsewhereError, UnreachableError
 from bflnode.node.api.wait_types import TaskProgress, phase_text
 from bflnode.node.formatting import printable
-from bflnode.node.wait_notices import RECONNECT_S, Notify, WaitLines
+from bflnode.node.wait_notices import NOTICE_S, RECONNECT_S, Notify, WaitLines
 
 from .work import BASELINE, FINAL_SCORES, PERSONALISATION, ROUND_SCORES, ROUNDS, Kind, PendingWork, WorkItem
 
@@ -50,14 +50,17 @@ def wait_for_work(
         kinds: the work to wait for. `BASELINE` starts a deferred baseline.
         notify: receives the progress.
         deadline: the end of the wait, in `time.monotonic`.
-        quiet_s: a shorter wait shows no progress.
+        quiet_s: a shorter wait shows no progress, and a longer one at most a step every `NOTICE_S`.
         baseline_switch: how this caller's user turns baselines off.
 
     Returns:
         For each site that has not finished, one such item with its `problem`.
     """
     sites = [_Site(name, source, kinds, notify) for name, source in sources.items()]
-    progress, shown_from_s = _Progress(notify, baseline_switch), time.monotonic() + quiet_s
+    progress, shown_from_s = (
+        _Progress(notify, baseline_switch, NOTICE_S if quiet_s else 0.0),
+        time.monotonic() + quiet_s,
+    )
     awaited, pause_s = sites, FIRST_POLL_S
     while awaited := [site for site in awaited if site.poll(task, deadline)]:
         if time.monotonic() >= shown_from_s:
@@ -120,17 +123,18 @@ class _Site:
 class _Progress:
     """Names each new step at once, and the slowest site's job when a step takes long."""
 
-    def __init__(self, notify: Notify, baseline_switch: str) -> None:
+    def __init__(self, notify: Notify, baseline_switch: str, pause_s: float) -> None:
         self._notify, self._switch, self._lines = notify, baseline_switch, WaitLines(notify)
         self._step: tuple[Kind, int] | None = None
+        self._pause_s, self._due_s = pause_s, 0.0
 
     def show(self, sites: Sequence[_Site]) -> None:
         slowest = max(sites, key=lambda site: site.current["rounds"])
         kind, left = step = slowest.current["kind"], slowest.current["rounds"]
         names = ", ".join(site.name for site in sites if site.current["kind"] == kind)
         line = f"waiting for the {_NOUNS[kind]} of {names}" + f" ({left} round{'s' * (left > 1)} left)" * (left > 0)
-        if step != self._step:
-            self._step = step
+        if step != self._step and time.monotonic() >= self._due_s:
+            self._step, self._due_s = step, time.monotonic() + self._pause_s
             self._notify(printable(line))
         if kind == BASELINE and self._switch:
             self._notify(f"the baseline takes a large part of a long task's CPU time; to turn it off, {self._switch}")

@@ -2,6 +2,7 @@
 
 import json
 import re
+from html import escape
 
 import numpy as np
 import pytest
@@ -49,7 +50,7 @@ def test_each_column_is_the_score_of_the_call_in_its_note(trained):
     shown = ["site", "round", "global", "personalised", "local_only", "served"]
     assert str(table).splitlines()[1].split() == re.findall("<th>(.*?)</th>", table.to_html()) == shown
     means = [np.mean([row[column] for row in table.records]) for column in ("global_site", "global_equal")]
-    assert [*map(float, re.findall(r"rates: mean ([\d.]+)", str(table)))] == pytest.approx(means, abs=1e-3)
+    assert [*map(float, re.findall(r"rates: mean ([\d.]+)", " ".join(table.notes)))] == pytest.approx(means, abs=1e-3)
     for row in table.records:
         test = load_shard(net.nodes[row["site"]].home.shard).test
         for column, call in calls.items():
@@ -59,10 +60,22 @@ def test_each_column_is_the_score_of_the_call_in_its_note(trained):
         assert "received" in row, "a key of version 0.5"
 
 
+def test_a_temporary_testnet_prints_summaries_and_keeps_the_details(trained):
+    net, results, _, said = trained
+    table = results.accuracy()
+
+    assert len(table.details) >= len(table.headings[2:-1])
+    assert [note in str(table) for note in table.notes] == [note not in table.details for note in table.notes]
+    assert all(escape(note) in table.to_html() for note in table.notes)
+    assert "Published task 0 (risk). `training(0).on_chain()` lists what the chain keeps about each site." in said
+    assert [line for line in said if line.startswith("Kept on")] == []
+    assert net.training(0).on_chain()[0].startswith("Kept on the chain for good: each site's participation")
+
+
 def test_the_module_has_the_pooled_rates_and_its_file_only_on_request(trained, tmp_path):
     _, results, _, said = trained
     model, plain = results.model(), bflnode.load_model(results.save(tmp_path / "plain"))
-    assert "equally frequent" in said[-1]
+    assert said[-1].startswith("The saved file assumes that all classes are equally frequent")
     pooled = bflnode.load_model(results.save(tmp_path / "pooled", class_rates="pooled"))
 
     assert model.class_rates.values == pytest.approx((0.1, 0.9), abs=0.001)

@@ -323,6 +323,11 @@ def load_configuration(home: Home, flags: dict[str, Any] | None = None) -> Confi
         raise HomeError(f"{error}: write lists as JSON, or with commas between their items") from error
 
 
+def environment_settings() -> dict[str, Any]:
+    """The settings that `BFLNODE_*` variables give, by section, before their validation."""
+    return _Environment(Configuration)()
+
+
 @lru_cache(maxsize=64)  # a process reads one home, or those of a testnet
 def _configuration_class(file: Path) -> type[Configuration]:
     """The class whose instances read `file` anew. Building it takes longer than reading the settings."""

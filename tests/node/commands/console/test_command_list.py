@@ -77,6 +77,8 @@ def test_help_fits_one_screen_and_names_the_rest() -> None:
         ("balance north --json", "account north --json"),
         ("testnet stop net", "testnet down net"),
         ("task risk --json", "task show risk --json"),
+        ("rounds 3 --full", "round 3 --full"),
+        ("chain status", "chain head"),
         ("task status", "task show"),
         ("verify --home a", "chain verify --home a"),
         ("verify a.proof", "proof check a.proof"),
@@ -105,7 +107,7 @@ def test_every_alias_reaches_its_command_and_hides_none(alias, words):
         ("model 5f0c", "`bflnode model get --id ID -o FILE`"),
         ("members remove south", "`bflnode decision draft --remove NAME --send`"),
         ("testnet restart net", "`bflnode testnet down` and then `bflnode testnet up`"),
-        ("config show", "config/config.toml"),
+        ("config set name", "config/config.toml"),
         ("task pubilsh", "See `bflnode task --help`"),
     ],
 )

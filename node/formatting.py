@@ -57,6 +57,11 @@ def short(identifier: str | None) -> str:
     return "-" if identifier is None else identifier[:SHORT_ID]
 
 
+def hex_digits(reference: str) -> str:
+    """A typed id, hash or prefix in lower case, without a `0x` before its digits. Other text only loses its case."""
+    return re.sub(r"^0x(?=[0-9a-f])", "", reference.strip().lower())
+
+
 def task_label(name: str, identifier: str) -> str:
     """A task's name and short id, where its number is unknown. Commands accept this text too."""
     return f"{name} ({short(identifier)})"

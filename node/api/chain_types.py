@@ -387,6 +387,7 @@ class BlockLine(FirstBlock):
     agreement_round: int
     proposer: str
     kinds: list[str]
+    size_bytes: NotRequired[int]
 
 
 Head: TypeAlias = FirstBlock | BlockLine
@@ -479,6 +480,10 @@ class Block(TypedDict):
     transactions: list[TransactionLine]
     size_bytes: int
     commit: Json
+    signers: NotRequired[list[str]]
+    """The validators whose signatures this node's commit has; another node's may have others."""
+    other_validators: NotRequired[list[str]]
+    """The block's remaining validators. A commit needs only a quorum, so they need not have been away."""
     rounds: NotRequired[list[BlockRound]]
 
 

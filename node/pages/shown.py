@@ -24,7 +24,7 @@ from bflnode.node.api.comparison_text import worth as worth
 from bflnode.node.api.learning_types import OPEN, JournalEntry, TaskLine
 from bflnode.node.api.named_metrics import metric_names, stage_metrics
 from bflnode.node.api.site_model_types import Verdict
-from bflnode.node.formatting import duration, percent, plain_tokens, short, task_title, title_of_task_in
+from bflnode.node.formatting import duration, percent, plain_tokens, short, size_text, task_title, title_of_task_in
 from bflnode.node.privacy.budget_text import budget_text, cost_text, public_text
 from bflnode.node.privacy.disclosure.on_chain import items_text
 
@@ -229,6 +229,7 @@ FILTERS: Mapping[str, Callable[..., str]] = {
     "prose": prose,
     "short": short,
     "sentence": sentence,
+    "size": size_text,
     "task_state": task_state,
     "task_title": titled,
     "tokens": tokens,

@@ -438,7 +438,12 @@ class Pages:
 
     async def _account(self, request: Request) -> Context:
         reference = self._account_called(request.path_params["account"])
+        before = _before(request, "paid_before")
+        paid = await self._ask(lambda node: node.account_transactions(reference, before, payments=True))
+        payments: list[Context] = [*({**one, "id": None} for one in paid["other_changes"]), *paid["transactions"]]
         return {
+            "payments": sorted(payments, key=lambda one: -one["height"]),
+            "paid_before": paid["before"],
             "account": await self._ask(lambda node: node.account(reference)),
             "validator": await self._ask(lambda node: node.validator(reference)),
             "reputation": await self._maybe(lambda node: node.reputation(reference)),
@@ -502,7 +507,7 @@ def _last_compared(journal: list[JournalEntry]) -> JournalEntry | None:
     return next((entry for entry in reversed(journal) if entry.get("comparison")), None)
 
 
-def _before(request: Request) -> int | None:
+def _before(request: Request, name: str = "before") -> int | None:
     """Where an earlier part of a long list ends."""
-    before = request.query_params.get("before", "")
+    before = request.query_params.get(name, "")
     return int(before) if before.isascii() and before.isdigit() and len(before) < MAX_DIGITS else None

@@ -108,6 +108,14 @@ class StewardPages:
             for path, handler in handlers.items()
         ]
 
+    async def first_page(self) -> str:
+        """The page that a login opens: the overview, unless the inbox has an item or a fault to explain."""
+        try:
+            inbox = await trio.to_thread.run_sync(self._views.inbox, limiter=self._threads)
+        except (*_MISSING, *_REFUSED):
+            return INBOX_PATH
+        return INBOX_PATH if inbox["count"] else "/"
+
     async def _explaining(self, handler: Handler, request: Request) -> Response:
         try:
             return await handler(request)

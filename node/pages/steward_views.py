@@ -18,7 +18,7 @@ from bflnode.node.api.selection_types import BEST
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import summary
-from bflnode.node.formatting import short, task_title
+from bflnode.node.formatting import hex_digits, short, task_title
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.disclosure.objections import own_objections
 from bflnode.node.privacy.gate import Gate
@@ -44,6 +44,11 @@ LISTED = 100
 SETTLING_MS = 15_000
 """For this long after an approval, the node's reason against a task may still be the one from before it."""
 
+_UNCONFIRMED = (
+    "this home is a copy or replaces an earlier one, so its withdrawal list may be incomplete: once it is complete, "
+    "have `bflnode data withdraw --confirm-list` run"
+)
+
 Content = dict[str, Any]
 
 
@@ -65,15 +70,23 @@ class StewardViews:
                 part = _part(decision, has_joined, is_open=line["status"] in OPEN)
                 own.append({**line, "part": part, "obstacle": _obstacle(gate, line)})
         stuck = [one for one in own if one["obstacle"] and one["status"] in OPEN and one["part"] != "rejected"]
-        return {
-            **self.decisions(),
-            "status": status,
-            "health": self._reader.health(),
+        found, health = self.decisions(), self._reader.health()
+        has_confirmed = self._home.has_confirmed_withdrawals()
+        items: dict[str, list[Any]] = {
+            "faults": [one for one in (status.get("privacy_fault"), "" if has_confirmed else _UNCONFIRMED) if one],
+            "unsigned": [one for one in found["decisions"] if one["waits"]],
             "stuck": stuck,
             "doubted": [labels for labels in _labels(gate).values() if labels["findings"]],
+        }
+        return {
+            **found,
+            **items,
+            "count": sum(map(len, items.values())) + len(pending) + (not health["ready"]),
+            "status": status,
+            "health": health,
             "founding": {task.key for task in context.tasks if task.is_founding},
             "own_tasks": own[:LISTED],
-            "has_confirmed_withdrawals": self._home.has_confirmed_withdrawals(),
+            "has_confirmed_withdrawals": has_confirmed,
         }
 
     def task(self, reference: str, dataset: str, *, is_reopened: bool) -> Content:
@@ -174,7 +187,7 @@ class StewardViews:
     def decision_file(self, key: str) -> DecisionFile:
         """A pending decision with all approvals that are here."""
         for file in stored_decisions(self._home, self._reader.decisions()).files:
-            if decision_key(file) == key:
+            if decision_key(file) == hex_digits(key):
                 return file
         raise InspectionError("this decision is not pending here: it has been applied or discarded, or has expired")
 

@@ -57,7 +57,7 @@ from bflnode.node.audit._refund_check import with_refund_check
 from bflnode.node.audit.statement import StatementCache
 from bflnode.node.config.account_labels import with_names
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.formatting import SHORT_ID
+from bflnode.node.formatting import SHORT_ID, hex_digits
 from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, public_json
 from bflnode.node.reports.statement import Statement
 from bflnode.node.runtime.member_names import MemberNames
@@ -263,6 +263,7 @@ class Inspector:
             "transactions": len(block.transactions),
             "kinds": [transaction.kind.name for transaction in block.transactions],
             "state_root": header.state_root.hex(),
+            "size_bytes": len(block.encoded),
         }
 
     def block(self, reference: str) -> chain_types.Block:
@@ -276,7 +277,7 @@ class Inspector:
         """
         block = self._find_block(reference)
         commit = self._store.commit(block.height)
-        return {
+        found: chain_types.Block = {
             **self._block_line(block),
             "header": record_to_json(block.header),
             "transactions": [transaction_line(transaction) for transaction in block.transactions],
@@ -284,6 +285,11 @@ class Inspector:
             "commit": record_to_json(commit),
             "rounds": block_rounds(self._store, self._state, block, self.account_id),
         }
+        if (validators := self._store.validator_set(block.header.validators_hash)) is not None:
+            accounts = [account_text(validator.account) for validator in validators.validators]
+            found["signers"] = [accounts[signature.index] for signature in commit.signatures]
+            found["other_validators"] = [account for account in accounts if account not in found["signers"]]
+        return found
 
     def _find_block(self, reference: str) -> Block:
         tip = self._store.tip().height
@@ -802,7 +808,7 @@ class Inspector:
 
         remembered = home = None
         if identifier:
-            owner, line = self._model_by_id(identifier.lower(), task)
+            owner, line = self._model_by_id(hex_digits(identifier), task)
             found, origin, made_in = line["id"], line["origin"], line["round"] or 0
             if line["kind"] in inspection_models.NOT_MODELS:
                 raise InspectionError(f"{found[:12]} is the {origin}, not a model: see `bflnode model list --full`")

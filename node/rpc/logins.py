@@ -23,6 +23,9 @@ from bflnode.node.stewardship.waiting import INBOX_PATH
 
 Handler = Callable[[Request], Awaitable[Response]]
 
+FirstPage = Callable[[], Awaitable[str]]
+"""Gives the path that a login opens if the user has asked for no page."""
+
 SESSION_LIFETIME_S = 8 * 3600
 """A working day. A restart of the node also ends all sessions."""
 
@@ -36,7 +39,7 @@ SECRET_HEADER = "x-bflnode-proxy-secret"
 _SECRET = re.compile(r"[!-~]{32,256}")
 
 _OWN_PAGE = re.compile(rf"{INBOX_PATH}(/(tasks|decisions)/[0-9a-f]{{1,64}}\b|/(datasets|withdraw|decisions|audit))?")
-"""The only targets of the redirect after a login."""
+"""The only pages that a request can name as the target of the redirect after a login."""
 
 
 class Logins:
@@ -62,18 +65,21 @@ class Logins:
         user, expires_s = self._sessions.get(request.cookies.get(self._cookie, ""), (None, 0.0))
         return user if time.monotonic() < expires_s else None
 
-    def routes(self, pages: Pages) -> list[tuple[str, str, Handler]]:
-        """The method, path and handler of logging in and out."""
+    def routes(self, pages: Pages, first_page: FirstPage | None = None) -> list[tuple[str, str, Handler]]:
+        """The method, path and handler of logging in and out. Without `first_page`, a login opens the inbox."""
+
+        async def destination(wanted: str) -> str:
+            return _own_page(wanted) if wanted or first_page is None else await first_page()
 
         async def show(request: Request) -> Response:
             if "code" in request.query_params:
-                return await self._log_in(pages, request, request.query_params["code"])
-            target = _own_page(request.query_params.get("next", ""))
+                return await self._log_in(pages, request, request.query_params["code"], destination)
+            wanted = request.query_params.get("next", "")
             if self.user(request):
-                return redirect(request, target)
+                return redirect(request, await destination(wanted))
             response = await self._login_page(pages, request)
             if "next" in request.query_params:
-                self._set_cookie(request, response, self._return_cookie, target, RETURN_LIFETIME_S)
+                self._set_cookie(request, response, self._return_cookie, _own_page(wanted), RETURN_LIFETIME_S)
             return response
 
         async def submit(request: Request) -> Response:
@@ -81,7 +87,8 @@ class Logins:
                 link = (await read_fields(request)).get("link", "").strip()
             except FormError as error:
                 return await self._login_page(pages, request, str(error))
-            return await self._log_in(pages, request, parse_qs(link.partition("?")[2]).get("code", [link])[0])
+            code = parse_qs(link.partition("?")[2]).get("code", [link])[0]
+            return await self._log_in(pages, request, code, destination)
 
         async def log_out(request: Request) -> Response:
             self._sessions.pop(request.cookies.get(self._cookie, ""), None)
@@ -121,7 +128,9 @@ class Logins:
         address = getattr(address, "ipv4_mapped", None) or address
         return name if any(address in ipaddress.ip_network(one) for one in self._settings.proxy_addresses) else ""
 
-    async def _log_in(self, pages: Pages, request: Request, code: str) -> Response:
+    async def _log_in(
+        self, pages: Pages, request: Request, code: str, destination: Callable[[str], Awaitable[str]]
+    ) -> Response:
         name = None if request.method == "HEAD" else redeem_code(self._home, code)
         if name is None:
             return await self._login_page(pages, request, "this login link has been used or has expired: get a new one")
@@ -129,7 +138,7 @@ class Logins:
         self._sessions.pop(request.cookies.get(self._cookie, ""), None)
         self._sessions[user.session] = user, time.monotonic() + SESSION_LIFETIME_S
         self._sessions = dict(list(self._sessions.items())[-MAX_SESSIONS:])
-        response = redirect(request, _own_page(request.cookies.get(self._return_cookie, "")))
+        response = redirect(request, await destination(request.cookies.get(self._return_cookie, "")))
         self._set_cookie(request, response, self._cookie, user.session, None)
         self._set_cookie(request, response, self._return_cookie, "", 0)
         return response

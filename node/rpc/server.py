@@ -304,9 +304,9 @@ def make_application(methods: RpcMethods, token: str | None = None, host_names: 
 
     own, public = Pages(methods.call, methods.named_accounts), Pages(methods.call_for_others, methods.named_accounts)
     pages, public_pages = own.routes(), public.routes()
-    private = logins.routes(public) + [
-        (method, path, logins.required(public, handler))
-        for method, path, handler in StewardPages(own, methods.call, methods.home).routes()
+    steward = StewardPages(own, methods.call, methods.home)
+    private = logins.routes(public, steward.first_page) + [
+        (method, path, logins.required(public, handler)) for method, path, handler in steward.routes()
     ]
     return Starlette(
         routes=[

@@ -96,7 +96,7 @@ def test_stewards_go_from_a_notification_to_an_approved_task_and_its_result(clin
         if node != "north":
             assert page.locator("h1").inner_text() == f"Log in to {node}"
             page.goto(cli(node, "page", "--no-open")["login"])
-        assert (page.url, page.locator("h1").inner_text()) == (url, f"{NAME} needs your decision")
+        assert (page.url, page.locator("h1").inner_text()) == (url, f"Task 1 ({NAME}) needs your decision")
         assert "age > 50: keeps" in page.locator("main").inner_text()
         page.get_by_label("I accept that exact sums").check()
         page.get_by_role("button", name="Approve task").click()

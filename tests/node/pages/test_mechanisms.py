@@ -1,11 +1,13 @@
 """A task's pictures and an account's transactions agree with the chain."""
 
 import re
+from decimal import Decimal
 
 import pytest
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.keys import account_text
+from bflnode.node.formatting import size_text
 from bflnode.node.queries import rounds, transactions
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.journal import Journal
@@ -88,3 +90,55 @@ def test_a_transaction_is_found_by_its_printed_id_and_links_to_what_it_names(hom
     assert "2.5 tokens" in content["TRANSFER"]
     assert f"/rounds/4?task={harness.task_id.hex()}" in content["REVEAL"]
     assert "/model?identifier=" in content["REVEAL"]
+
+
+def test_a_block_shows_its_parent_size_and_the_validators_that_signed(home, harness):
+    with open_reader(home) as reader:
+        block, parent = reader.block(3), reader.block(2)
+        store = reader._store
+        validators = store.validator_set(store.header(3).validators_hash).validators
+        signers = [account_text(validators[one.index].account) for one in store.commit(3).signatures]
+    with visitor(home) as browser:
+        page, listing = browser.get("/blocks/3").text, browser.get("/blocks?before=4").text
+    assert f'/blocks/2">{parent["id"]}</a>' in page
+    assert re.findall(r"/accounts/(\w+)", re.search("Signed by.*?(<br>|</dd>)", page, re.DOTALL)[0]) == signers != []
+    size = size_text(block["size_bytes"])
+    assert f"<dt>Size</dt><dd>{size}</dd>" in page
+    assert re.search(f">{block['id'][:12]}<.*>{size}<", listing)
+
+
+def test_an_accounts_first_table_adds_up_to_its_balance_over_its_pages(home, harness, monkeypatch):
+    monkeypatch.setattr(transactions, "PAGE_SIZE", 2)
+    account, queries, amounts = account_text(harness.account(1)), [""], []
+    with visitor(home) as browser:
+        for query in queries:
+            page = browser.get(f"/accounts/{account}{query}").text
+            amounts += re.findall(r"<tr><td>([+-][\d.]+)</td>", page.split("</table>")[0])
+            queries += re.findall(r'href="(\?paid_before=\d+)', page)
+    assert len(queries) > 1
+    assert sum(map(Decimal, amounts)) == Decimal(re.search(r"Balance</dt><dd>([\d.]+)", page)[1])
+
+
+def test_the_search_and_the_routes_take_ids_with_0x(home, harness):
+    with open_reader(home) as reader:
+        block = reader.block(3)
+    records = {
+        "blocks": block["id"],
+        "tx": block["transactions"][0]["id"],
+        "accounts": account_text(harness.account(1)),
+        "tasks": harness.task_id.hex(),
+    }
+    with visitor(home) as browser:
+        for kind, identifier in records.items():
+            path = f"/{kind}/{3 if kind == 'blocks' else identifier}"
+            for typed in (f"0x{identifier}", f"0x{identifier[:12]}"):
+                assert browser.get("/search", params={"q": typed}).url.path == path
+                assert browser.get(f"/{kind}/{typed}").text == browser.get(path).text
+
+
+@pytest.mark.parametrize("task", ["order", "0"])
+def test_a_tasks_links_to_its_sections_have_targets(home, task):
+    with visitor(home) as browser:
+        page = browser.get(f"/tasks/{task}").text
+    anchors = re.findall(r'href="#(\w+)"', page)
+    assert [one for one in anchors if f'id="{one}"' in page] == anchors != []

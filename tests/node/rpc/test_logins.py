@@ -99,6 +99,9 @@ async def test_only_a_fresh_link_or_the_configured_proxy_logs_in(tmp_path, monke
         assert link.startswith(f"{PUBLIC}/node/login?code=")
         assert (await owner.post("/login", data={"link": link})).url == f"{LOCAL}/steward"
 
+        assert "Nothing needs your attention" in (await owner.get("/steward")).text
+        assert (await browser().get("/login", params={"code": create_code(node.home)})).url.path == "/"
+
         monkeypatch.setattr("bflnode.node.rpc.logins.SESSION_LIFETIME_S", 0)
         expired = browser()
         answer = await expired.get("/login", params={"code": create_code(node.home)}, follow_redirects=False)
@@ -116,6 +119,7 @@ async def test_actions_need_a_login_the_own_origin_and_an_unused_form(tmp_path, 
             f'name = "{HOSTILE}"\nreward = 0.1\nparticipants = 2\nepsilon = 1\n{SCHEMA}'
         )
         await command(node, "task", "publish", tmp_path / "task.toml", "--yes")
+        assert "Review task" in (await browser().get("/login", params={"code": create_code(home)})).text
         task = await ada.get("/steward/tasks/1?data=")
         assert (HOSTILE in task.text, "&lt;img" in task.text) == (False, True)
         approval, before = form(task, "approve"), home.privacy_ledger.read_bytes()

@@ -149,14 +149,14 @@ def account_text(account: AccountId) -> str:
 
 
 def parse_account(text: str) -> AccountId:
-    """Read an account from its text; space between digits doesn't matter.
+    """Read an account from its text; space between digits and a leading `0x` don't matter.
 
     Raises:
         ValueError: with what is wrong, in words for a person.
     """
     shown = repr(text if len(text) <= 80 else text[:77] + "...")
     try:
-        raw = bytes.fromhex(text)
+        raw = bytes.fromhex(text.strip().lower().removeprefix("0x"))
     except ValueError as error:
         raise ValueError(f"account {shown} is not hexadecimal") from error
     if len(raw) != 32 + CHECKSUM_BYTES:

@@ -1,5 +1,7 @@
 """Resolves a shared task name for `task approve` and `task reject`, which can only mean an open task."""
 
+from bflnode.node.formatting import hex_digits
+
 from .learning_types import OPEN
 from .methods import Questions
 from .task_names import SharedName
@@ -15,7 +17,7 @@ def only_open_task(reader: Questions, reference: str) -> SharedName | None:
     candidates = [task for task in named if task["status"] in OPEN and not task.get("is_cancelled")]
     if len(named) < 2 or len(candidates) != 1:
         return None
-    if any(reference == str(task["number"]) or task["id"].startswith(reference.lower()) for task in tasks):
+    if any(reference == str(task["number"]) or task["id"].startswith(hex_digits(reference)) for task in tasks):
         return None
     return SharedName(candidates[0], tuple(task for task in named if task is not candidates[0]))
 

@@ -16,7 +16,7 @@ from pydantic import BaseModel, TypeAdapter, ValidationError
 
 from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME
 from bflnode.consensus.codec.keys import account_text, parse_account
-from bflnode.node.formatting import MIN_PREFIX, SHORT_ID
+from bflnode.node.formatting import MIN_PREFIX, SHORT_ID, hex_digits
 from bflnode.storage.durable import write_durably
 
 from .account_labels import ACCOUNT as ACCOUNT
@@ -161,6 +161,6 @@ def matching_accounts(reference: str, names: Mapping[str, str], accounts: Iterab
         return [account_text(parse_account(text.lower()))]
     found = {account for name, account in names.items() if text in (name, f"{name} ({account[:SHORT_ID]})")}
     found = found or {names[name] for name in namesakes(text, names)}
-    if len(text) >= MIN_PREFIX:
-        found |= {account for account in (*accounts, *names.values()) if account.startswith(text.lower())}
+    if len(digits := hex_digits(text)) >= MIN_PREFIX:
+        found |= {account for account in (*accounts, *names.values()) if account.startswith(digits)}
     return sorted(found)

@@ -12,6 +12,7 @@ from bflnode.fl.models.model_file import ModelDescription, ModelFileError
 from bflnode.fl.recipes._carried_code import MAX_CODE_BYTES, CodeError, carried_files, packed_code, temporary_folder
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.node.config.home import Home
+from bflnode.node.formatting import hex_digits
 from bflnode.node.task_profile import defines_inputs
 
 from .recipes import Approval, RecipeStore
@@ -31,12 +32,12 @@ class CodeChoice:
 
 def checked_trust(trust: object) -> str:
     """A hash or its start in lower case, or an empty string; raises `ValueError` for anything else."""
-    if not isinstance(trust, str) or not re.fullmatch(rf"([0-9a-fA-F]{{{MIN_TRUST_DIGITS},64}})?", trust):
+    if not isinstance(trust, str) or not re.fullmatch(rf"([0-9a-f]{{{MIN_TRUST_DIGITS},64}})?", hex_digits(trust)):
         raise ValueError(
             f"trust must be the hash of the code that you have reviewed, with at least {MIN_TRUST_DIGITS} hexadecimal "
             "digits: `bflnode model code FILE` shows the code and its hash"
         )
-    return trust.lower()
+    return hex_digits(trust)
 
 
 def review_command(source: str | Path | bytes) -> str:

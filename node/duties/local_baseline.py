@@ -401,5 +401,5 @@ def _fits(test_set: Path, trained: Trained) -> bool:
         is_named = plain_manifest_id(trained.terms) == NO_BLOB
         return not summary(test_set).misfit(trained.specification, trained.terms, is_named=is_named)
     except DatasetError as error:
-        _log.warning("the global test set cannot be used: %s", error)
+        _log.warning("the common test set cannot be used: %s", error)
         return False

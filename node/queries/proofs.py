@@ -35,6 +35,7 @@ from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, Validators,
 from bflnode.consensus.store.tree import StateTree
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import InspectionError, ParameterError
+from bflnode.node.formatting import hex_digits
 from bflnode.node.privacy.disclosure.proof_contents import proof_contents
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError
@@ -196,7 +197,7 @@ def _result(inspector: Inspector, reference: str, number: str, task: str) -> Cla
     found = inspector.find_result(task, "" if number == "latest" else number)
     aggregation = found.settled.aggregation
     for model in () if aggregation is None else aggregation.outputs[: len(aggregation.centroids)]:
-        if model != found.output and model.hex() == reference:
+        if model != found.output and model.hex() == hex_digits(reference):
             found = describe_result(found.task, found.settled, model)
     owner, settled = found.task.id, found.settled.slot.number
     result = ResultClaim(owner, settled, *_round_states(inspector, owner, settled))

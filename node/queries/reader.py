@@ -74,7 +74,7 @@ class Reader(Questions, Protocol):
     def is_running(self) -> bool:
         """Whether a running node answers."""
 
-    def verify(self, *, reexecute: bool) -> Verification:
+    def verify(self, *, reexecute: bool, progress: Progress | None = None) -> Verification:
         """Verify the whole chain; may take minutes."""
 
     def audit(self, progress: Progress) -> Audit:
@@ -366,13 +366,20 @@ class LiveReader(Reader):
         """Have the node make one, however long it takes."""
         return self._client.create_snapshot()
 
-    def verify(self, *, reexecute: bool) -> Verification:
+    def verify(self, *, reexecute: bool, progress: Progress | None = None) -> Verification:
         """Have the node verify its chain, however long it takes."""
-        answer: Verification = self._client.call("verify", timeout_s=None, reexecute=reexecute)
+        with nullcontext() if progress is None else self._watching(progress):
+            answer: Verification = self._client.call("verify", timeout_s=None, reexecute=reexecute)
         return answer
 
     def audit(self, progress: Progress) -> Audit:
         """Have the node find its payouts again, and ask it meanwhile how far it is."""
+        with self._watching(progress):
+            answer: Audit = self._client.call("audit", timeout_s=None)
+        return answer
+
+    @contextmanager
+    def _watching(self, progress: Progress) -> Iterator[None]:
         ended = Event()
 
         def watch() -> None:
@@ -385,11 +392,10 @@ class LiveReader(Reader):
         watcher = Thread(target=watch, daemon=True)
         watcher.start()
         try:
-            answer: Audit = self._client.call("audit", timeout_s=None)
+            yield
         finally:
             ended.set()
         watcher.join()
-        return answer
 
 
 class HomeReader(Reader):
@@ -434,14 +440,17 @@ class HomeReader(Reader):
         """Close the files, and let go of the home."""
         self._opened.close()
 
-    def verify(self, *, reexecute: bool) -> Verification:
+    def verify(self, *, reexecute: bool, progress: Progress | None = None) -> Verification:
         """Verify the chain here."""
         from bflnode.node.audit.verify import verify_chain
         from bflnode.node.sync.snapshots import base_state
         from bflnode.storage.snapshot_store import SnapshotStore
 
         start = base_state(self._store, SnapshotStore(self._home.snapshots))
-        return verify_chain(self._store, self._blobs, reexecute=reexecute, start=start, home=self._home).to_json()
+        found = verify_chain(
+            self._store, self._blobs, reexecute=reexecute, progress=progress, start=start, home=self._home
+        )
+        return found.to_json()
 
     def audit(self, progress: Progress) -> Audit:
         """Find the payouts again here."""

@@ -8,7 +8,7 @@ from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.config.account_names import matching_accounts, named_account
 from bflnode.node.formatting import MIN_PREFIX as MIN_PREFIX
-from bflnode.node.formatting import moment, short, task_label, task_title
+from bflnode.node.formatting import hex_digits, moment, short, task_label, task_title
 
 MAX_LISTED_TASKS = 4
 """Tasks that the one-line error about an ambiguous reference lists."""
@@ -16,7 +16,7 @@ MAX_LISTED_TASKS = 4
 
 def digest(text: str, wanted: str) -> Hash:
     """A whole id; `wanted` says what was asked for."""
-    lowered = text.strip().lower()
+    lowered = hex_digits(text)
     if len(lowered) != 64 or lowered.strip("0123456789abcdef"):
         raise InspectionError(f"{_shown(text)} is not a {wanted}")
     return Hash(bytes.fromhex(lowered))
@@ -24,14 +24,15 @@ def digest(text: str, wanted: str) -> Hash:
 
 def by_prefix(text: str, known: Sequence[bytes], what: str, other_names: str = "") -> bytes:
     """The one identifier that starts with these digits; `other_names` says by what else it may be named."""
-    if text.lower().strip("0123456789abcdef") or len(text) < MIN_PREFIX:
+    digits = hex_digits(text)
+    if digits.strip("0123456789abcdef") or len(digits) < MIN_PREFIX:
         remedy = f"give at least {MIN_PREFIX} hex digits of its id{other_names}"
         raise InspectionError(f"{_shown(text)} names no {what}: {remedy}")
-    found = list(dict.fromkeys(identifier for identifier in known if identifier.hex().startswith(text.lower())))
+    found = list(dict.fromkeys(identifier for identifier in known if identifier.hex().startswith(digits)))
     if not found:
         raise InspectionError(f"there is no {what} {_shown(text)} on this chain")
     if len(found) > 1:
-        some = ", ".join(identifier.hex()[: len(text) + 4] for identifier in found[:4])
+        some = ", ".join(identifier.hex()[: len(digits) + 4] for identifier in found[:4])
         raise InspectionError(f"{len(found)} ids of a {what} begin with {text} ({some}): give more digits")
     return found[0]
 
@@ -42,7 +43,7 @@ def completed_id(reference: str, search: Callable[[str], Sequence[bytes]], kind:
     Raises:
         InspectionError: malformed or ambiguous; `wanted` describes a valid reference.
     """
-    digits = reference.strip().lower()
+    digits = hex_digits(reference)
     if not MIN_PREFIX <= len(digits) < 64 or digits.strip("0123456789abcdef"):
         return digest(reference, wanted)
     found = search(digits)
@@ -60,7 +61,7 @@ def find_account(reference: str, names: Mapping[str, str], known: Sequence[Accou
     if len(found) > 1:
         some = ", ".join(map(short, found[:4]))
         raise InspectionError(f"{_shown(text)} matches {len(found)} accounts ({some}): give more digits of the id")
-    if not found and len(text) <= 64:
+    if not found and len(hex_digits(text)) <= 64:
         return AccountId(by_prefix(text, known, "account", ", or a name from `bflnode account list`"))
     try:
         return parse_account(found[0] if found else text.lower())
@@ -80,7 +81,7 @@ def find_task(
     Raises:
         InspectionError: unknown or ambiguous.
     """
-    digits = reference.lower()
+    digits = hex_digits(reference)
     by_id = {task.id.hex(): task for task in tasks}
     if digits in by_id:
         return by_id[digits]

@@ -8,7 +8,6 @@ import math
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import asdict
-from functools import partial
 from typing import Any, TypeVar, cast
 
 import trio
@@ -32,7 +31,7 @@ from bflnode.node.config.account_names import Names
 from bflnode.node.config.settings import shard_path
 from bflnode.node.data.datasets import DataSets
 from bflnode.node.duties.waiting import file_downloads, round_waits
-from bflnode.node.formatting import SHORT_ID
+from bflnode.node.formatting import SHORT_ID, hex_digits
 from bflnode.node.privacy.datasets._class_sources import class_name_files
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.owner.overview import privacy_status
@@ -407,7 +406,7 @@ class RpcMethods:
         try:
             return self._inspector.transaction(reference)
         except InspectionError:
-            digits = reference.strip().lower()
+            digits = hex_digits(reference)
             for waiting in self._node.mempool.candidates():
                 if len(digits) >= SHORT_ID and waiting.id.hex().startswith(digits):
                     rejection = self._node.mempool.rejection(waiting)
@@ -554,7 +553,16 @@ class RpcMethods:
 
     async def verify(self, reexecute: bool = False) -> chain_types.Verification:
         """Check the whole chain, in a thread; one check at a time. A node that stops ends it early."""
-        work = partial(verify_node, self._node, reexecute=reexecute)
+
+        def progress(height: int, tip: int) -> None:
+            self._audited = [height, tip]
+
+        def work() -> chain_types.Verification:
+            try:
+                return verify_node(self._node, reexecute=reexecute, report=progress)
+            finally:
+                self._audited = None
+
         return await trio.to_thread.run_sync(work, limiter=self._verifying)
 
     async def audit(self) -> chain_types.Audit:
@@ -576,5 +584,5 @@ class RpcMethods:
         return await trio.to_thread.run_sync(work, limiter=self._verifying)
 
     async def audit_progress(self) -> list[int] | None:
-        """The height that a running audit has checked last, and the tip's; null while there is none."""
+        """The height that a running audit or verification has checked last, and the tip's; null while there is none."""
         return self._audited

@@ -1,6 +1,7 @@
 """The method `verify` on a running node, which fetches the models that re-execution needs from its peers."""
 
 import shutil
+from collections.abc import Callable
 from functools import partial
 
 import trio
@@ -13,8 +14,13 @@ from bflnode.node.sync.snapshots import base_state
 from bflnode.storage.blob_store import BlobStore
 
 
-def verify_node(node: Node, *, reexecute: bool) -> chain_types.Verification:
-    """Verify the node's chain; runs in a thread of trio's, and ends early if that is cancelled."""
+def verify_node(
+    node: Node, *, reexecute: bool, report: Callable[[int, int], None] | None = None
+) -> chain_types.Verification:
+    """Verify the node's chain; runs in a thread of trio's, and ends early if that is cancelled.
+
+    `report` gets each verified height, and the tip's.
+    """
     from bflnode.node.audit.fetching import FetchingStore
     from bflnode.node.audit.verify import verify_chain
 
@@ -25,9 +31,11 @@ def verify_node(node: Node, *, reexecute: bool) -> chain_types.Verification:
         attempt = partial(exchange.attempt, max_bytes=MAX_BLOB_BYTES)  # the id in a final block binds the size
         blobs = FetchingStore(node.blobs, temporary, partial(trio.from_thread.run, attempt))
 
-        def progress(_height: int, _tip: int) -> None:
+        def progress(height: int, tip: int) -> None:
             trio.from_thread.check_cancelled()
             blobs.release()
+            if report is not None:
+                report(height, tip)
 
         with node.snapshots.holding_blocks():
             start = base_state(node.chain.store, node.snapshots.store)

@@ -31,6 +31,7 @@ from bflnode.consensus.store.tree import StateTree
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Configuration
+from bflnode.node.formatting import hex_digits
 from bflnode.node.p2p.messages import (
     ABOUT,
     HELLO,
@@ -89,6 +90,7 @@ def parse_trust(text: str) -> Trust:
         HomeError: it is not that.
     """
     height, colon, block = text.strip().partition(":")
+    block = hex_digits(block)
     if not (colon and height.isascii() and height.isdigit() and len(height) < 17 and _is_digest(block)):
         raise HomeError(
             f"{text[:90]!r} is not a valid trusted block: give HEIGHT:HASH, the height and all 64 digits of the block "

@@ -39,7 +39,7 @@ _ACCURACIES = {
     "received_accuracy": "received",
     "post_accuracy": "after training",
     "control_accuracy": "local-only baseline",
-    "global_accuracy": "global test set",
+    "global_accuracy": "common test set",
 }
 
 

@@ -27,6 +27,7 @@ from bflnode.node.commands.console.options import (
 from bflnode.node.commands.console.output import emit, facts, notify, printable, size_text, table
 from bflnode.node.commands.console.recipe_settings import recipe_settings_option
 from bflnode.node.commands.console.spellings import dataset_name
+from bflnode.node.formatting import hex_digits
 from bflnode.node.operations.waiting import long_step
 
 from ._recipe_output import show_output
@@ -251,7 +252,7 @@ def recipe_add(
 
     if not datasets and not options["validates"]:
         raise click.UsageError("give --data NAME (`bflnode data list` shows the names), --validate, or both.")
-    if expected is not None and not re.fullmatch("[0-9a-fA-F]{12,64}", expected):
+    if expected is not None and not re.fullmatch("[0-9a-f]{12,64}", hex_digits(expected)):
         raise click.BadParameter("give 12 to 64 hexadecimal digits", param_hint="--hash")
     if options["samples"] and len(datasets) != 1:
         raise click.UsageError("--samples needs exactly one --data.")
@@ -269,7 +270,7 @@ def recipe_add(
         unset = [name for name, one in declared_settings(folder).items() if one.default is None]
         builds = is_native and not (unset or options["samples"])
         with long_step(notify, "installing the recipe, building its model, and running it to count the samples"):
-            digits = (expected or "").lower()
+            digits = hex_digits(expected or "")
             approval = store.add(
                 folder, datasets, accounts, expected=digits, builds=builds, on_build_error=_warn_of_build, **options
             )
@@ -394,7 +395,8 @@ def _built_text(unset: list[str], *, was_tried: bool, is_built: bool | None) -> 
 def _find_approval(store: "RecipeStore", reference: str) -> "Approval":
     approvals = store.approvals()
     found = [one for one in approvals if one.name == reference]
-    found = found or [one for one in approvals if len(reference) >= 4 and one.digest.startswith(reference)]
+    digits = hex_digits(reference)
+    found = found or [one for one in approvals if len(digits) >= 4 and one.digest.startswith(digits)]
     if not found:
         raise CommandError(f"there is no recipe {reference!r}: `bflnode recipe list` shows them")
     if len(found) > 1:

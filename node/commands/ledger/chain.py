@@ -64,7 +64,9 @@ def chain_head(home: "Home", as_json: bool) -> None:
     epilog=examples("bflnode chain list", "bflnode chain list --count 50 --before 1000", "bflnode chain --follow"),
 )
 @reading_options
-@click.option("--count", default=20, show_default=True, type=click.IntRange(1, 100), help="Number of blocks to list.")
+@click.option(
+    "-n", "--count", default=20, show_default=True, type=click.IntRange(1, 100), help="Number of blocks to list."
+)
 @click.option("--before", type=click.IntRange(1), help="List only blocks below this height.")
 @click.option("-f", "--follow", is_flag=True, help="Keep printing a line per new block until Ctrl-C.")
 def chain_list(home: "Home", as_json: bool, count: int, before: int | None, follow: bool = False) -> None:
@@ -100,8 +102,14 @@ def chain_verify(home: "Home", as_json: bool, reexecute: bool) -> None:
     4.
     """
     step = "verifying the blocks" + ", and recomputing every round's aggregation" * reexecute
-    with reading(home) as reader, long_step(notify, step):
-        answer, is_running = reader.verify(reexecute=reexecute), reader.is_running
+    place = ""
+
+    def progress(height: int, tip: int) -> None:
+        nonlocal place
+        place = f": block {height} of {tip}"
+
+    with reading(home) as reader, long_step(notify, step, lambda: place):
+        answer, is_running = reader.verify(reexecute=reexecute, progress=progress), reader.is_running
         tasks = task_labels(reader) if reexecute and answer["is_valid"] else {}
     emit(answer, as_json, partial(_render_verification, tasks=tasks))
     if not is_running and any(task["missing"] for task in answer["reexecution"]):
@@ -205,7 +213,8 @@ def _block_facts(answer: "chain_types.Block", label: Labels, is_full: bool) -> F
     if is_full:
         lines += [
             ("id", answer["id"]),
-            ("parent", short(answer["header"]["parent"])),
+            ("parent", answer["header"]["parent"]),
+            *([("signers", label.listed(answer["signers"]))] if "signers" in answer else []),
             ("BFT round", answer["agreement_round"]),
             ("state root", answer["state_root"]),
             ("size", f"{answer['size_bytes']} bytes"),
@@ -228,7 +237,7 @@ def _round_title(entry: "BlockRound | RoundView") -> str:
 @click.argument("identifier", metavar="[ID|list]", default="list")
 @click.argument("account", required=False)
 @reading_options
-@click.option("--count", type=click.IntRange(1), help=f"Number of entries to list; default: {LISTED_ENTRIES}.")
+@click.option("-n", "--count", type=click.IntRange(1), help=f"Number of entries to list; default: {LISTED_ENTRIES}.")
 @click.option("--before", type=click.IntRange(1), help="List only entries below this height.")
 @click.option("--all", "show_all", is_flag=True, help="Also list the node's free transactions, such as COMMIT.")
 @click.option("--totals", is_flag=True, help="With `list`: add up the whole history by task and reason.")

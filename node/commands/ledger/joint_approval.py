@@ -9,6 +9,7 @@ import click
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import CommandError, reading
 from bflnode.node.commands.console.output import printable
+from bflnode.node.formatting import hex_digits
 
 from .sent_decision import OTHERS_RUN, AlreadyAppliedError, find_sent, is_code
 
@@ -24,8 +25,8 @@ def grouped_codes(home: "Home", words: Sequence[str]) -> list[str]:
     if not all(map(is_code, words)):
         raise click.UsageError("give one FILE, or the IDs of join requests from `bflnode decision list`.")
     known = [code for sent in SentDecisions(home).all().values() for code in sent.codes]
-    codes = [words[0]]
-    for word in words[1:]:
+    codes = [hex_digits(words[0])]
+    for word in map(hex_digits, words[1:]):
         longer = f"{codes[-1]} {word}".lower()
         if any(code.startswith(longer) for code in known):
             codes[-1] = longer

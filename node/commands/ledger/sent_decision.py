@@ -10,7 +10,7 @@ import click
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import CommandError, reading
 from bflnode.node.commands.console.output import emit, notify, printable
-from bflnode.node.formatting import short
+from bflnode.node.formatting import hex_digits, short
 from bflnode.node.wait_notices import long_step
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ class AlreadyAppliedError(CommandError):
 
 def is_code(text: str) -> bool:
     """Whether a text can be the start of a decision's code."""
-    return re.fullmatch(r"[0-9a-fA-F]{1,16}", text.replace(" ", "")) is not None
+    return re.fullmatch(r"[0-9a-f]{1,16}", hex_digits(text).replace(" ", "")) is not None
 
 
 def find_sent(home: "Home", code: str) -> "SentDecision":
@@ -46,7 +46,7 @@ def find_sent(home: "Home", code: str) -> "SentDecision":
     from bflnode.node.stewardship.pending_decisions import is_superseded
     from bflnode.node.stewardship.sent_decisions import MIN_CODE_DIGITS
 
-    digits, deadline_s = code.replace(" ", "").lower(), time.monotonic() + ARRIVAL_S
+    digits, deadline_s = hex_digits(code).replace(" ", ""), time.monotonic() + ARRIVAL_S
     if not is_code(code) or len(digits) < MIN_CODE_DIGITS:
         raise CommandError(f"an ID is at least {MIN_CODE_DIGITS} digits of a code: see `bflnode decision list`")
     with reading(home) as reader:

@@ -79,7 +79,7 @@ FILE = OwnPath()
 @source_options
 @offer_options
 @approval_option
-@click.option("--test-set", type=FILE, help="Global test set as an .npz file, for `model eval --on global`.")
+@click.option("--test-set", type=FILE, help="Common test set as an .npz file, for `model eval --on global`.")
 @click.option(
     "--blobs",
     type=FILE,

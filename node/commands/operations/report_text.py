@@ -255,7 +255,7 @@ def _print_classifier_rounds(rounds: list[dict[str, Any]]) -> None:
         return
     stages = ("received", "post", "control", "global")
     table(
-        ("round", "received", "post", "local only", "global", "loss"),
+        ("round", "received", "post", "local only", "common test", "loss"),
         (
             (
                 _round_cells(line)[0],
@@ -267,8 +267,8 @@ def _print_classifier_rounds(rounds: list[dict[str, Any]]) -> None:
     )
     paragraph(
         "Training progress, as means over nodes: received = before a client's local training, post = after it, "
-        "local only = the local-only baseline, all on the client's test set; global = the client's aggregated model "
-        "on the global test set."
+        "local only = the local-only baseline, all on the client's test set; common test = the client's aggregated "
+        "model on the test set that all sites share."
     )
 
 

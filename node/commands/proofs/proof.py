@@ -21,7 +21,7 @@ from bflnode.node.commands.console.options import (
     task_option,
 )
 from bflnode.node.commands.console.output import emit, facts, paragraph
-from bflnode.node.formatting import duration, moment
+from bflnode.node.formatting import duration, hex_digits, moment
 
 if TYPE_CHECKING:
     from bflnode.consensus.lightclient.proof_file import Body, CheckedProof
@@ -168,7 +168,7 @@ def _named_account(reader: "Reader", home: "Home", reference: str) -> str:
     from bflnode.node.config.account_names import known_names, matching_accounts
 
     names = known_names(home)
-    if not reference.lower().strip(" 0123456789abcdef"):
+    if not hex_digits(reference).strip(" 0123456789abcdef"):
         return names.get(reference, reference)
     found = matching_accounts(reference, {**labels_of(reader, home).names, **names})
     return found[0] if len(found) == 1 else reference
@@ -255,7 +255,7 @@ def _proof_bytes(answer: Any) -> bytes:
 def _require_what_was_asked(proven: dict[str, Any], *, kind: str, reference: str, number: str = "", **_: Any) -> None:
     """A node may prove something true that nobody asked for; the reference of a result is the id of its model."""
     name = {"balance": "account", "model": "client", "tx": "id", "result": "output", "analysis": "state"}[kind]
-    is_right = str(proven.get(name, "")).startswith(reference.strip().lower())
+    is_right = str(proven.get(name, "")).startswith(hex_digits(reference))
     if number == "best":
         is_right = is_right and "best" in proven
     elif number.isdigit():
@@ -376,7 +376,7 @@ def _parse_trust(text: str) -> "Trust":
     from bflnode.consensus.codec.types import BlockId
     from bflnode.consensus.lightclient.verifier import Trust
 
-    found = re.fullmatch(r"(?:(\d{1,15}):)?([0-9a-fA-F]{64})", text.strip())
+    found = re.fullmatch(r"(?:(\d{1,15}):)?(?:0[xX])?([0-9a-fA-F]{64})", text.strip())
     if found is None:
         raise click.UsageError(f"--trust {text[:90]!r} is neither HEIGHT:ID nor a chain id: an id has 64 hex digits.")
     return Trust(int(found[1] or 0), BlockId(bytes.fromhex(found[2])))

@@ -11,6 +11,7 @@ import click
 
 from bflnode.node.commands.console.options import CommandError, examples, local_options, reading
 from bflnode.node.commands.console.output import emit, table
+from bflnode.node.formatting import hex_digits
 
 if TYPE_CHECKING:
     from bflnode.consensus.codec.types import BlobId
@@ -68,7 +69,7 @@ def _change(home: "Home", identifier: str, as_json: bool, *, is_pin: bool) -> No
 
 def _known(home: "Home", identifier: str) -> "BlobId":
     """An id in full as it is, whatever it is of; first digits are looked up among the models of the chain."""
-    digits = identifier.strip().lower()
+    digits = hex_digits(identifier)
     if not _is_whole(digits):
         with reading(home) as reader:
             digits = reader.model(identifier=digits)["id"]
@@ -91,7 +92,7 @@ def _base_of(home: "Home", blob: "BlobId") -> "BlobId | None":
 
 
 def _pinned(pins: "Pins", identifier: str) -> "BlobId":
-    digits = identifier.strip().lower()
+    digits = hex_digits(identifier)
     found: list[BlobId] = [blob for blob in sorted(pins.all()) if digits and blob.hex().startswith(digits)]
     if len(found) != 1:
         how_many = "no pinned model begins" if not found else f"{len(found)} pinned models begin"

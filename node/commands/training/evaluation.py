@@ -57,7 +57,7 @@ if TYPE_CHECKING:
     type=click.Choice(["own", "global"]),
     default="own",
     show_default=True,
-    help="Test set to evaluate on: the local dataset's test split (own) or the global test set.",
+    help="Test set to evaluate on: the local dataset's test split (own) or the common test set.",
 )
 @click.option(
     "--data",
@@ -112,7 +112,7 @@ def model_eval(
     prepared: bool = False,
     **choice: Any,
 ) -> None:
-    """Evaluate a model on the local or the global test set.
+    """Evaluate a model on the local or the common test set.
 
     By default this measures the same model that `model predict` applies. For a recipe task it runs the
     approved recipe, and shows the recipe's own metrics.
@@ -124,7 +124,7 @@ def model_eval(
     from bflnode.node.data.model_files import own_module
 
     if data == "global" and prior:
-        raise CommandError("a local label prior does not apply to the global test set: leave out --prior")
+        raise CommandError("a local label prior does not apply to the common test set: leave out --prior")
     if data == "global" and source:
         raise click.UsageError("--on global and --data contradict each other: give one of them.")
     if (text or target) and not source:
@@ -215,7 +215,7 @@ def _test_set(home: "Home", found: "learning_types.Model", data: str) -> "Labell
         what = (
             "local dataset (`bflnode init --shard` or --data)"
             if data == "own"
-            else "global test set (`bflnode init --test-set`)"
+            else "common test set (`bflnode init --test-set`)"
         )
         raise CommandError(f"this home has no {what}: {path} is missing; --data evaluates on a file")
     if data == "own" and (note := unbound_choice_note(home, found)):

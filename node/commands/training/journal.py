@@ -12,6 +12,7 @@ import click
 from bflnode.node.api._dataset_choice import ChoiceFacts, choice_text
 from bflnode.node.api.comparison_text import score, side_by_side, steps_text, verdict_text, worth
 from bflnode.node.api.errors import QuestionError
+from bflnode.node.api.learning_types import ENDED
 from bflnode.node.api.named_metrics import (
     TRAINING,
     format_metric,
@@ -71,8 +72,9 @@ def journal(
     """Show this node's metrics by learning round, and compare them with training alone.
 
     One screen has a sample of the latest task's rounds. Accuracy on the local test set is shown before local training
-    (received), after it (post) and for the local-only baseline (local only); global is the accuracy on the global test
-    set. A tabular task compares its global model, the personalised model and the local-only baseline.
+    (received), after it (post) and for the local-only baseline (local only). The column common test has the received
+    model's accuracy on the test set that all sites share, if there is one. A tabular task compares its global model,
+    the personalised model and the local-only baseline.
 
     --full shows every round of every task, oldest first, with all metrics. AUC and log loss are measured after local
     training; the last columns are the training loss and time.
@@ -81,11 +83,13 @@ def journal(
     from bflnode.node.commands.console.selection_text import event_rows
 
     with reading(home) as reader:
-        only = reader.task(reference=reference)["id"] if reference else None
+        chosen = reader.task(reference=reference) if reference else None
+        only = chosen["id"] if chosen else None
         answer = reader.journal(task=only) if only else reader.journal()
         titles = {entry["task"]: short(entry["task"]) for entry in answer} | task_labels(reader)
         listed = reader.tasks() if tensorboard else []
         tasks = [reader.task(reference=task["id"]) for task in listed if only in (None, task["id"])]
+        absence = _absence_text(reader, chosen) if chosen and not answer else ""
         by_task = _by_task(answer)
         latest = served = None
         verdicts: dict[str, Verdict] = {}
@@ -102,7 +106,7 @@ def journal(
             if selection := found.get("selection"):
                 update(f"task-{short(found['id'])}-pooled", event_rows(selection))
     if only and not answer and not as_json:
-        paragraph(f"this node has no learning round of task {titles[only]} to show")
+        paragraph(f"this node has no learning round of task {titles[only]} to show{absence}")
         return
     choices = _dataset_choices(home, by_task if is_full or as_json else _summarised(answer) or list(by_task)[-1:])
     render = partial(_render_journal if is_full else _render_summary, answer, titles, verdicts)
@@ -118,6 +122,23 @@ def journal(
         print_next_step(site)
     elif served is not None:
         paragraph(with_home("Next step: see its scores with `bflnode model`."))
+
+
+def _absence_text(reader: "Reader", task: "learning_types.Task") -> str:
+    """Continues the line about a task without entries with the reason."""
+    from bflnode.node.state.retention import KEPT_REPETITIONS
+
+    own = reader.account()["account"]
+    included = next((one.get("included", 0) for one in task["participants"] if one["account"] == own), None)
+    if included is None:
+        return ": it is not registered for that task"
+    if not included or task["status"] not in ENDED:
+        return ""
+    text = (
+        f", although it trained in {included} round{'s' * (included > 1)}. A node deletes the journals of older tasks"
+    )
+    text += f", and keeps only the last {KEPT_REPETITIONS} ended repetitions of a testnet's task"
+    return with_home(f"{text}. The chain still has the rounds: `bflnode rounds --task {task['number']}`")
 
 
 def _dataset_choices(home: "Home", tasks: Iterable[str]) -> dict[str, ChoiceFacts]:
@@ -200,7 +221,7 @@ def _render_main_metric(entries: "list[learning_types.JournalEntry]") -> None:
         table(["metric", *headings], [[name, *row] for row in rows])
     else:
         on_global = (percent(entry["global_accuracy"]) for entry in entries)
-        table([*headings, "global"], [[*row, cell] for row, cell in zip(rows, on_global, strict=True)])
+        table([*headings, "common test"], [[*row, cell] for row, cell in zip(rows, on_global, strict=True)])
 
 
 def _render_journal(
@@ -265,7 +286,7 @@ def _training_time(entry: "learning_types.JournalEntry") -> str:
 
 
 def _render_accuracies(entries: "list[learning_types.JournalEntry]") -> None:
-    accuracies = ("received", "post", "local only", "global")
+    accuracies = ("received", "post", "local only", "common test")
     table(
         ["round", "attempt", *accuracies, "AUC", "log loss", "loss", "time"],
         [

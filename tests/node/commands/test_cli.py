@@ -22,7 +22,7 @@ from bflnode.node.cli import bflnode
 from bflnode.node.config.home import Home, write_seed
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.transport.addresses import parse_address
-from bflnode.node.queries.reader import HomeReader
+from bflnode.node.queries.reader import HomeReader, open_reader
 from tests.consensus.harness import Harness
 from tests.consensus.setups import ADMISSION
 from tests.node.command_line import complaint, read, run
@@ -234,7 +234,11 @@ def test_a_long_verification_says_so_on_standard_error(learned: Path, monkeypatc
     monkeypatch.setattr("bflnode.node.wait_notices.NOTICE_S", 0)
     result = run("chain", "verify", "--reexecute", "--home", learned, "--json")
     assert json.loads(result.stdout)["is_valid"]
-    assert result.stderr.startswith("verifying the blocks, and recomputing every round's aggregation; ")
+    assert result.stderr.startswith("verifying the blocks, and recomputing every round's aggregation")
+    heights = []
+    with open_reader(Home(learned)) as reader:
+        tip = reader.verify(reexecute=False, progress=lambda *place: heights.append(place))["tip"]
+    assert heights == [(height, tip) for height in range(1, tip + 1)]
 
 
 def test_chain_with_its_models_is_verified_at_all_levels(learned: Path) -> None:
@@ -273,7 +277,7 @@ def test_model_is_measured_on_the_own_data(learned: Path) -> None:
     assert 0 <= found["accuracy"] <= 1
     assert found["samples"] == 8
     assert found["has_prior"] is False, "the task's clients train without one"
-    assert "no global test set" in complaint(run("model", "eval", "--on", "global", "--home", learned), 1)
+    assert "no common test set" in complaint(run("model", "eval", "--on", "global", "--home", learned), 1)
 
 
 def test_model_is_measured_with_the_label_prior_of_the_own_data(learned: Path) -> None:
@@ -281,7 +285,7 @@ def test_model_is_measured_with_the_label_prior_of_the_own_data(learned: Path) -
     assert (plain["has_prior"], with_prior["has_prior"]) == (False, True)
     assert plain["loss"] != with_prior["loss"]
     refused = run("model", "eval", "--on", "global", "--prior", "--home", learned)
-    assert "a local label prior does not apply to the global test set: leave out --prior" in complaint(refused, 1)
+    assert "a local label prior does not apply to the common test set: leave out --prior" in complaint(refused, 1)
 
 
 def test_model_is_measured_with_what_the_node_trained_last(learned: Path) -> None:

@@ -131,3 +131,41 @@ def test_without_tasks_commands_work_or_advise_publishing(tmp_path):
         shown(home, line)
     for line in {*ABOUT_A_TASK, "model", "task result", "reputation"} - {"queue"}:
         assert "`bflnode task publish" in complaint(run(*line.split(), "--home", home), 1), line
+
+
+@pytest.mark.parametrize("prefix", ["0x", "0X"])
+@pytest.mark.parametrize("digits", [8, None])
+def test_every_id_may_begin_with_0x(home, harness, tmp_path, prefix, digits):
+    block, account = read("block", "2", "--home", home), account_text(harness.account(1))
+    model = read("model", "list", "--task", "order", "--home", home)[0]["id"]
+    lines = {
+        "block {}": block["id"],
+        "tx {}": block["transactions"][0]["id"],
+        "account {}": account,
+        "tx list {}": account,
+        "task show {}": harness.task_id.hex(),
+        "round 2 --task {}": harness.task_id.hex(),
+        "reward explain 2 --client {}": account,
+        f"proof balance {{}} -o {tmp_path}/balance --force": account,
+        f"proof tx {{}} -o {tmp_path}/tx --force": block["transactions"][0]["id"],
+    }
+    for line, identifier in lines.items():
+        plain, prefixed = (line.format(start + identifier[:digits]).split() for start in ("", prefix))
+        assert read(*prefixed, "--home", home) == read(*plain, "--home", home), line
+    for command in ("pin", "unpin"):
+        assert read("model", command, prefix + model[:digits], "--home", home)["id"] == model
+
+
+@pytest.mark.parametrize("text", ["0x", "0x0x1234", "0x12", "0xzzzz"])
+def test_0x_without_enough_digits_is_no_id(home, text):
+    for command in ("block", "tx", "account", "task show"):
+        assert repr(text) in complaint(run(*command.split(), text, "--home", home), 1)
+
+
+def test_a_journal_without_a_tasks_entries_gives_the_reason(tmp_path):
+    harness = ordered(rounds=1)
+    harness.play_round((0, 1, 2))
+    trained, idle = (home_of(tmp_path / str(actor), harness, actor).root for actor in (1, 3))
+
+    assert "although it trained in 1 round. A node deletes" in words(trained, "journal --task order")
+    assert "it is not registered for that task" in words(idle, "journal --task order")

@@ -481,7 +481,7 @@ class Block(TypedDict):
     size_bytes: int
     commit: Json
     signers: NotRequired[list[str]]
-    """The validators whose signatures this node's commit has; another node's may have others."""
+    """The validators whose signatures this node's commit has; another node's may have others. Empty if unknown."""
     other_validators: NotRequired[list[str]]
     """The block's remaining validators. A commit needs only a quorum, so they need not have been away."""
     rounds: NotRequired[list[BlockRound]]

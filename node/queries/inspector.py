@@ -277,19 +277,19 @@ class Inspector:
         """
         block = self._find_block(reference)
         commit = self._store.commit(block.height)
-        found: chain_types.Block = {
+        validators = self._store.validator_set(block.header.validators_hash)
+        accounts = [] if validators is None else [account_text(one.account) for one in validators.validators]
+        signers = [accounts[signature.index] for signature in commit.signatures if accounts]
+        return {
             **self._block_line(block),
             "header": record_to_json(block.header),
             "transactions": [transaction_line(transaction) for transaction in block.transactions],
             "size_bytes": len(block.encoded),
             "commit": record_to_json(commit),
+            "signers": signers,
+            "other_validators": [account for account in accounts if account not in signers],
             "rounds": block_rounds(self._store, self._state, block, self.account_id),
         }
-        if (validators := self._store.validator_set(block.header.validators_hash)) is not None:
-            accounts = [account_text(validator.account) for validator in validators.validators]
-            found["signers"] = [accounts[signature.index] for signature in commit.signatures]
-            found["other_validators"] = [account for account in accounts if account not in found["signers"]]
-        return found
 
     def _find_block(self, reference: str) -> Block:
         tip = self._store.tip().height

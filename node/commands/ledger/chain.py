@@ -214,7 +214,7 @@ def _block_facts(answer: "chain_types.Block", label: Labels, is_full: bool) -> F
         lines += [
             ("id", answer["id"]),
             ("parent", answer["header"]["parent"]),
-            *([("signers", label.listed(answer["signers"]))] if "signers" in answer else []),
+            *([("signers", label.listed(answer["signers"]))] if answer.get("signers") else []),
             ("BFT round", answer["agreement_round"]),
             ("state root", answer["state_root"]),
             ("size", f"{answer['size_bytes']} bytes"),

@@ -281,7 +281,9 @@ def _fingerprints(source: str) -> frozenset[object]:
 def _fingerprint(code: CodeType) -> object:
     """It omits other bytecode, which depends on the statements that were compiled together."""
     constants = tuple(_fingerprint(one) if isinstance(one, CodeType) else one for one in code.co_consts)
-    operators = tuple(one.argrepr for one in dis.get_instructions(code) if one.opname.endswith("_OP"))
+    instructions = list(dis.get_instructions(code))
+    operators = tuple(one.argrepr for one in instructions if one.opname.endswith("_OP"))
+    constants += tuple(one.argval for one in instructions if one.opname == "LOAD_SMALL_INT")  # from Python 3.14 on
     return code.co_qualname, code.co_firstlineno, code.co_names, code.co_varnames, constants, operators
 
 

@@ -85,3 +85,19 @@ def test_a_dependency_whose_setup_script_imports_its_own_module_is_installed(tmp
 
     assert result.returncode == 0, result.stderr
     assert list(prefix.glob("lib/*/site-packages/legacy.py"))
+
+
+def test_make_names_a_way_to_get_a_supported_python(tmp_path):
+    """Every candidate is this interpreter, posing as the first version that is too new."""
+    (tmp_path / "sitecustomize.py").write_text("import sys; sys.version_info = (3, 15, 0)")
+    for name in ("python3", "python3.11", "python3.12", "python3.13", "python3.14"):
+        (tmp_path / name).symlink_to(sys.executable)
+    variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "PYTHONPATH": str(tmp_path)}
+
+    result = run("env", "-u", "PYTHON", "make", "demo", f"VENV={tmp_path / 'venv'}", **variables)
+
+    assert (result.returncode, "needs Python 3.11 to 3.14" in result.stderr) == (2, True)
+    assert [line.strip() for line in result.stderr.splitlines() if line.startswith("  ")] == [
+        "micromamba create -y -p ~/python3.14 -c conda-forge python=3.14",
+        f"make demo VENV={tmp_path / 'venv'} PYTHON=~/python3.14/bin/python",
+    ]

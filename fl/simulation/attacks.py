@@ -204,7 +204,7 @@ def forged_tensors(attack: Attack, seen: AttackInput) -> dict[str, Tensor]:
         )
     hook = f"{attack.name}: send"
     checked = checked_tensors(forged, hook, seen.own.tensors)
-    tensors: dict[str, Tensor] = {name: np.asarray(checked[name], own.dtype) for name, own in seen.own.tensors.items()}
+    tensors: dict[str, Any] = {name: np.asarray(checked[name], own.dtype) for name, own in seen.own.tensors.items()}
     mistake = AttackError(
         f"{hook} returned NaN or infinity in round {seen.round}, which has {len(seen.honest)} honest updates: return "
         "finite values"

@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 from bflnode.fl.simulation.client_round import read_tensors
+from bflnode.methods import ClientUpdate
 from bflnode.node.experiments.file import ExperimentError
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.store import describe, open_folder
@@ -64,6 +65,44 @@ def test_server_momentum_keeps_batch_norm_working(make, recipe):
     assert min(map(float, column(folder, "rounds.csv", "received")[2:])) > 0.5
     text, _ = report(folder)
     assert "Mine.aggregate; median of BatchNorm's statistics" in text
+
+
+def test_delta_has_no_statistics_and_with_delta_takes_both_lengths():
+    def model(weight, variance):
+        return {"a.running_var": np.float32([variance]), "a.weight": np.float32([weight])}
+
+    update = ClientUpdate(client=0, samples=1, histogram=(1,), received=model(1, 1), tensors=model(3, 0.5))
+
+    assert update.delta.tolist() == [2]
+    assert update.with_delta([10]) == update.with_delta([-7, 10]) == model(11, 0.5)
+
+
+@pytest.mark.parametrize(
+    ("model", "expected"),
+    [
+        ("first.with_delta(first.delta)", [2, 5]),
+        ("{k: v.copy() for k, v in gathered.sent[0].with_delta(first.delta).items()}", [2, 5]),
+        ("first.with_delta(first.delta) and first.tensors", [1, 4]),
+    ],
+)
+def test_a_model_from_with_delta_gets_the_median_statistics_of_its_clusters_accepted_updates(
+    make, recipe, model, expected
+):
+    rules = f"""{MINE}
+    def screen(self, gathered):
+        for update, variance in zip(gathered.sent, (1, 2, 90, 4, 5, 60, 1000)):
+            update.tensors["1.running_var"] = np.full(4, variance, np.float32)
+        return range(6)
+    def aggregate(self, gathered):
+        models = {{label: {model} for label, first in enumerate(gathered.sent[::3])}}
+        return by_cluster([0, 0, 0, 1, 1, 1], models)
+"""
+
+    folder = run(make(rules, recipe=recipe(), rounds=1, clients=7))
+
+    files = folder.run(folder.plans[0])
+    models = [read_tensors(files.model(files.state().received[client])) for client in (0, 3)]
+    assert [one["1.running_var"][0] for one in models] == expected
 
 
 def test_a_negative_variance_is_named_and_predicts_nothing(make, recipe, caplog):

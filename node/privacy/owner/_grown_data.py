@@ -14,16 +14,15 @@ from bflnode.node.privacy.gate import Gate
 from bflnode.node.state._round_findings import GROWTH_REMEDY
 from bflnode.node.state.privacy_ledger import Event
 
-MAX_GROWTH = 1.25
-"""The multiple of the bound's persons from which an import is warned of. Honest sums of tables reach about half of the
-bound, but the sum of very similar embeddings comes close to it."""
-
 UNKNOWN_EPSILON_MILLI = 2000
-"""The default of tasks on tables, for an import that cannot read the chain."""
+"""For an import that cannot read the chain: the default of tasks on tables. No epsilon allows fewer persons."""
 
 
 def growth_warnings(gate: Gate, context: Context, name: str) -> Iterator[str]:
-    """After an import: the open tasks that may now leave this site out."""
+    """After an import: the open tasks that may now leave this site out.
+
+    The bound holds for any data only up to `max_persons`. Similar rows come close to it, so there is no margin.
+    """
     for task in context.tasks:
         is_bounded = not task.profile.has_clusters and screen_of(task.specification, task.terms) is not Screen.OFF
         if not (is_bounded and task.is_open and task.terms is not None):
@@ -31,7 +30,7 @@ def growth_warnings(gate: Gate, context: Context, name: str) -> Iterator[str]:
         registration = last_registration(gate.ledger.entries(task.key))
         if registration is None or registration.dataset != name or not (task.takes_part or task.participant is None):
             continue
-        most = MAX_GROWTH * max_persons(registration.count, task.terms.epsilon_milli)
+        most = max_persons(registration.count, task.terms.epsilon_milli)
         with suppress(DatasetError, HomeError):  # the task's own duties report a dataset that no longer fits
             if summary(gate.store.path(name)).units <= most:  # spares deriving the task's view
                 continue
@@ -51,7 +50,7 @@ def ledger_growth_warnings(gate: Gate, name: str) -> Iterator[str]:
         if registration.dataset != name or not spent < 0.99 * registration.reserved:
             continue
         persons = summary(gate.store.path(name)).units
-        if persons > MAX_GROWTH * max_persons(registration.count, UNKNOWN_EPSILON_MILLI):
+        if persons > max_persons(registration.count, UNKNOWN_EPSILON_MILLI):
             effect = "If that task is still open and bounds its sums, this site may be left out"
             yield _warning(name, persons, f"task {task[:12]}", registration.count, effect)
 

@@ -9,14 +9,18 @@ import trio
 
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.rounds._sum_bounds import max_persons
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.fl.data.samples import load_shard
+from bflnode.fl.loaders.options import TEST_SHARE
 from bflnode.node.commands.operations.report_text import print_report, print_summary
 from bflnode.node.config.notification_settings import Notifications
 from bflnode.node.config.settings import change_settings
+from bflnode.node.data.datasets import summary
 from bflnode.node.notifications.events import EventDetector
 from bflnode.node.notifications.outbox import Outbox
 from bflnode.node.notifications.service import _Observer
+from bflnode.node.privacy.accounting.budget import last_registration
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime.round_log import ROUND_LOGGER
@@ -202,7 +206,7 @@ async def test_under_masks_only_the_owner_learns_which_site_has_cancelled_the_ta
     assert "the update of node2 is impossible by the node's own check" in full
 
 
-async def test_scaling_and_a_much_larger_import_are_warned_of_before_any_verdict(caplog):
+async def test_scaling_and_a_slightly_too_large_import_are_warned_of_before_any_verdict(caplog):
     async def never(*_):
         await trio.sleep_forever()
 
@@ -223,7 +227,9 @@ async def test_scaling_and_a_much_larger_import_are_warned_of_before_any_verdict
         assert result.exit_code == 0, result.output
         return " ".join(result.output.split())
 
-    assert "registered count" not in added(550)
-    assert "may be left out unpaid, or expelled" in added(3000)
+    count = last_registration(store.ledger.entries()).count
+    assert "registered count" not in added(count)  # some of the rows are test rows
+    assert "may be left out unpaid, or expelled" in added(round(1.1 * max_persons(count, 2000) / (1 - TEST_SHARE)))
+    assert 1 < summary(store.path(name)).units / max_persons(count, 2000) < 1.2
     store.add(name, load_shard(store.path(name)))
     assert "this site may be left out" in caplog.text

@@ -1,6 +1,7 @@
 """Which models and sample files a task has, which of them are on this disk, and how they score at this site."""
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from bflnode.consensus.chain.task import Exclusion, LearningRound, SettledRound, Task, TaskStatus
@@ -20,6 +21,7 @@ from bflnode.consensus.rounds.sums import has_failed, state_among
 from bflnode.consensus.store.tables import SETTLED, round_of, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.class_rates import SITE
+from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.fl.train.interpolation import MEMORY
 from bflnode.node.api import _dataset_choice
@@ -46,13 +48,14 @@ from bflnode.node.api.site_model_types import (
     Verdict,
 )
 from bflnode.node.api.task_kinds import consequences
-from bflnode.node.config.home import Home
+from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import UsedData
 from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
 from bflnode.node.privacy.outputs._image_advice import POLARITY_ADVICE, holds_images
+from bflnode.node.privacy.outputs._open_findings import open_findings
 from bflnode.node.privacy.outputs.final_scores import SiteFiles, SiteTask, load_scores, site_files
 from bflnode.node.privacy.outputs.label_warnings import label_warning
 from bflnode.node.privacy.outputs.lost_records import unscored_reason
@@ -66,11 +69,14 @@ from bflnode.node.state.served_task import has_stopped_training, was_cancelled
 from bflnode.node.state.verdicts import final_verdict, previous_score
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.errors import StorageError
 
 from .manifests import known_model, model_label, stored_manifest, task_class_names
 
 NOT_MODELS = ("vector", "solver-state")
 """Kinds of files that only tasks on sums or with a server optimiser have."""
+
+_DOUBTED_LABELS = "this site's dataset has an open finding, and wrong labels favour the wrong model"
 
 _LOST_UPDATE = (
     "This site's last update is missing, so its personalised model is only the shared model with the site's class "
@@ -338,7 +344,8 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
     if scores.is_uninformative and scores.has_informative_own_model is not None:
         site["has_informative_own_model"] = scores.has_informative_own_model
     if scores.models and not has_new_split and (previous := previous_score(scores)):
-        site["previous"] = previous
+        is_doubted = _label_finding(store, files, scores) or _has_open_finding(store, files.dataset)
+        site["previous"] = {**previous, "verdict": None, "reason": _DOUBTED_LABELS} if is_doubted else previous
     if scores.absent_classes:
         site["absent_classes"] = class_labels(scores.absent_classes, found["class_names"])
         site["untested_classes"] = class_labels(scores.untested_classes, found["class_names"])
@@ -457,6 +464,12 @@ def _label_finding(store: DatasetStore, files: SiteFiles, scores: SiteScores) ->
         return "" if are_labels_confirmed(store, files.dataset, files.version) else scores.label_finding
     warning = label_warning(store.home, files.part.task.id)
     return warning.finding if warning is not None and warning.is_confirmed and warning.is_current(store) else ""
+
+
+def _has_open_finding(store: DatasetStore, name: str) -> bool:
+    with suppress(DatasetError, HomeError, StorageError):  # `doctor` reports a damaged dataset
+        return bool(name and open_findings(store, name))
+    return False
 
 
 def _add_means(site: SiteModels, scores: SiteScores, task: Task) -> None:

@@ -12,7 +12,6 @@ from bflnode.consensus.chain.task import Phase, Task, TaskStatus
 from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, Hash
-from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.store.archive import registrations
 from bflnode.consensus.store.membership import lineage
 from bflnode.consensus.store.tables import all_tasks, round_of
@@ -20,8 +19,8 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import KEY_MODE, Home
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.privacy.guarantee import cost_of, rounds_share
-from bflnode.node.state._disagreement import BLIND_SPOTS, MIN_SITES, comparison_obstacle
-from bflnode.node.state._site_findings import findings_folder
+from bflnode.node.state._disagreement import BLIND_SPOTS, MIN_SITES, NAMED, comparison_obstacle
+from bflnode.node.state._site_findings import findings_folder, stored_findings
 from bflnode.node.task_profile import profile_of, task_profile
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
@@ -74,7 +73,8 @@ def comparison_text(home: Home, specification: TaskSpecification, terms: Terms |
         action = f"can only warn, because {obstacle}"
     else:
         share = spent_share(specification, terms, number + 1)
-        action = f"cancels the task, for {share:.0%} of its privacy budget (unless auto_cancel = false)"
+        exceptions = "unless auto_cancel = false, or an earlier task of yours has named that site"
+        action = f"cancels the task, for {share:.0%} of its privacy budget ({exceptions})"
     return (
         f"if one of at least {MIN_SITES} sites disagrees with the others in round {number}, this node names it and "
         f"{action}; {BLIND_SPOTS}"
@@ -98,17 +98,24 @@ def cancelled_for(home: Home, task: Hash) -> str | None:
     return None
 
 
+def published_choice(home: Home, task: Hash, specification: TaskSpecification, terms: Terms | None) -> bool | None:
+    """The setting `auto_cancel` of a task that this home has published; None if the setting had no effect."""
+    if cancelled_for(home, task) is not None:
+        return True
+    return None if publishing_obstacle(home, specification, terms, is_wanted=True) else False
+
+
 def standing_obstacle(state: StateReader, task: Task, site: AccountId, home: Home) -> str:
     """Why the requester's node does not cancel a task for a site, however early it is; empty if it does."""
     if obstacle := settings_obstacle(task.specification, task.terms):
         return obstacle
     if cancelled_for(home, task.id) is None:
         return "the task was published without automatic cancellation"
-    before = _previous_task(state, task)
-    keys = [account_text(key) for key in lineage(state, site)]
-    if before is not None and before.is_cancelled and cancelled_for(home, before.id) in keys:
+    if (before := _task_that_named(state, task, site, home)) is None:
+        return ""
+    if cancelled_for(home, before.id):
         return f"it has already cancelled task {before.number} for this site"
-    return ""
+    return f"task {before.number} has already named this site"
 
 
 def is_in_time(state: StateReader, task: Task) -> bool:
@@ -118,17 +125,22 @@ def is_in_time(state: StateReader, task: Task) -> bool:
     return is_open and task_share(state, task) < MAX_SHARE and (current is None or current.phase < Phase.ATTEST)
 
 
-def _previous_task(state: StateReader, task: Task) -> Task | None:
-    """The requester's last earlier task of this kind that got as far as the comparison."""
-    own = lineage(state, task.requester)
+def _task_that_named(state: StateReader, task: Task, site: AccountId, home: Home) -> Task | None:
+    """The requester's latest earlier task of this kind whose finding on a site still stands.
+
+    A requester who lets such a task finish has accepted that the site differs. The finding of a cancelled task lapses
+    once the site has finished a task without one, as it does after correcting its data.
+    """
+    own, keys, has_finished = lineage(state, task.requester), lineage(state, site), False
+    accounts = set(map(account_text, keys))
     for other in reversed(all_tasks(state)[: task.number]):
-        profile = profile_of(other)
-        if (
-            other.requester in own
-            and profile.is_cancelled_early
-            and last_settled(state, other) >= profile.compared_round
-        ):
+        if other.requester not in own or not profile_of(other).is_cancelled_early:
+            continue
+        is_finished = other.status is TaskStatus.DONE
+        named = {one.site for one in stored_findings(home, other.id) if one.kind == NAMED}
+        if accounts & {*named, cancelled_for(home, other.id)} and (is_finished or not has_finished):
             return other
+        has_finished |= is_finished and any(one.account in keys for one in registrations(state, other.id))
     return None
 
 

@@ -5,7 +5,7 @@ site computes the result itself: nothing about it is sent, except the requester'
 """
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 import trio
@@ -22,7 +22,9 @@ from bflnode.consensus.store.membership import current_key, is_removed, lineage
 from bflnode.consensus.store.tables import TASKS
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.bft.transaction_relay import TransactionRelay
+from bflnode.node.formatting import printable
 from bflnode.node.keys.signer_messages import SignerError
+from bflnode.node.privacy.guarantee import cost_of, rounds_share, update_share
 from bflnode.node.state import _disagreement
 from bflnode.node.state._site_findings import SiteFinding, record_finding, stored_findings
 from bflnode.node.state.chain import Chain
@@ -31,7 +33,7 @@ from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.sync.scheduling import DOWNLOAD_TASK
 from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.sum_jobs import max_state_bytes
-from bflnode.node.workers.worker_protocol import AgreementJob
+from bflnode.node.workers.worker_protocol import AgreementJob, AgreementResult
 from bflnode.storage.errors import StorageError
 
 from . import _auto_cancel
@@ -64,6 +66,13 @@ class _Named:
     site: AccountId
     round: int
     agreement: float
+
+
+def noise_multiples(task: Task, settled: SettledRound, variances: Sequence[float]) -> list[float]:
+    """The included sites' reported noise variances, each over the one that the gate sets for its registered count."""
+    share = rounds_share(task.terms, task.specification.rounds, [settled.slot.number]) * update_share(task.terms)
+    reported = zip(variances, _disagreement.registered_counts(settled), strict=True)
+    return [variance * share * cost_of(task.terms, count).models for variance, count in reported]
 
 
 class SiteComparison:
@@ -168,11 +177,16 @@ class SiteComparison:
         keys, is_requester = lineage(self._chain.tree, self._own), self._is_requester(task)
         if not is_requester and not any(site in keys for site in sites):
             return _disagreement.skipped_remark(number, "the round has no accepted sums of this site")
-        agreements = await self._agreements(task, settled)
-        index = _disagreement.named_index(agreements)
-        if index is None or not (is_requester or sites[index] in keys):
+        found = await self._agreements(task, settled)
+        index = _disagreement.named_index(found.agreements)
+        multiples = noise_multiples(task, settled, found.noise_variances)
+        noisy = None if index is None else _disagreement.framing_index(index, multiples)
+        if noisy is not None and is_requester:
+            (name,) = self._names_of([current_key(self._chain.tree, sites[noisy])])
+            return _disagreement.noisy_site_remark(number, printable(name), multiples[noisy])
+        if index is None or noisy is not None or not (is_requester or sites[index] in keys):
             return _disagreement.unnamed_remark(number, len(sites), is_requester=is_requester)
-        return await self._warning(self._task(identifier), _Named(sites[index], number, agreements[index]))
+        return await self._warning(self._task(identifier), _Named(sites[index], number, found.agreements[index]))
 
     async def _wait_for(self, identifier: Hash, is_ready: Callable[[Task], bool]) -> Task:
         """The task once it is ready or has stopped training, at a node that is not replaying old blocks."""
@@ -183,7 +197,7 @@ class SiteComparison:
             with trio.move_on_after(LOOK_AGAIN_S if is_behind else float("inf")):
                 await changed.wait()
 
-    async def _agreements(self, task: Task, settled: SettledRound | None) -> Sequence[float]:
+    async def _agreements(self, task: Task, settled: SettledRound | None) -> AgreementResult:
         """Those of a round's included sites. Screening has removed the others."""
         terms, sums = task.terms, sums_of(task.terms)
         assert terms is not None and sums is not None, "the task sums vectors"  # noqa: PT018
@@ -200,7 +214,7 @@ class SiteComparison:
             job = AgreementJob(
                 method, settled.slot.number, state, tuple(paths), _disagreement.registered_counts(settled)
             )
-        return (await self._tools.trainer.run(job)).agreements
+        return await self._tools.trainer.run(job)
 
     async def _path(self, blob: BlobId, max_bytes: int) -> str:
         if not await self._tools.exchange.attempt(blob, max_bytes=max_bytes):
@@ -217,11 +231,15 @@ class SiteComparison:
             remedy = self._requester_remedy(self._task(task.id), site)
         return _disagreement.named_finding(account_text(site), named.round, named.agreement, consequence, remedy)
 
+    def _names_of(self, keys: Iterable[AccountId]) -> list[str]:
+        names = {account: name for name, account in self._names().items()}
+        return sorted(names.get(account, account) for account in map(account_text, keys))
+
     def _requester_remedy(self, task: Task, site: AccountId) -> str:
-        state, names = self._chain.tree, {account: name for name, account in self._names().items()}
+        state = self._chain.tree
         keys = {current_key(state, one.account) for one in registrations(state, task.id)} - {site}
-        accounts = (account_text(key) for key in keys if not is_removed(state, key))
-        command = _disagreement.retraining_command(task, sorted(names.get(one, one) for one in accounts))
+        members = (key for key in keys if not is_removed(state, key))
+        command = _disagreement.retraining_command(task, self._names_of(members))
         check = "ask the site's operator to check whether the outcome's two codes are swapped in its export"
         if site == self._own:
             check = "check whether the outcome's two codes are swapped in this site's export"

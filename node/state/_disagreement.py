@@ -24,6 +24,10 @@ NAMED, COMPARISON = "sums-disagree", "comparison"
 LIMIT = -3.0
 """The agreement below which the lowest site is named. Noise alone takes a site below it in 0.1 % of the tasks."""
 
+MAX_NOISE_MULTIPLE = 2.0
+"""The noise variance that a site may report, as a multiple of the usual one for its count, if another site is to be
+named. An honest site reports 1, and about an eighth more for each model that a crash has lost."""
+
 MIN_SITES = 3
 """The minimum for a comparison: if only two sites disagree, either may be wrong."""
 
@@ -68,6 +72,17 @@ def named_index(agreements: Sequence[float]) -> int | None:
     return agreements.index(lowest) if lowest < LIMIT else None
 
 
+def framing_index(named: int, noise_multiples: Sequence[float]) -> int | None:
+    """The index of another site that may have caused the named site's disagreement, if there is one.
+
+    An agreement is divided by the noise that the site itself reports. By overstating it, a site can send a long
+    reversed gradient, which turns the other sites' mean round, and still not be the lowest.
+    """
+    others = (index for index in range(len(noise_multiples)) if index != named)
+    noisiest = max(others, key=noise_multiples.__getitem__)
+    return noisiest if noise_multiples[noisiest] > MAX_NOISE_MULTIPLE else None
+
+
 def named_finding(site: str, number: int, agreement: float, consequence: str, remedy: str) -> SiteFinding:
     """The warning about a site."""
     return SiteFinding(
@@ -94,6 +109,15 @@ def unnamed_remark(number: int, sites: int, *, is_requester: bool) -> SiteFindin
     """Other sites get the same remark whether or not a third site was named."""
     summary = f"named none of the {sites} sites" if is_requester else "did not name this site"
     return _remark(number, summary, f"that does not show that the data is right, since {BLIND_SPOTS}")
+
+
+def noisy_site_remark(number: int, site: str, multiple: float) -> SiteFinding:
+    """The requester's remark if `framing_index` has found a site, given its name."""
+    summary = (
+        f"found a disagreement but named no site, because {site} reported {multiple:.3g} times the usual noise "
+        "variance, which can shift the blame to an honest site"
+    )
+    return _remark(number, summary, "the task's models may be wrong, so ask that site's operator about its node")
 
 
 def skipped_remark(number: int, reason: str) -> SiteFinding:

@@ -25,7 +25,7 @@ from bflnode.consensus.chain.terms import (
 )
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.codec.types import TOKEN, BlobId
+from bflnode.consensus.codec.types import TOKEN, BlobId, Hash
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.formulas.plan import Analysis, Plan
@@ -36,11 +36,13 @@ from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.duties._auto_cancel import published_choice, settings_obstacle
 from bflnode.node.formatting import listed, printable
 from bflnode.node.operations.errors import OperationError
 from bflnode.node.operations.local_models import task_records
 from bflnode.node.operations.task_defaults import DEFAULT_REWARD
 from bflnode.node.queries.reader import Reader
+from bflnode.node.state._disagreement import comparison_obstacle
 from bflnode.node.task_profile import TaskProfile, task_profile
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.assembly import assemble, resolve_settings
@@ -89,6 +91,7 @@ class EarlierTask:
         validators: their present number.
         spell: writes a setting in advice.
         is_founding: the genesis paid its reward, which is usually more than a member owns.
+        auto_cancel: the setting, which is not on the chain; None if this home does not know it.
     """
 
     number: int
@@ -99,6 +102,7 @@ class EarlierTask:
     validators: int
     spell: Spelling
     is_founding: bool = False
+    auto_cancel: bool | None = None
 
     def settings(self, assigned: Mapping[str, Any]) -> dict[str, Any]:
         """The task as a task file. `assigned` has the settings that will override it, by dotted key.
@@ -107,6 +111,7 @@ class EarlierTask:
             OrderError: the task needs a file that `assigned` does not name, or no task file gives its settings.
         """
         files = self._required_files(assigned)
+        self._require_dictionary(assigned)
         try:
             inputs = self._inputs()
             flat = self._with_differences({**inputs, **self._basic_settings(), **files})
@@ -122,6 +127,8 @@ class EarlierTask:
         if self.terms.sites and "sites" not in assigned:
             flat["sites"] = [account_text(site) for site in self.terms.sites]
             omitted.remove("min_participants")
+        if self.auto_cancel is False:  # the default already cancels where it can, and `true` is refused elsewhere
+            flat["auto_cancel"] = False
         if assigned.get("pay", "shapley") != "shapley":
             omitted |= {key for key in flat if key.startswith(("split.", "centres", "valued", "times.valuation"))}
         return nest({key: value for key, value in flat.items() if key not in omitted})
@@ -143,14 +150,22 @@ class EarlierTask:
                 f"{self.spell('initial', 'PATH')}, or {self.spell('seed', '1')} for new random weights"
             )
         changed = self._differing(specification, terms)
-        changed += ["schema"] * (terms.schema != self.terms.schema)
+        is_new_schema = terms.schema != self.terms.schema
         changed += ["analyses"] * (plan_id(terms) != plan_id(self.terms))
-        changed += ["architecture"] * (specification.architecture != self.specification.architecture)
+        models = [one.architecture for one in (specification, self.specification)]
+        kinds = {model.partition("/")[0] if is_new_schema else model for model in models}  # a schema gives the shape
+        changed += ["architecture"] * (len(kinds) > 1)
         chosen = {*assigned, *(_COUNT_KEYS if "sites" in assigned else ())}
         others = [key for key in dict.fromkeys(changed) if key not in chosen]
-        note = f"The settings{' and the schema' * (self.terms.schema != NO_BLOB)} are those of task {self.number}"
+        has_same_schema = terms.schema != NO_BLOB and not is_new_schema
+        note = f"The settings{' and the schema' * has_same_schema} are those of task {self.number}"
         if others:
             note += f", except {listed(others)}, which follow{'s' * (len(others) == 1)} from this network and request"
+        note += ". The schema is new" * is_new_schema
+        may_cancel = not (comparison_obstacle(specification, terms) or settings_obstacle(specification, terms))
+        if may_cancel and self.auto_cancel is None and not self.is_founding and "auto_cancel" not in assigned:
+            option = self.spell("auto_cancel", "false")
+            return [f"{note}.", f"auto_cancel is not on the chain, and so is not copied: {option} turns it off."]
         return [f"{note}."]
 
     @property
@@ -187,6 +202,18 @@ class EarlierTask:
             option = self.spell("recipe", "FOLDER")
             raise OrderError(f"the chain has only the hash of task {self.number}'s recipe: add {option}")
         return {key: key for key in used if used[key]} | ({"initial": "initial"} if self._needs_initial else {})
+
+    def _require_dictionary(self, assigned: Collection[str]) -> None:
+        """A model's schema on the chain has its target, and only the columns that it uses."""
+        roles = [key for key in ("outcome", "event", "columns") if key in assigned]
+        is_table_model = self._profile.has_model and self.terms.schema != NO_BLOB
+        if roles and is_table_model and not {"schema", "analysis", "analyses"}.intersection(assigned):
+            raise OrderError(
+                f"the schema of task {self.number} fixes its outcome and columns. To choose {listed(roles)} from a "
+                f"data dictionary, add {self.spell('schema', 'DICTIONARY.toml')}"
+                + f" and {self.spell('outcome', 'COLUMN')}"
+                * ("outcome" not in roles)
+            )
 
     @property
     def _needs_initial(self) -> bool:
@@ -315,7 +342,9 @@ def read_earlier_task(reader: Reader, home: Home, reference: str, spell: Spellin
             raise OperationError(f"this node does not have the {name} of task {task['number']}: {remedy}") from error
     rules, validators = rules_of(reader.edition()["edition"]), reader.publishing(architecture="")["validators"]
     is_founding = task.get("is_founding", False)
-    return EarlierTask(task["number"], specification, terms, files, rules, validators, spell, is_founding)
+    is_own = not is_founding and task["requester"] == reader.account()["account"]
+    auto_cancel = published_choice(home, Hash(bytes.fromhex(task["id"])), specification, terms) if is_own else None
+    return EarlierTask(task["number"], specification, terms, files, rules, validators, spell, is_founding, auto_cancel)
 
 
 def _values(specification: TaskSpecification, terms: Terms) -> dict[str, object]:

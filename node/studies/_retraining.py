@@ -65,4 +65,4 @@ def retraining_request(
 
 
 def _argument(key: str, value: str) -> str:
-    return f"{key}={value if value.isdecimal() else repr(value)}"
+    return f"{key}={value.capitalize() if value.isdecimal() or value == 'false' else repr(value)}"

@@ -381,6 +381,13 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "each analysis has its own",
             "{setting} cannot be used beside {other}, because {reason}: move it into their tables",
         ),
+        Conflict(
+            given(*_ROLES),
+            (without(Condition("<analysis> or a data dictionary in <schema>", lambda s: s.analysis)),),
+            "",
+            "{setting} needs {other}: a schema with a target fixes a model's outcome and columns, so give the "
+            "dictionary instead, or leave {setting} out",
+        ),
         _only_for_analyses((*given(*PLAN_KEYS), *used("analyses")), "columns"),
         *(_only_for_analyses(given(key), key) for key in ("columns", "site_effects")),
         _only_for_analyses((replace(_EVALUATE, holds=lambda s: s.is_given("evaluate") and not s.select),), "evaluate"),

@@ -158,7 +158,8 @@ def run_agreement(job: AgreementJob) -> AgreementResult:
         return AgreementResult(())
     start = RoundStart(job.number, {}, Path(job.state_path).read_bytes() if job.state_path else b"")
     vectors = [total([Path(path).read_bytes()], engine.length) for path in job.input_paths]
-    return AgreementResult(tuple(agreements(engine, start, vectors, job.counts).tolist()))
+    found = agreements(engine, start, vectors, job.counts)
+    return AgreementResult(tuple(found.tolist()), tuple(one.noise_variance for one in vectors))
 
 
 def run_sum(job: SumJob) -> SumResult:

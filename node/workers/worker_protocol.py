@@ -466,9 +466,10 @@ class AgreementJob:
 
 @dataclass(frozen=True, slots=True)
 class AgreementResult:
-    """Each site's agreement with the others; see `bflnode.fl.sums._disagreement`."""
+    """Each site's agreement with the others; see `bflnode.fl.sums._disagreement`. Also its reported noise."""
 
     agreements: tuple[float, ...]
+    noise_variances: tuple[float, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,10 +15,12 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.consensus.codec.keys import SecretKey, account_text
 from bflnode.fl.data.samples import LabelledData, Shard
+from bflnode.fl.sums import ring
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import Home
 from bflnode.node.duties._auto_cancel import comparison_text, is_in_time, task_share
-from bflnode.node.state._disagreement import compared_round, named_index, retraining_command
+from bflnode.node.duties._comparison import noise_multiples
+from bflnode.node.state._disagreement import compared_round, framing_index, named_index, retraining_command
 from bflnode.node.tasks.notes import visibility_text
 from tests.node.tasks.test_sums import NUMERIC, SCHEMA, drafted
 
@@ -60,6 +62,47 @@ def test_only_a_reversed_site_is_named(kind, number, sites):
 
     assert compared_round(run.chain.tree, run.chain.stored_task) == run.settled[-1]
     assert (named(run), named(played(kind, number, sites=sites))) == (1, None)
+
+
+def multiples(run):
+    settled = run.settled[-1]
+    vectors = run.summed[settled.slot.number][1]
+    variances = [ring.total([vector], run._engine.length).noise_variance for vector in vectors]
+    return noise_multiples(run.chain.stored_task, settled, variances)
+
+
+@pytest.mark.parametrize(("kind", "number"), [("gam", 2), ("linear", 1)])
+def test_an_honest_site_reports_the_usual_noise(kind, number):
+    assert multiples(played(kind, number)) == pytest.approx([1] * 4, abs=1e-3)
+
+
+def test_a_site_that_overstates_its_noise_cannot_get_another_one_named():
+    data = consortium()
+    members = honest_sites(data)
+    liar = faulty_site(members[1], "reversed", [2], consortium=data, seed=0)
+    members[1] = replace(liar, scale=lambda number: 6.0 if number == 2 else 1.0)
+    run = SumRun(Setup("gam", 1), data, members, Memo())
+    members[1] = replace(members[1], damage=overstating_noise(run._engine.length))
+    sites = list(run.play(2).agreements())
+
+    assert named(run) in (0, 2, 3), "by the agreements alone"
+    assert sites[framing_index(sites.index(named(run)), multiples(run))] == 1
+
+
+def overstating_noise(length):
+    def damage(number, words, _used):
+        words = words.copy()
+        words[length] *= np.uint64(72 if number == 2 else 1)
+        return words
+
+    return damage
+
+
+@pytest.mark.parametrize(
+    ("found", "index"), [([1, 1.9, 1], None), ([72, 1, 1], None), ([1, 2.1, 1], 1), ([72, 3, 9], 2)]
+)
+def test_only_the_noise_of_another_site_casts_doubt_on_the_named_one(found, index):
+    assert framing_index(0, found) == index
 
 
 def test_sums_that_screening_rejected_are_not_compared():

@@ -5,6 +5,7 @@ import json
 import re
 import shlex
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -29,6 +30,7 @@ from bflnode.studies import connect
 from tests.node.duties.test_sum_findings import OUTSIDER, in_empty_folder, said  # noqa: F401 (a fixture)
 from tests.node.networks import eventually
 from tests.node.nodes import (
+    ALL_WORK,
     by_command,
     by_program,
     going,
@@ -38,6 +40,7 @@ from tests.node.nodes import (
     small_network,
     until,
     until_done,
+    until_finished,
 )
 from tests.node.testnets.auto.trials import created
 from tests.reliability.alerts import get
@@ -223,6 +226,48 @@ async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_m
         await eventually(lambda: finding_warnings(east.participant.gate.store, dataset))
         assert "a join that has slipped" in await said(east, "health")
     assert manual.unused == set()
+
+
+async def test_a_site_that_keeps_differing_gets_only_one_task_cancelled(monkeypatch):
+    async with opened(network("--rounds", 2, sites=SITES[1:])) as nodes:
+        north, south, west = nodes
+        hold_round_three(south, monkeypatch, {2})
+        plan_model = south.participant.gate.plan_model
+
+        def with_more_noise_in_task_1(context, view, number):
+            plan = plan_model(context, view, number)
+            factor = 3 if task(south).number == 1 else 1
+            return replace(plan, noise=replace(plan.noise, size=factor * plan.noise.size))
+
+        async def retrained(number, *settings):
+            options = (f"--set={one}" for one in settings)
+            result = await by_command(north, "task", "publish", number - 1, *options, "--yes")
+            assert result.exit_code == 0, result.output
+            await ended(nodes, number)
+            return await concluded(north, number)
+
+        monkeypatch.setattr(south.participant.gate, "plan_model", with_more_noise_in_task_1)
+        async with going(nodes):
+            await until_done(nodes)
+            assert "named no site, because south reported 9 times the usual noise" in await retrained(1)
+            assert "did not name this site" in await concluded(west, 1)
+
+            assert "has cancelled the task" in await retrained(2, "architecture=gam", "rounds=9")
+            assert "because it has already cancelled task 2 for this site" in await retrained(3)
+            assert "because task 3 has already named this site" in await retrained(4)
+            assert [task(north, number).is_cancelled for number in (2, 3, 4)] == [True, False, False]
+
+            await until_finished(nodes, ALL_WORK, task(north).id.hex())
+            doubted, trusted = [await said(node, "model", "--task", 4) for node in (west, north)]
+            assert "No comparison with task 3: this site's dataset has an open finding" in doubted
+            assert "and that of task 3 has" in trusted
+
+            await said(north, "task", "publish", 4, "--set", "auto_cancel=false", "--yes")
+            await until(south, lambda: task(south).number == 5)
+            own, other = [await said(node, "task", "publish", 5, "--dry-run") for node in (north, south)]
+            assert ("cancellation is turned off" in own, "is not copied" in own) == (True, False)
+            assert ("cancels the task" in other, "is not copied: --set auto_cancel=false" in other) == (True, True)
+            assert "is not copied" not in await said(north, "task", "publish", 4, "--dry-run")
 
 
 async def test_with_two_sites_the_requester_learns_that_nothing_was_compared():

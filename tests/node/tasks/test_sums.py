@@ -129,7 +129,7 @@ def test_defaults_adapt_to_masks(folder, settings, expected):
         ({"analysis": "cox"}, "time"),
         ({"analysis": "evaluate"}, "needs a model"),
         ({"evaluate": "sites/east.csv"}, "not a complete safetensors file"),
-        ({"columns": ["age"]}, "columns is only for analysis"),
+        ({"columns": ["age"]}, "columns needs analysis or a data dictionary in schema"),
     ],
 )
 def test_conflicts_are_refused_with_the_reason(folder, settings, reason):

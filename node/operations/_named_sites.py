@@ -7,7 +7,8 @@ from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import printable
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import NO_TASK, Context, TaskView
+from bflnode.node.privacy.disclosure._masked_sites import absence_warning
 from bflnode.node.privacy.disclosure.cohorts import names_text
 from bflnode.node.queries.reader import Reader
 from bflnode.node.task_profile import profile_of
@@ -53,6 +54,15 @@ def sites_text(home: Home, named: Iterable[str], left_out: list[str]) -> str:
     """A sentence with both `site_lists`."""
     others = f"leaves out {names_text(home, left_out)}" if left_out else "leaves out no member"
     return printable(f"It is only for {names_text(home, named)}, and {others}.")
+
+
+def masked_site_notes(reader: Reader, home: Home, order: Draft) -> list[str]:
+    """The warning that a task without noise can expose a site of an earlier masked task."""
+    if order.body.terms.epsilon_milli or "approval" not in reader.status():  # a node of version 0.2 has no masks
+        return []
+    task = TaskView(NO_TASK, order.body.specification, order.body.terms)
+    warning = absence_warning(home, Context.from_json(reader.privacy_context()).tasks, task)
+    return [f"Warning: {warning}. A task with an epsilon avoids that."] if warning else []
 
 
 def consent_notes(reader: Reader, home: Home, order: Draft, left_out: list[str]) -> list[str]:

@@ -41,9 +41,10 @@ from bflnode.node.stewardship._approval_plan import needed_embedding
 from bflnode.node.tasks.publish import Draft
 from bflnode.storage.blob_store import BlobStore
 
+from ._pacing import dataset_epsilons
 from .datasets import open_gate
 from .errors import OperationError
-from .quote import Plan
+from .quote import PacedEpsilon, Plan
 from .review import publishes_draft
 
 DRAFT_ID = Hash(sha256(b"draft").digest())
@@ -82,6 +83,7 @@ class OwnDataset:
         attempts: the ids of this request's unconfirmed transactions.
         classes_warning: that other sites may train on data with other classes.
         budget: as `own_budget` in a plan; empty if the task would cost this site none.
+        paced: the dataset and its epsilons, as in a plan's `pacing`; None if no limit of this site applies.
     """
 
     choice: DatasetChoice | None = None
@@ -91,6 +93,7 @@ class OwnDataset:
     attempts: tuple[str, ...] = ()
     classes_warning: str = ""
     budget: str = ""
+    paced: tuple[str, list[PacedEpsilon]] | None = None
 
     @property
     def dataset(self) -> str:
@@ -119,6 +122,8 @@ class OwnDataset:
             plan["dataset_choice"] = facts
         if self.budget:
             plan["own_budget"] = self.budget
+        if self.paced is not None and "pacing" in plan:
+            plan["pacing"]["dataset"], plan["pacing"]["epsilons"] = self.paced
 
     def bind(self, home: Home, task: str) -> None:
         """Fix the dataset of a task, by id. Call this before its transaction is sent."""
@@ -156,7 +161,7 @@ def review_dataset(
         return OwnDataset()
     if not has_choice:
         try:
-            return OwnDataset(budget=_budget_text(*draft_context(reader, home, order, is_attempt)[:3], ""))
+            return _with_budget(OwnDataset(), *draft_context(reader, home, order, is_attempt)[:3])
         except (HomeError, OperationError):  # a damaged privacy ledger prevents an approval, but no publication
             return OwnDataset()
     gate, context, task, attempts = draft_context(reader, home, order, is_attempt)
@@ -167,7 +172,7 @@ def review_dataset(
     if request.asks_owner and needed_embedding(gate, context, task, request.dataset):
         return OwnDataset()  # the approval makes the dataset
     own = replace(_reviewed(gate, context, task, request), attempts=attempts)
-    own = replace(own, budget=_budget_text(gate, context, task, own.dataset))
+    own = _with_budget(own, gate, context, task)
     own = replace(own, classes_warning=_classes_warning(gate.store, task, order, own.dataset))
     if context.is_automatic and own.facts and status["version"] != version("bflnode"):
         usable = [name for name, refusal in candidates(gate, context, task).items() if not refusal]
@@ -227,19 +232,24 @@ def _reviewed(gate: Gate, context: Context, task: TaskView, request: DataRequest
     return replace(own, warning=_warning(choice.dataset, refusal))
 
 
-def _budget_text(gate: Gate, context: Context, task: TaskView, chosen: str) -> str:
-    """For the chosen dataset, or else the one that an approval would propose."""
+def _with_budget(own: OwnDataset, gate: Gate, context: Context, task: TaskView) -> OwnDataset:
+    """Add the budget of the chosen dataset, or else of the one that an approval would propose."""
     if not (task.is_private and context.is_client and task.id == DRAFT_ID):
-        return ""
+        return own
     try:
-        if not (name := chosen or choose_dataset(gate, context, task).dataset):
-            return ""
-        cost = offer(gate, context, task, name)
-        if not context.limit or "tasks_left" in cost:
-            return f"dataset {name}: {epsilon_text(cost)}"
-        epsilon = gate.largest_epsilon(context, task, approval_entry(gate, context, task, name))
+        if not (name := own.dataset or choose_dataset(gate, context, task).dataset):
+            return own
+        paced = (name, dataset_epsilons(gate, context, task, name)) if context.limit and not task.refusal else None
+        return replace(own, budget=_budget_text(gate, context, task, name), paced=paced)
     except (PolicyError, DatasetError):  # the approval gives the reason
-        return ""
+        return own
+
+
+def _budget_text(gate: Gate, context: Context, task: TaskView, name: str) -> str:
+    cost = offer(gate, context, task, name)
+    if not context.limit or "tasks_left" in cost:
+        return f"dataset {name}: {epsilon_text(cost)}"
+    epsilon = gate.largest_epsilon(context, task, approval_entry(gate, context, task, name))
     fitting = f"the largest epsilon that fits is {epsilon:g}" if epsilon else "no smaller epsilon fits either"
     return f"dataset {name} has too little left, so this site cannot take part: {fitting}"
 

@@ -21,6 +21,7 @@ from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, content_id, with_description
 from bflnode.node.data.recipes import shared_trials
 from bflnode.node.queries.reader import open_reader
+from bflnode.node.tasks._solver_note import changed_solver_note
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import with_network_defaults
 from bflnode.node.tasks.conflicts import missing_rule
@@ -104,7 +105,8 @@ def draft_task(
             draft = with_input_record(home, draft, dataset)
     if not rules.has_manifests and settings.columns is not None and (keys := settings.columns.format_4_keys):
         draft = replace(draft, warnings=(*draft.warnings, NEW_SCHEMA.format(keys=", ".join(keys))))
-    return with_analysis_version(replace(draft, warnings=(*draft.warnings, *omitted)), rules)
+    notes = (*draft.warnings, *omitted, *filter(None, [changed_solver_note(settings, rules)]))
+    return with_analysis_version(replace(draft, warnings=notes), rules)
 
 
 def continued_settings(home: Home, reference: str) -> dict[str, Any]:

@@ -1,6 +1,6 @@
 """The cost and conditions of a new task, as data and as text."""
 
-from typing import NotRequired
+from typing import NotRequired, TypedDict
 
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api._dataset_choice import ChoiceFacts
@@ -24,6 +24,23 @@ SHOWN_CANDIDATES = 10
 _METHOD_KEYS = ("method", "training", "screening", "comparison", "visibility")
 
 
+class PacedEpsilon(TypedDict):
+    """The largest epsilon at which a privacy budget covers so many tasks, the planned one included; 0 if none does."""
+
+    tasks: int
+    epsilon: float
+
+
+class Pacing(TypedDict):
+    """How a privacy budget can last for many tasks like the planned one."""
+
+    dataset: str
+    """The requester's own. If empty, the budget is the default one, less the most that the chain shows for a site."""
+    epsilons: list[PacedEpsilon]
+    min_cancelling_epsilon: float | None
+    """The approximate epsilon below which automatic cancellation ends; None if the planned task has none."""
+
+
 class Plan(learning_types.Publishing):
     """The current cost and consequences of publishing a task."""
 
@@ -45,6 +62,8 @@ class Plan(learning_types.Publishing):
     privacy: str
     own_budget: NotRequired[str]
     """A private task's cost at the requester's own site, and the further tasks that its budget then covers."""
+    pacing: NotRequired[Pacing]
+    """For a private task that trains on a table."""
     dataset_choice: NotRequired[ChoiceFacts]
     """The requester's own dataset, if others fit too."""
     method: NotRequired[str]
@@ -126,6 +145,7 @@ def plan_text(plan: Plan) -> str:
             *((name, plan.get(name)) for name in _METHOD_KEYS if plan.get(name)),
             ("privacy", plan["privacy"] or "none: datasets that require differential privacy will not take part"),
             *([("own budget", plan["own_budget"])] if "own_budget" in plan else []),
+            *([("pacing", _pacing_text(plan["pacing"]))] if "pacing" in plan else []),
             *chain_facts(plan.get("on_chain")),
         ]
     )
@@ -144,6 +164,18 @@ def unprotected_text(plan: Plan) -> str:
     """The warning that a task's files are outside the privacy guarantee."""
     files = " and ".join(plan["unprotected_files"])
     return f"Members get the task's {files} without noise, outside any privacy guarantee."
+
+
+def _pacing_text(pacing: Pacing) -> str:
+    subject = f"dataset {pacing['dataset']}" if pacing["dataset"] else "every site with the default limit"
+    fitting = [one for one in pacing["epsilons"] if one["epsilon"]]
+    if not fitting:
+        return f"no epsilon gives {subject} budget for {pacing['epsilons'][0]['tasks']} such tasks"
+    text = f"{subject} has budget for {fitting[0]['tasks']} such tasks at epsilon {fitting[0]['epsilon']:g}"
+    text += "".join(f", or {one['tasks']} at {one['epsilon']:g}" for one in fitting[1:])
+    if (least := pacing["min_cancelling_epsilon"]) and fitting[-1]["epsilon"] < least:
+        text += f"; below about {least:g}, a bad export no longer cancels a task"
+    return text
 
 
 def _footprint_facts(plan: Plan) -> list[tuple[str, object]]:

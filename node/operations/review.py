@@ -30,7 +30,7 @@ from bflnode.node.formatting import printable, short, tokens_text
 from bflnode.node.privacy.accounting.budget import TOLERANCE
 from bflnode.node.privacy.disclosure.cohorts import names_text
 from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
-from bflnode.node.privacy.guarantee import epsilon_asked, privacy_text
+from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table, privacy_text
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import Reader
 from bflnode.node.queries.sum_tasks import screen_text
@@ -44,7 +44,8 @@ from bflnode.node.tasks.notes import participation_notes, publishing_notes, sele
 from bflnode.node.tasks.publish import Draft, waiting_text
 from bflnode.node.tasks.sizing import footprint
 
-from ._named_sites import consent_notes, site_lists, sites_text
+from ._named_sites import consent_notes, masked_site_notes, site_lists, sites_text
+from ._pacing import min_cancelling_epsilon, paced_epsilons
 from .quote import Plan
 from .site_files import FileReview, review_files
 from .training_review import training_notes
@@ -65,7 +66,8 @@ def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt
         plan["named_sites"], plan["left_out"] = named, left_out
         plan["start"] += f" {sites_text(home, named, left_out)}"
         plan["notes"] += consent_notes(reader, home, order, left_out)
-    plan["notes"] += _budget_notes(reader, home, order, named)
+    plan["notes"] += masked_site_notes(reader, home, order)
+    _add_budgets(plan, reader, home, order, named)
     _add_comparison(plan, home, order)
     files = review_files(reader, home, order)
     files.amend(plan)
@@ -101,18 +103,29 @@ def _add_comparison(plan: Plan, home: Home, order: Draft) -> None:
         plan["obstacle"] = f"this node could not cancel the task, because {reason}: leave out auto_cancel"
 
 
-def _budget_notes(reader: Reader, home: Home, order: Draft, named: list[str]) -> list[str]:
-    """The warning that the other sites' tasks on the chain leave too little of the default privacy budget."""
-    terms = terms_in_force(order.body.terms, rules_of(reader.edition()["edition"]))
+def _add_budgets(plan: Plan, reader: Reader, home: Home, order: Draft, named: list[str]) -> None:
+    """Add the consequences of the sites' tasks on the chain, if each site has the default privacy budget."""
+    terms = terms_in_force(order.body.terms, rules_of(plan["edition"]))
     if terms is None or not terms.epsilon_milli:
-        return []
+        return
     limit, own, short_of = TrainingSettings().epsilon, reader.account()["account"], list[str]()
-    for account in set(named or _member_accounts(reader)) - {own}:
+    left = cost_at(limit, DELTA)
+    for account in named or _member_accounts(reader):
         spent = reader.account(reference=account).get("privacy")
         delta = DELTA if spent is None else spent.get("delta", DELTA)
         before = 0.0 if spent is None else cost_at(spent["agreed_epsilon"], delta)
-        if before + cost_at(epsilon_asked(terms), delta) > TOLERANCE * cost_at(limit, delta):
+        left = min(left, cost_at(limit, delta) - before)
+        if account != own and before + cost_at(epsilon_asked(terms), delta) > TOLERANCE * cost_at(limit, delta):
             short_of.append(account)
+    plan["notes"] += _budget_notes(home, short_of, limit)
+    if is_of_table(terms) and profile_of(order.body).has_model:
+        is_cancelling = not cancellation_obstacle(home, order, plan["edition"])
+        least = min_cancelling_epsilon(order.body.specification, terms) if is_cancelling else None
+        plan["pacing"] = {"dataset": "", "epsilons": paced_epsilons(terms, left), "min_cancelling_epsilon": least}
+
+
+def _budget_notes(home: Home, short_of: list[str], limit: float) -> list[str]:
+    """The warning that these other sites have too little left of the default privacy budget."""
     if not short_of:
         return []
     return [

@@ -26,6 +26,7 @@ from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.input_shapes import shape_warning
 from bflnode.node.privacy.datasets.new_splits import split_warning
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.disclosure._masked_sites import site_warnings
 from bflnode.node.privacy.disclosure._task_consents import CODE, NO_PRIVACY, TASK_CONSENTS
 from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, abstain_command
 from bflnode.node.privacy.disclosure.cohorts import names_text, released_cohort
@@ -279,7 +280,8 @@ def task_warnings(gate: Gate, context: Context, task: TaskView, name: str) -> li
     """
     sources = context.split_sources.get(task.key, ())
     about_data = (split_warning(gate.store, task, sources, name), shape_warning(gate.store, task, name))
-    return [*filter(None, about_data), *recipe_warnings(gate.store.home, task), *dataset_findings(gate, task, name)]
+    about_task = (*recipe_warnings(gate.store.home, task), *site_warnings(gate.store.home, context, task))
+    return [*filter(None, about_data), *about_task, *dataset_findings(gate, task, name)]
 
 
 def dataset_findings(gate: Gate, task: TaskView, name: str) -> list[str]:

@@ -23,6 +23,7 @@ from bflnode.node.privacy.accounting.budget import (
 )
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import load_former_use, needs_new_approval
+from bflnode.node.privacy.disclosure._masked_sites import needs_owner
 from bflnode.node.privacy.disclosure.cohort_rules import abstain_command, awaits_abstention
 from bflnode.node.privacy.disclosure.cohorts import (
     _full_noise_reason,
@@ -113,7 +114,9 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
         decision, has_manifest = gate.ledger.decision(task.key), plain_manifest_id(task.terms) != NO_BLOB
         profile = task.profile
         is_manual = not _is_automatic(context, task) or needs_new_approval(gate.store, task)
-        needs_decision = decision is None and (is_manual or _has_filters(gate, task))
+        needs_decision = decision is None and (
+            is_manual or _has_filters(gate, task) or needs_owner(gate.store, context, task)
+        )
         needs_consent = profile.needs_code_approval or profile.needs_exact_consent or bool(selection_of(task.terms))
         has_prerequisite = has_manifest or needs_consent or not profile.has_model
         may_wait = needs_decision or (has_prerequisite and decision is not Event.REJECTED)

@@ -20,6 +20,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.query_types import Query, QueryPart, QueryRisk
 from bflnode.node.privacy.context import NO_TASK, Context, TaskView
 from bflnode.node.privacy.datasets.new_splits import split_warning
+from bflnode.node.privacy.disclosure._masked_sites import site_warnings
 from bflnode.node.privacy.disclosure.cohort_rules import newcomer_warning
 from bflnode.node.privacy.disclosure.cohorts import member_names
 from bflnode.node.privacy.disclosure.consent import NAMED_CONSENTS, UNSTAGED, needed_consents
@@ -75,7 +76,7 @@ def task_query(
         "filters": [],
         "consents": {},
         "risks": [],
-        "warnings": [],
+        "warnings": site_warnings(gate.store.home, context, task),
         "refusal": "",
     }
     if visibility := site_sums_text(task.terms):

@@ -38,5 +38,8 @@ def test_a_review_names_a_missing_rule_and_only_the_front_end_prints_it(tmp_path
     assert capfd.readouterr() == ("", "")
     assert plan["obstacle"].startswith("differential privacy needs edition 3")
     shown = run("task", "publish", file, "--dry-run", "--home", home.root).stdout.splitlines()
-    assert [line for line in shown if not line.startswith("own budget")] == plan_text(plan).splitlines()
+    own = ("own budget", "pacing")  # the command adds this site's dataset
+    assert [line for line in shown if not line.startswith(own)] == [
+        line for line in plan_text(plan).splitlines() if not line.startswith(own)
+    ]
     assert "no node runs" in complaint(run("task", "publish", file, "--yes", "--home", home.root), 3)

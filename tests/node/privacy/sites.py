@@ -57,7 +57,7 @@ class Site:
 
     def __init__(self, folder, **founding):
         self.folder = folder
-        [self.home] = founded(folder, **founding)
+        self.home, *_ = founded(folder, **founding)
         self.gate = Gate(DatasetStore(self.home))
         self.context = genesis_context(self.home, self.home.load_genesis())
 

@@ -115,6 +115,8 @@ async def test_a_terminal_asks_while_scripts_and_python_warn_and_go_on(tmp_path,
         )
         dry = await by_command(node, *TABLE, "--name=dry", "--set=epsilon=5", "--dry-run", "--json")
         assert json.loads(dry.stdout)["own_budget"].endswith("the largest epsilon that fits is 4")
+        assert "pacing dataset shard has budget for 12 such tasks at epsilon 0.99, or 24 at 0.68" in screen
+        assert json.loads(dry.stdout)["pacing"]["epsilons"][1] == {"tasks": 24, "epsilon": 0.68}
         dry = await by_command(node, *TABLE, "--name=dry", "--approve", "--dry-run", "--json")
         assert REVERSED in json.loads(dry.stdout)["notes"][-1]
         for name in ("script", "program"):

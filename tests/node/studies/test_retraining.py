@@ -6,6 +6,8 @@ import re
 import pytest
 
 from bflnode.consensus.codec.types import BlobId
+from bflnode.node.config.home import Home
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Ledger
 from bflnode.node.testnets.processes import poll
 from bflnode.storage.blob_store import BlobStore
@@ -101,3 +103,34 @@ def test_a_study_of_four_is_repeated_by_three_once_the_fourth_has_consented(net)
             lambda name=name: not run("task", "approve", number, "--exact", *at(net, name)).exit_code or None, 60
         )
     until_seen(net, "south", number, "done")
+
+
+def test_a_task_without_noise_that_leaves_out_a_site_of_a_masked_one_warns_everybody(net):
+    def published(*settings):
+        options = (f"--set={one}" for one in ("outcome=state", "epsilon=0", "rounds=2", *settings))
+        done = run("task", "publish", "--name", f"exact{len(settings)}", *options, "--yes", *at(net, "north"))
+        assert done.exit_code == 0, done.output
+        number = read("task", "list", *at(net, "north"))[-1]["number"]
+        for name in (*THREE, "west"):
+            until_seen(net, name, number, "registration")
+        return number, " ".join(done.output.split())
+
+    def said(name, *words):
+        return " ".join(run(*words, *at(net, name)).output.split())
+
+    masked, plan = published("solver=newton", "secure_aggregation=true", "min_participants=4")
+    assert "masked sums of" not in plan
+    for name in (*THREE, "west"):
+        (dataset,) = DatasetStore.of(Home(net.directory / name)).names()
+        read("data", "policy", dataset, "--privacy", "optional", *at(net, name))
+        read("task", "approve", masked, "--exact", *at(net, name))
+    until_seen(net, "north", masked, "done")
+
+    number, plan = published("solver=gradient", f"sites={THREE}")
+
+    warning = "this task leaves out west, whose data is in the masked sums of task 'exact3'"
+    assert warning in plan
+    assert warning in said("west", "task", "show", number)
+    assert warning in said("south", "task", "pending")
+    assert warning in said("south", "task", "approve", number)
+    assert poll(lambda: read("task", "show", number, *at(net, "south"))["clients"] or None, 60) == 1

@@ -199,6 +199,61 @@ def test_options_override_the_earlier_task_and_other_differences_are_named(conso
     assert any("task 1, except participants and min_participants" in note for note in plan["notes"])
 
 
+@pytest.mark.parametrize("choice", ["outcome=arm", 'columns=["age"]'])
+def test_other_columns_need_the_dictionary_and_give_a_new_schema(consortium, choice):
+    consortium.publish(TABLE)
+    Path("DICTIONARY.toml").write_text(tomli_w.dumps(DICTIONARY))
+
+    refusal = complaint(run(*consortium.dry_run("1", choice)), 1)
+    advice = [one.replace("COLUMN", "state") for one in re.findall(r"--set (\S+)", refusal)]
+
+    notes = read(*consortium.dry_run("1", choice, *advice))["notes"]
+    assert "The settings are those of task 1. The schema is new." in notes
+
+
+@pytest.mark.parametrize(
+    ("settings", "start"),
+    [
+        (TABLE | {"screen": "on"}, 'screen = "on" changed the solver from Newton\'s method to DP-SGD'),
+        (TABLE | {"combination": "median", "training.epochs": 2}, 'training.epochs and combination = "median" changed'),
+        (KINDS["class means"] | {"screen": "on"}, 'screen = "on" changed the solver from class means to DP-SGD'),
+        (TABLE | {"screen": "on", "solver": "gradient"}, ""),
+        (TABLE | {"screen": "on", "architecture": "mlp"}, ""),
+        (TABLE | {"screen": "on", "epsilon": 0}, ""),
+        (TABLE | {"screen": "off"}, ""),
+        (TABLE | {"architecture": "gam"}, ""),
+        (KINDS["private images"] | {"screen": "on"}, ""),
+    ],
+)
+def test_the_plan_names_the_settings_that_changed_the_solver(consortium, settings, start):
+    plan = read(*consortium.dry_run(task_file(settings)))
+    notes = [note for note in plan["notes"] if "changed the solver" in note]
+
+    assert [note.startswith(f"Warning: {start}") for note in notes] == [True] * bool(start), notes
+    if start:
+        assert plan["training"].startswith("DP-SGD")
+
+
+def test_without_a_dataset_the_plan_paces_the_default_budget_of_the_site_with_least_left(consortium):
+    def line(*assignments):
+        text = run(*consortium.dry_run(task_file(KINDS["gam"]), *assignments)).output
+        return re.search(r"pacing (.*?) (on|public)", " ".join(text.split()))[1]
+
+    fresh = "every site with the default limit has budget for 12 such tasks at epsilon 0.99, or 24 at 0.68"
+    assert line().startswith(f"{fresh}; below about 1.3, a bad export no longer cancels a task")
+    assert "cancels" not in line("auto_cancel=false")
+    plans = [read(*consortium.dry_run("task.toml", f"epsilon={one}")) for one in (1.2, 1.3)]
+    assert ["cancels the task" in one["comparison"] for one in plans] == [False, True]
+    assert "pacing" not in read(*consortium.dry_run(task_file(KINDS["exact newton"])))
+
+    consortium.publish({**TABLE, "epsilon": 3.5})
+    accept(consortium.chain)
+    consortium.chain.block(consortium.chain.register(1, task=consortium.chain.task_id))
+
+    assert "12 such tasks at epsilon 0.42" in line()
+    assert line('sites=["north", "east", "west"]').startswith(fresh)
+
+
 def test_a_file_of_that_name_keeps_its_meaning_and_an_unknown_word_names_both(consortium):
     consortium.publish(TABLE)
     assert "no file or folder nothing, and as a task" in complaint(run(*consortium.dry_run("nothing")), 1)

@@ -310,6 +310,7 @@ class EarlierTask:
         old, new = _values(self.specification, self.terms), _values(specification, terms)
         is_open = {"local_training": self.terms.local_training is LocalTraining.UNSET}
         is_open["screen"] = self.terms.screen is Screen.UNSET
+        is_open["times.valuation"] = self.terms.pay is not Pay.SHAPLEY  # a testnet shortens it, though nothing reads it
         return [key for key in old if old[key] != new[key] and not is_open.get(key)]
 
     def _stated(self, key: str) -> dict[str, Any]:

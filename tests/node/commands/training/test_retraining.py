@@ -22,6 +22,7 @@ from bflnode.storage.blob_store import BlobStore
 from tests.consensus.deciding import decision, removal, replace_key
 from tests.consensus.economy.contract_harness import REQUESTER, accept, cancel, network, publish
 from tests.node.command_line import complaint, read, run
+from tests.node.nodes import small_network
 from tests.node.stored_homes import home_of
 
 NAMES = ("north", "south", "east", "west")
@@ -374,3 +375,12 @@ def test_a_person_may_choose_another_members_open_namesake_and_a_script_may_not(
 
     assert "is number 2, from east" in declined.output
     assert (declined.exit_code != 0, confirmed.exit_code) == (True, 0)
+
+
+@pytest.mark.slow
+def test_a_testnets_founding_task_is_copied_without_its_unused_deadline(tmp_path):
+    home = small_network(tmp_path).homes[0]
+
+    plan = read("task", "publish", "digits", "--dry-run", "--home", home.root)
+
+    assert any("are those of task 0" in note for note in plan["notes"])

@@ -24,6 +24,7 @@ from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.tables.readers.formats import is_table
 
 from ._own_inputs import prepare_own
+from ._raw_images import with_added_axes
 from ._torch_modes import prediction_mode, without_inference_tensors
 from .blocks import in_blocks
 from .given_inputs import OWN_MODEL_ADVICE, is_path, shared_tensor
@@ -71,7 +72,7 @@ class LoadedOwnModel(LoadedModel):
             given = Arguments(() if inputs is None else (inputs, *more), named)
         elif isinstance(inputs, torch.Tensor):
             is_scaled = inputs.dtype == torch.uint8 and self._scales_bytes
-            given = without_added_axes(inputs / 255 if is_scaled else inputs, self._spec.sample_shape)
+            given = without_added_axes(self._as_stored(inputs / 255 if is_scaled else inputs), self._spec.sample_shape)
         elif isinstance(inputs, Mapping | tuple | list):
             given = self._form.split(inputs if isinstance(inputs, Mapping) else [inputs])[0]
         else:
@@ -133,6 +134,21 @@ class LoadedOwnModel(LoadedModel):
             return inputs
         return super()._images(inputs)
 
+    def _as_stored(self, inputs: Any) -> Any:
+        """A batch with the axes that training has added for the model, such as the channel of grey images."""
+        takes_stored = self._spec.input_shape and not (self._spec.sample_shape or self._form.collate)
+        is_batch = isinstance(inputs, np.ndarray | torch.Tensor) and inputs.ndim > 1
+        return with_added_axes(inputs, self._spec.input_shape) if takes_stored and is_batch else inputs  # type: ignore[arg-type]  # tensors reshape alike
+
+    def _stacked(self, inputs: Any) -> Any:
+        """A list of single samples as one batch. Any other list holds the arguments of the user's `forward`."""
+        shape = self._spec.input_shape
+        if not isinstance(inputs, list) or not shape or self._form.collate or self._spec.has_several_inputs:
+            return inputs
+        are_alike = all(isinstance(one, np.ndarray) and one.shape == inputs[0].shape for one in inputs)
+        fits = are_alike and with_added_axes(inputs[0][None], shape).shape[1:] == shape
+        return np.stack(inputs) if fits else inputs
+
     def _advice(self) -> str:
         return OWN_MODEL_ADVICE
 
@@ -154,6 +170,7 @@ class LoadedOwnModel(LoadedModel):
             raise ValueError(OWN_MODEL_ADVICE)
         elif (images := self._images(inputs)) is not None:
             inputs = images
+        inputs = self._as_stored(self._stacked(inputs) if is_list else inputs)
         if isinstance(inputs, np.ndarray) and inputs.dtype.kind in "biuf":
             is_float = self._takes_images and bool(self._spec.sample_shape) and inputs.dtype != np.uint8
             inputs = self._placed(shared_tensor(inputs.astype(np.float32, copy=False) if is_float else inputs))

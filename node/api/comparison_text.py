@@ -149,11 +149,16 @@ def change_text(found: Verdict, task_number: int) -> str:
     return f"{text}: {outcome} ({lead_text(found, as_change=True)})."
 
 
+def is_too_short(found: Verdict) -> bool:
+    """Whether the baseline took at least twice the task's optimiser steps. Its warm-up always gives it some more."""
+    return 0 < 2 * found.get("task_steps", 0) <= found.get("baseline_steps", 0)
+
+
 def steps_text(found: Verdict, baseline_name: str = "The baseline") -> str:
-    """The caution for a verdict of `worse` against a baseline that has trained longer; otherwise empty."""
-    task, alone = found.get("task_steps", 0), found.get("baseline_steps", 0)
-    if found["outcome"] != "worse" or alone <= task:
+    """The caution for a verdict of `worse` against a baseline that has trained far longer; otherwise empty."""
+    if found["outcome"] != "worse" or not is_too_short(found):
         return ""
+    task, alone = found["task_steps"], found["baseline_steps"]
     return f"{baseline_name} took {alone:,} steps and the task {task:,}: the task may only be too short."
 
 

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from bflnode.node.formatting import short
 
 from . import _dataset_choice
-from .comparison_text import change_text, verdict_text
+from .comparison_text import change_text, is_too_short, verdict_text
 from .named_metrics import format_metric
 from .site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, AppliedModel, NextStep, SiteModels
 
@@ -199,7 +199,7 @@ def poor_fit(site: SiteModels) -> PoorFit:
         )
     if has_own_model:
         return PoorFit(
-            "This site's own model does better: another site's data may be the cause.",
+            f"This site's own model does better: {_cause_elsewhere(site)}.",
             "tell the requester that the global model does not fit this site, and do not use that model here",
         )
     return PoorFit(
@@ -207,6 +207,15 @@ def poor_fit(site: SiteModels) -> PoorFit:
         "may not predict them.",
         "check that this site's labels belong to their samples, and that the inputs can predict them",
     )
+
+
+def _cause_elsewhere(site: SiteModels) -> str:
+    """The task's own settings are likelier causes than another site's data."""
+    if site.get("has_noise"):
+        return "the privacy noise may be the cause, or else sites that differ, or another site's data"
+    if (found := site.get("verdict")) and is_too_short(found):
+        return "the task may be too short, or else the sites differ, or another site's data is the cause"
+    return "the sites may differ, or another site's data may be the cause"
 
 
 def means_text(predicted: float, observed: float) -> str:

@@ -152,6 +152,8 @@ class SiteModels(TypedDict):
     """The global model is no better than a constant prediction at this site."""
     has_informative_own_model: NotRequired[bool]
     """With `is_uninformative`: whether the local-only or personalised model beats that constant. Absent if unknown."""
+    has_noise: NotRequired[bool]
+    """With `is_uninformative`: whether the task adds noise for differential privacy."""
     previous: NotRequired[PreviousScore]
     """Absent if this site has finished no earlier task with the same outcome. `warnings` repeats a `worse`."""
     cautions: list[str]

@@ -11,7 +11,7 @@ from bflnode.fl.train.clipping import variances
 from bflnode.node.api.learning_types import Task
 from bflnode.node.task_profile import profile_of, site_training, training_text
 from bflnode.node.tasks._default_model import default_model_note
-from bflnode.node.tasks.assembly import lost_steps_warning
+from bflnode.node.tasks.assembly import lost_steps_warning, masked_steps_warning
 from bflnode.node.tasks.builder import has_group_models
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.sizing import clusters_share_model
@@ -64,8 +64,10 @@ def equal_clusters_warning(draft: Draft) -> str:
 
 def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
     """Warnings about a draft that is published under these rules."""
-    if draft.settings is not None and (warning := lost_steps_warning(draft.settings, rules)):
-        yield warning
+    if draft.settings is not None:
+        yield from filter(
+            None, (lost_steps_warning(draft.settings, rules), masked_steps_warning(draft.settings, rules))
+        )
     if note := default_model_note(draft.settings, rules):
         yield note
     if not rules.has_second_training_version:

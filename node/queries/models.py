@@ -341,6 +341,8 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         site["global_verdict"] = of_global
     if task.terms is not None and has_group_models(task.terms) and part.has_trained and any(part.result):
         site["has_group_model"] = part.received != part.result
+    if scores.is_uninformative:
+        site["has_noise"] = task.terms is not None and task.terms.epsilon_milli > 0
     if scores.is_uninformative and scores.has_informative_own_model is not None:
         site["has_informative_own_model"] = scores.has_informative_own_model
     if scores.models and not has_new_split and (previous := previous_score(scores)):

@@ -161,6 +161,7 @@ class Facts:
         missing_blocks: why it can't fetch them; None while it can.
         shortage: why a model could not be stored; None while there is room.
         free_bytes: of the disk.
+        is_testnet: whether the chain is a testnet's, whose validators start and stop together.
     """
 
     height: int
@@ -180,6 +181,7 @@ class Facts:
     missing_blocks: str | None = None
     shortage: str | None = None
     free_bytes: int = 2**62
+    is_testnet: bool = False
 
     @property
     def is_late(self) -> bool:
@@ -213,9 +215,17 @@ def single_relay(name: str) -> Finding:
     return Finding(Cause.SINGLE_RELAY, "the operators of the validators", text, OWN_ADDRESSES)
 
 
+def _has_lost_testnet(facts: Facts) -> bool:
+    """Whether this is a testnet's guest whose peers have all left, as after `testnet down`."""
+    return facts.is_testnet and not (facts.stake or facts.peers) and any(voter.has_left for voter in facts.others)
+
+
 def _no_peers(facts: Facts) -> Finding | None:
     if facts.peers or not facts.others:
         return None
+    if _has_lost_testnet(facts):
+        remedy = "if it was stopped, run `bflnode testnet up` on its machine, or stop this node"
+        return Finding(Cause.NO_PEERS, "the testnet's owner", "the testnet has disconnected", remedy)
     remedy = "check p2p.persistent_peers or give `bflnode start` a --peer"
     if left := [voter for voter in facts.others if voter.has_left]:
         remedy = f"{_names(left)} disconnected. If a member has moved, run the `start --peer` command that it was shown"
@@ -340,6 +350,8 @@ def _no_quorum(facts: Facts, since: str) -> Finding | None:
     present = _voting_stake(facts)
     if is_quorum(present, facts.total_stake):
         return None
+    if _has_lost_testnet(facts):
+        return Finding(Cause.NO_QUORUM, "the testnet's owner", "no blocks arrive without the testnet's validators")
     states = [f"{voter.name} ({_share(voter.stake, facts)}, {voter.state})" for voter in _largest(missing)]
     if facts.stake and is_silent:
         states.insert(0, f"this node ({_share(facts.stake, facts)}, not voting)")

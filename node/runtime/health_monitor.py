@@ -369,6 +369,7 @@ class Watch:
             missing_blocks=node.synchroniser.problem,
             shortage=node.blobs.shortage,
             free_bytes=free_bytes(node.home.root),
+            is_testnet=node.chain.genesis.name.partition("-")[0] == "testnet",
         )
 
     def _late_s(self, now_s: float) -> float:

@@ -7,6 +7,7 @@ this result; `site_model_text` has the wording.
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from math import ceil
 from statistics import fmean
 
 from bflnode.consensus.chain.edition import Rules
@@ -23,7 +24,7 @@ from bflnode.fl.sums.ring import size_bytes
 from bflnode.fl.sums.trees.engine import MAX_VECTOR_BYTES
 from bflnode.fl.sums.trees.layout import Layout
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.api.comparison_text import baseline, is_withheld
+from bflnode.node.api.comparison_text import baseline, is_too_short, is_withheld
 from bflnode.node.api.learning_types import BestAlone, JournalEntry
 from bflnode.node.api.named_metrics import format_metric, stage_metrics
 from bflnode.node.api.site_model_types import NextStep, SiteModels, Verdict
@@ -125,12 +126,13 @@ def with_next_step(site: SiteModels, finished: FinishedTask) -> SiteModels:
 def _after_tie(result: Verdict, finished: FinishedTask) -> NextStep:
     """Too few trees underfit, and then gain nothing from the other sites' rows."""
     may_underfit = finished.network == forest.TREES and result["margin"] is not None
-    return (_more_rounds(result, finished) if may_underfit else None) or _no_step("No difference is significant.")
+    reason = "No test was possible." if result["obstacle"] else "No difference is significant."
+    return (_more_rounds(result, finished) if may_underfit else None) or _no_step(reason)
 
 
 def _next_step(result: Verdict, finished: FinishedTask, site: SiteModels) -> NextStep:
     """A better kind of model comes first, because more rounds cannot make up for it."""
-    if result["metric"] == "accuracy" and result["alone"] == 1:
+    if result["metric"] == "accuracy" and result["alone"] == 1 and not is_too_short(result):
         limit = ", but only this site's own classes are tested" if site.get("untested_classes") else ""
         return _no_step(f"Training alone already gets every test sample right{limit}.")
     prefers_trees = site.get("prefers_boosting") and finished.network != forest.TREES
@@ -147,6 +149,8 @@ def _next_step(result: Verdict, finished: FinishedTask, site: SiteModels) -> Nex
         return _no_step("The global model misses this site's mean outcome, and less noise may not correct that.")
     if finished.is_private:
         return _no_step("The cause may be the privacy noise, which more rounds would raise, or sites that differ.")
+    if is_too_short(result) and _has_stopped_improving(finished):
+        return _no_step("The baseline took far more steps, but this site's test loss had already stopped falling.")
     return _no_step("This site's learning curve does not show that more rounds would close the gap.")
 
 
@@ -225,19 +229,25 @@ def _convnet(finished: FinishedTask) -> NextStep | None:
 
 
 def _more_rounds(result: Verdict, finished: FinishedTask) -> NextStep | None:
-    """If the loss was still falling, and the metric's last pace would close the gap within the further rounds."""
+    """If the loss was still falling, and the baseline trained far longer or the last pace would close the gap."""
     task, metric = finished.task, result["metric"]
     has_fixed_rounds = profile_of(task).personalisation is Personalisation.BLEND
     if finished.is_private or has_fixed_rounds or task.is_converged:
         return None
+    planned = task.specification.rounds
+    if task.round < planned and not was_cancelled(task):  # `patience` has stopped it, and would do so again
+        return None
+    if _has_stopped_improving(finished):
+        return None
+    if is_too_short(result):
+        steps, alone = result["task_steps"], result["baseline_steps"]
+        reason = f"The local-only baseline took {alone:,} optimiser steps, and the task only {steps:,}."
+        rounds = max(planned, ceil(task.round * alone / steps))
+        return NextStep(kind="rounds", settings={"rounds": rounds}, reason=reason, caution="")
     losses, values = _last_change(finished.curve, "loss"), _last_change(finished.curve, metric)
     if losses is None or values is None or losses.after >= losses.before - NEGLIGIBLE * abs(losses.before):
         return None
-    if has_levelled_off([post["loss"] for entry in finished.curve if "loss" in (post := stage_metrics(entry, "post"))]):
-        return None
-    planned, done = task.specification.rounds, finished.curve[-1]["number"]
-    if task.round < planned and not was_cancelled(task):  # `patience` has stopped it, and would do so again
-        return None
+    done = finished.curve[-1]["number"]
     rounds = max(planned, done + max(done, MIN_FURTHER_ROUNDS))
     if finished.network == forest.TREES:
         rounds = min(rounds, forest.MAX_TREES + 1)
@@ -248,6 +258,11 @@ def _more_rounds(result: Verdict, finished: FinishedTask) -> NextStep | None:
     change = f"from {format_metric(metric, values.before)} to {format_metric(metric, values.after)}"
     reason = f"In the last rounds, this site's test {metric} was still improving, {change}."
     return NextStep(kind="rounds", settings={"rounds": rounds}, reason=reason, caution="")
+
+
+def _has_stopped_improving(finished: FinishedTask) -> bool:
+    stages = (stage_metrics(entry, "post") for entry in finished.curve)
+    return has_levelled_off([post["loss"] for post in stages if "loss" in post])
 
 
 def has_levelled_off(losses: Sequence[float]) -> bool:

@@ -158,6 +158,20 @@ def lost_steps_warning(resolved: TaskSettings, rules: Rules) -> str:
     )
 
 
+def masked_steps_warning(resolved: TaskSettings, rules: Rules) -> str:
+    """The warning that secure aggregation has turned off the default of `with_default_steps`; otherwise empty."""
+    unmasked = resolved.model_copy(update={"secure_aggregation": False, "rule": DEFAULTS.rule})
+    is_masked = resolved.secure_aggregation and resolved.trains_locally
+    if not is_masked or with_default_steps(unmasked, rules).min_steps == resolved.min_steps:
+        return ""
+    epochs, batch_size = resolved.training.epochs, resolved.training.batch_size
+    return (
+        f"Warning: under secure aggregation, a site with up to {batch_size} samples takes only {epochs} optimiser "
+        f"steps per round, instead of at least {DEFAULT_MIN_STEPS}. With small sites, the model may then stay far "
+        "behind training alone: raise training.epochs, training.learning_rate or rounds."
+    )
+
+
 def check_for_venue(settings: TaskSettings, venue: Venue, spell: Spelling = toml_spelling) -> None:
     """The checks of `resolve_settings` that follow the choice of the method; raises `OrderError`."""
     check_settings(settings, spell)

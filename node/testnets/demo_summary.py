@@ -7,7 +7,8 @@ from typing import Any, TypeAlias
 
 from bflnode.consensus.codec.types import TOKEN, Amount
 from bflnode.fl.data.planted_groups import GROUPS
-from bflnode.node.formatting import listed, percent, short
+from bflnode.node.formatting import listed, natural_order, percent, short
+from bflnode.node.reports._bars import bars_text
 from bflnode.node.reports.statement import statement_table
 from bflnode.node.tasks.task_file import DEFAULTS, MICRO, flatten
 
@@ -20,6 +21,9 @@ Table: TypeAlias = tuple[Sequence[str], list[Sequence[object]]]
 
 SHOWN_ROUNDS = 8
 """The last rounds that the table lists: more would not fit a report of 45 lines."""
+
+NAMED_NODES = 6
+"""The names of more nodes would not fit one line of the table of rounds, which then has their numbers."""
 
 
 def is_demo(report: Json) -> bool:
@@ -36,6 +40,8 @@ def setup_text(report: Json, samples: int) -> str:
     """The data, of which each node has `samples` for training, and the settings. It says what is constructed."""
     options, groups = report["options"], report["groups"]
     rotated = listed([node for node, group in groups.items() if group != GROUPS[0]])
+    if len(groups) > NAMED_NODES:
+        rotated = "the nodes with odd numbers"
     faulty = [line["node"] for line in report["screening"] if line["is_faulty"]]
     constructed = f"The two groups are constructed: {rotated} see the digits rotated."
     if faulty:
@@ -55,14 +61,16 @@ def setup_text(report: Json, samples: int) -> str:
 
 
 def round_table(report: Json) -> Table:
-    """The first places of the packing queue, the aggregator and the clusters of the last rounds."""
+    """The first places of the packing queue, the aggregator, and the clusters with centroids of the last rounds."""
     names, has_tasks = _names(report), report["options"]["tasks"] > 1
+    prefix = "node" * (len(report["groups"]) > NAMED_NODES)
     rows: list[Sequence[object]] = []
     for line in report["rounds"][-SHOWN_ROUNDS:]:
         queue = [names[one["account"]] for one in line["election"]["candidates"] if one["is_queued"]]
         number = f"{line['task']}/{line['number']}" if has_tasks else line["number"]
-        rows.append((number, " ".join(queue) or "empty", line["aggregator"], _clusters_text(line)))
-    return ("task/round" if has_tasks else "round", "packing queue's front", "aggregator", "clusters"), rows
+        rows.append((number, " ".join(queue) or "empty", line["aggregator"], _clusters_text(line, prefix)))
+    clusters = "clusters" + " by node number" * bool(prefix) + " (* centroid)"
+    return ("task/round" if has_tasks else "round", "packing queue", "aggregator", clusters), rows
 
 
 def race_table(report: Json) -> Table:
@@ -100,6 +108,36 @@ def groups_text(report: Json) -> str:
     return f"The clusters match the two groups in {sum(found)} of {len(found)} rounds{f', {last}' * any(found)}."
 
 
+def prototypes_text(report: Json) -> str:
+    """How BFLN's method formed the clusters and chose the aggregators; empty for a task that compares updates."""
+    lines = [line for line in report["rounds"] if None not in line.get("correlations", [None])]
+    if not (report["chain"].get("compares_prototypes") and lines):
+        return ""
+    within, between = lines[-1]["correlations"]
+    queue = " Centroids, with their ties, join the packing queue." * (lines[-1]["election"]["method"] == "cacc")
+    return (
+        "Clusters follow the Pearson correlation of the models' prototypes, their mean embeddings of probe samples: "
+        f"in round {lines[-1]['number']}, {within:.2f} within clusters and {between:.2f} between them.{queue}"
+    )
+
+
+def penalty_texts(report: Json) -> list[str]:
+    """Why nodes were barred from tasks, and why rejected updates cost others no reputation."""
+    texts, names = [], report.get("names", {})
+    barred = [(one["number"], bar) for one in report.get("statements", ()) for bar in one.get("barred", ())]
+    if barred:
+        numbers = list(dict.fromkeys(number for number, _ in barred))
+        bars = list({bar["account"]: bar for _, bar in barred}.values())
+        reasons = bars_text(bars, lambda account: names.get(account) or short(account))
+        texts.append(f"Barred from task{'s' * (len(numbers) > 1)} {listed(numbers)}: {reasons}")
+    if spared := [line["node"] for line in report.get("screening", ()) if line.get("unpenalised")]:
+        texts.append(
+            f"Rejected updates of {listed(spared)} cost no reputation in rounds that left out more than a third of all "
+            "updates. To see the penalty, make at most a third of the nodes faulty."
+        )
+    return texts
+
+
 def node_table(report: Json) -> Table:
     """Each node's group, accuracies and income."""
     faulty = {one["node"] for one in report["screening"] if one["is_faulty"]}
@@ -114,7 +152,7 @@ def node_table(report: Json) -> Table:
     return ("node", "group", "together", "alone", "paid for updates", "paid for duties"), rows
 
 
-DUTIES_TEXT = "Pay is in tokens. Duties, such as aggregating, are verified by the other nodes."
+DUTIES_TEXT = "Pay is in tokens, and grows with a cluster's size. Duties, such as aggregating, earn fees."
 
 
 def contribution_table(report: Json) -> tuple[Table, str] | None:
@@ -123,16 +161,16 @@ def contribution_table(report: Json) -> tuple[Table, str] | None:
     if statement is None or statement["pay"] != "shapley":
         return None
     paid = statement_table(statement, lambda account: report["names"].get(account) or short(account))
-    columns = ("samples", "rounds", "Shapley value", "total pay")
+    columns = ("rounds", "Shapley value", "total pay")
     cells = {row[0]: dict(zip(paid.headings, row, strict=True)) for row in paid.rows}
     headings, nodes = node_table(report)
     rows: list[Sequence[object]] = [(*row[:4], *map(cells.get(str(row[0]), {}).get, columns)) for row in nodes]
-    return ((*headings[:4], *columns), rows), " ".join(
-        [
-            "Task 0, with fees in the total pay.",
-            *paid.notes,
-        ]
-    )
+    if report["options"]["tasks"] == 1:
+        return ((*headings[:4], *columns), rows), " ".join(["The total pay includes fees.", *paid.notes])
+    earned = {line["node"]: _tokens(line["earned"]) for line in report["balances"]}
+    rows = [(*row, earned[str(row[0])]) for row in rows]
+    text = "The last column is the income from all tasks, and the others are of task 0. Pay includes fees."
+    return ((*headings[:4], *columns[:-1], "pay", "all tasks"), rows), " ".join([text, *paid.notes])
 
 
 def other_remarks(report: Json) -> list[str]:
@@ -162,5 +200,9 @@ def _clusters(line: Json) -> list[list[str]]:
     return sorted(map(sorted, members.values()))
 
 
-def _clusters_text(line: Json) -> str:
-    return " ".join(f"[{' '.join(cluster)}]" for cluster in _clusters(line)) or "void"
+def _clusters_text(line: Json, prefix: str) -> str:
+    def label(node: str) -> str:
+        return node.removeprefix(prefix) + "*" * (node in line.get("centroids", ()))
+
+    clusters = (" ".join(map(label, sorted(cluster, key=natural_order))) for cluster in _clusters(line))
+    return " ".join(f"[{members}]" for members in clusters) or "void"

@@ -11,7 +11,7 @@ from bflnode.consensus.chain.terms import Screen, screen_of, terms_in_force
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, Amount
 from bflnode.consensus.rounds.registration import is_expelled
-from bflnode.consensus.rounds.screening import LEFT_OUT, verdicts_of
+from bflnode.consensus.rounds.screening import LEFT_OUT, penalised_positions, verdicts_of
 from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api import learning_types
@@ -44,6 +44,8 @@ class ScreeningLine:
         failed_label_checks: the number of rounds in which it failed the label check.
         findings: the warnings about its updates, with the private ones in its own home.
         remarks: sentences on the `findings`, with the remedy.
+        fees: its other income in all tasks, for aggregating and for evaluating contributions, in micro-tokens.
+        unpenalised: the number of its left-out updates in rounds that rejected too many for a penalty.
     """
 
     node: str
@@ -57,6 +59,8 @@ class ScreeningLine:
     failed_label_checks: int = 0
     findings: tuple[learning_types.SiteFinding, ...] = ()
     remarks: tuple[str, ...] = ()
+    fees: Amount = 0
+    unpenalised: int = 0
 
 
 def unscalable_text(*, grows_trees: bool, shares_noise: bool) -> str:
@@ -113,6 +117,12 @@ def screening_lines(
     """A line for each node that was made faulty, or that a warning is about."""
     screened = Counter(record.clients[position].account for record in settled for position in verdicts_of(record))
     left_out = Counter(one.account for record in settled for one in record.clients if one.exclusion in LEFT_OUT)
+    unpenalised = Counter(
+        record.clients[position].account
+        for record in settled
+        for position, update in verdicts_of(record).items()
+        if update.is_oversized and position not in penalised_positions(record)
+    )
     warnings, task, lines = trial_findings(testnet, state, settled), all_tasks(state)[0], []
     for account, name in names.items():
         findings = [one for one in warnings if one.site == account_text(account)]
@@ -131,6 +141,8 @@ def screening_lines(
             failed_label_checks=kinds[LABELS],
             findings=tuple(one.to_json() for one in findings),
             remarks=_remarks(findings, name, is_faulty=name in faulty_names(testnet)),
+            fees=earnings.aggregator + earnings.centre,
+            unpenalised=unpenalised[account],
         )
         lines.append(line)
     return tuple(lines)

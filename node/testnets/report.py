@@ -14,6 +14,7 @@ from typing import Any
 
 from pydantic import TypeAdapter
 
+from bflnode.consensus.chain.specification import Similarity
 from bflnode.consensus.chain.task import SettledClient, SettledRound, Task
 from bflnode.consensus.chain.terms import optimiser_of
 from bflnode.consensus.codec.keys import account_text
@@ -29,6 +30,7 @@ from bflnode.fl.scoring.evaluation import Means, means_of
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.scoring.verdict import Verdict
 from bflnode.fl.sums._gam.budget import size_error
+from bflnode.node.api._cluster_evidence import UNIT, separation
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.learning_types import SiteFinding
@@ -42,7 +44,7 @@ from bflnode.node.privacy.guarantee import epsilon_asked, founding_privacy_text
 from bflnode.node.queries.analyses import analysis
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.manifests import known_model
-from bflnode.node.queries.rounds import round_view
+from bflnode.node.queries.rounds import clusters_json, round_view
 from bflnode.node.queries.selection import selection_json
 from bflnode.node.queries.sum_tasks import strategy_text
 from bflnode.node.queries.task_remarks import earlier_remarks, task_remarks
@@ -103,6 +105,8 @@ class RoundLine:
         comparison: the mean of the nodes' evaluations of the model that the round produced, where they have any.
         task: the number of its task.
         election: how its aggregator was elected, as in the round's view.
+        centroids: the nodes that are their clusters' centroids, or tie with one.
+        correlations: the mean correlation within clusters and between them; each is None without such a pair.
     """
 
     number: int
@@ -128,6 +132,8 @@ class RoundLine:
     comparison: Comparison | None = None
     task: int = 0
     election: RoundElection | None = None
+    centroids: tuple[str, ...] = ()
+    correlations: tuple[float | None, float | None] = (None, None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -321,6 +327,7 @@ class _Reporter:
             + validation_remarks(self._testnet)
             + list(self._repair.remarks),
             "strategy": "" if options_suffice else strategy_text(first),
+            "compares_prototypes": first.specification.similarity is Similarity.PROTOTYPES,
             "adapts_clusters": first.terms is not None and first.terms.adapts_clusters,
             "epsilon": epsilon_asked(first.terms),
             "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),
@@ -376,6 +383,8 @@ class _Reporter:
         entries = [node.journal.settled_entry(record.slot) for node in self._honest]
         task, node = TASKS.get(self._chain.state, record.slot.task), self._chain.first
         assert task is not None, "a settled learning round has a task"
+        view = round_view(node.store, self._chain.state, record, task, node.account)
+        central = {one["account"] for one in view["clients"] if one["is_centroid"] or one.get("is_tied")}
         return RoundLine(
             number=record.slot.number,
             attempt=record.slot.attempt,
@@ -399,7 +408,9 @@ class _Reporter:
             is_spoilt=aggregation is not None and has_failed(record),
             comparison=mean_comparison([entry.comparison for entry in entries if entry.comparison is not None]),
             task=task.number,
-            election=round_view(node.store, self._chain.state, record, task, node.account)["election"],
+            election=view["election"],
+            centroids=tuple(name for account, name in self._chain.names.items() if account_text(account) in central),
+            correlations=_correlations(record),
         )
 
     def _payment(self, client: SettledClient) -> Payment:
@@ -428,6 +439,13 @@ class _Reporter:
             worth=earnings.worth,
             why=earnings.why,
         )
+
+
+def _correlations(record: SettledRound) -> tuple[float | None, float | None]:
+    if record.aggregation is None or not record.aggregation.triangle:
+        return None, None
+    found = clusters_json(record, record.aggregation)
+    return separation([[value / UNIT for value in row] for row in found["similarities"]], found["labels"])
 
 
 def _accuracies(models: Mapping[str, SiteModels]) -> dict[str, SiteAccuracy]:

@@ -58,6 +58,8 @@ STALL_DEADLINE_S = 1_200.0
 
 REPORT_ENTRY = "bflnode.node.testnets.report:main"
 
+_LOADING = "loading the nodes' code and libraries"
+
 INTERRUPTIONS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 ENDED = ("done", "cancelled")
@@ -108,6 +110,7 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
         with nothing_half_made(directory), long_step(view.step, "preparing the data and the homes"):
             testnet = make_testnet(directory, options, view.read)
             view.step(require_space(testnet, "give --keep a folder on another disk, or lower --rounds"))
+        view.step(_LOADING)
         return testnet
 
     timings = Timings()
@@ -129,6 +132,7 @@ def resume_testnet(testnet: Testnet, view: View) -> dict[str, Any]:
     settled = _settled_rounds(processes.statuses(testnet))
     view.step(f"resuming after {settled} of {testnet.options.rounds * testnet.options.tasks} rounds")
     view.step(require_space(testnet, "and run this command again", settled))
+    view.step(_LOADING)
     with _with_launcher(testnet.directory, lambda: testnet, timings) as (_, client):
         return _run_to_report(testnet, client, view, timings)
 

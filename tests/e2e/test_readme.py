@@ -96,7 +96,11 @@ def test_the_demo_finds_the_groups_beats_a_trained_baseline_and_catches_a_faulty
     assert (caught["node"], caught["left_out"], caught["pay"]) == ("node5", caught["screened"], 0)
     assert "The two groups are constructed: node1, node3 and node5 see the digits rotated. So is the fault" in summary
     assert "It earned nothing for them, and was expelled from the task." in summary
-    assert "[node0 node2 node4] [node1 node3]" in summary
+    assert "[node0 node2 node4] [node1 node3]" in summary.replace("*", "")
+    assert "[node1* node3*]" in summary, "the two of a pair tie as centroids"
+    assert "Pearson correlation of the models' prototypes" in " ".join(summary.split())
+    pay = {one["node"]: one["net"] for one in report["rounds"][-1]["payments"]}
+    assert pay["node0"] == pay["node2"] == pay["node4"] > pay["node1"] == pay["node3"]
     assert len({line["aggregator"] for line in report["rounds"]}) > 2
     together, alone = map(float, re.search(r"([0-9.]+) % together and ([0-9.]+) % alone", summary).groups())
     baselines = [line["control_accuracy"] for line in report["rounds"] if line["control_accuracy"]]
@@ -133,6 +137,8 @@ def test_reputation_from_earlier_tasks_weighs_the_race(folder):
     assert len({task.specification.validation_set for task in tasks}) == 3
     shown = on_terminal("testnet", "report", kept)
     assert re.search(r"\n 2 +reputation .* -5.5 *\n +race weight .* 5 *\n", shown)
+    assert "Barred from task 2: node4: reputation -6" in " ".join(shown.split())
+    assert all(f"{line['earned'] / 1e6:.2f}" in shown for line in report["balances"])
     values = [site["contribution"] for site in report["statements"][0]["sites"] if site["included_rounds"]]
     assert [f"{value / 1e6:z.4f}" in shown for value in values] == [True] * 4
     assert_fits(shown, lines=45)

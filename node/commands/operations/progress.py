@@ -79,26 +79,27 @@ class LiveView:
         self._live = live
         self._started = time.monotonic()
         self._step = ""
+        self._reading = ""
         self._table: list[str] = []
+        live.update(self)
 
     def step(self, text: str) -> None:
         """A step begins."""
-        self._step = text
-        self._draw()
+        self._step, self._reading = text, ""
 
     def read(self, done: int, whole: int) -> None:
         """Show how far the data are read."""
-        self._draw(f", {reading_text(done, whole)}" if done < whole else "")
+        self._reading = f", {reading_text(done, whole)}" if done < whole else ""
 
     def update(self, testnet: Testnet, statuses: Sequence[NodeStatus]) -> None:
         """Show the nodes."""
         self._step = summary(testnet, statuses)
         self._table = grid_lines(_HEADINGS, [_node_cells(found) for found in statuses], self._live.console.width)
-        self._draw()
 
-    def _draw(self, more: str = "") -> None:
-        title = Text(f"{time.monotonic() - self._started:5.1f} s  {printable(self._step)}{more}", style="bold")
-        self._live.update(Group(title, *map(Text, self._table)))
+    def __rich__(self) -> Group:
+        """Called for each redraw, so that the seconds go on during a long step."""
+        title = f"{time.monotonic() - self._started:5.1f} s  {printable(self._step)}{self._reading}"
+        return Group(Text(title, style="bold"), *map(Text, self._table))
 
 
 def summary(testnet: Testnet, statuses: Sequence[NodeStatus]) -> str:

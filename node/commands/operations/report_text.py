@@ -34,11 +34,12 @@ def print_summary(report: dict[str, Any]) -> None:
     from bflnode.node.testnets import demo_summary as demo
     from bflnode.node.testnets.trial_summary import is_trial
 
+    if not (is_trial(report) or (demo.is_demo(report) and report["rounds"])):
+        print_report(report)
+        return
+    report, cause = _with_cause(report)
     if is_trial(report):
         _print_trial(report)
-        return
-    if not (demo.is_demo(report) and report["rounds"]):
-        print_report(report)
         return
     paragraph(demo.setup_text(report, _samples_per_node(report["options"])))
     if demo.has_race(report):
@@ -46,22 +47,32 @@ def print_summary(report: dict[str, Any]) -> None:
         paragraph(demo.RACE_TEXT)
     else:
         table(*demo.round_table(report))
-    paragraph(demo.groups_text(report))
+    paragraph(f"{demo.prototypes_text(report)} {demo.groups_text(report)}".lstrip())
     nodes, pay = demo.contribution_table(report) or (demo.node_table(report), demo.DUTIES_TEXT)
     table(*nodes)
     paragraph(pay)
     if gain := _mean_gain_text(report):
         paragraph(gain)
-    if step := common_next_step(report["models"]):
+    if step := cause or common_next_step(report["models"]):
         paragraph(step)
     for line in report["screening"]:
         paragraph(_screening_text(line, report["options"], is_brief=line["is_faulty"]))
-    for remark in (*demo.other_remarks(report), *site_warnings(report["models"])):
+    for remark in (*demo.penalty_texts(report), *demo.other_remarks(report), *site_warnings(report["models"])):
         paragraph(remark)
     for check in report["checks"]:
         paragraph(f"{mark(check['ok'])} {check['title']}" + f": {check['detail']}" * (not check["ok"]))
     took = f" Took {report['timings']['total_s']:.0f} s." if "timings" in report else ""
     paragraph(f"{_checks_text(report)}{took} --full or --json shows all details.")
+
+
+def _with_cause(report: dict[str, Any]) -> tuple[dict[str, Any], str]:
+    """The likely cause of a poor result, which replaces the sites' own guesses. `_print_advice` has a trial's."""
+    from bflnode.node.testnets._likely_cause import likely_cause, unscreened_fault, without_suspicions
+
+    has_own_data = report["options"].get("data") or report["options"].get("sites")
+    if not (cause := unscreened_fault(report) if has_own_data else likely_cause(report)):
+        return report, ""
+    return {**report, "models": without_suspicions(report.get("models", {}))}, "" if has_own_data else cause
 
 
 def _print_trial(report: dict[str, Any]) -> None:
@@ -128,8 +139,10 @@ def _print_advice(report: dict[str, Any]) -> None:
 
 def print_report(report: dict[str, Any]) -> None:
     """Print a report in full, as `Report.to_json` gives it."""
+    from bflnode.node.testnets.demo_summary import penalty_texts, prototypes_text
     from bflnode.node.testnets.trial_summary import absence_lines, counts_text
 
+    report, cause = _with_cause(report)
     chain, options = report["chain"], report["options"]
     clusters = "chosen by the data" if chain.get("adapts_clusters") else options["clusters"]
     learnt = (
@@ -151,6 +164,8 @@ def print_report(report: dict[str, Any]) -> None:
         click.echo(f"Model: {printable(chain['model'])}.")
     if privacy := chain.get("privacy") or chain.get("privacy_note"):
         paragraph(f"Privacy: {privacy.removesuffix('.')}.")
+    if prototypes := prototypes_text(report):
+        paragraph(prototypes)
     _print_learning(report)
     if selection := chain.get("selection"):
         print_pooled_rounds(selection, chain["nodes"])
@@ -163,6 +178,8 @@ def print_report(report: dict[str, Any]) -> None:
     _print_balances(report["balances"])
     for line in report.get("screening", ()):
         paragraph(_screening_text(line, options))
+    for text in penalty_texts(report):
+        paragraph(text)
     for check in report["checks"]:
         paragraph(f"{mark(check['ok'])} {check['title']}: {check['detail']}")
     if report.get("analysis"):
@@ -173,6 +190,8 @@ def print_report(report: dict[str, Any]) -> None:
     click.echo()
     if source and report.get("models"):  # last, because the tables above fill several screens
         _print_advice(report)
+    if cause:
+        paragraph(cause)
     paragraph(f"{_checks_text(report)}{took}")
 
 
@@ -324,10 +343,9 @@ def _mean_gain_text(report: dict[str, Any]) -> str:
     if not (sites := report.get("accuracies")):
         return ""
     together, alone = (fmean(site[key] for site in sites.values()) for key in ("together", "alone"))
-    outcomes = Counter(found["outcome"] for name in sites if (found := report["models"][name].get("verdict")))
-    counts = ", ".join(
-        f"{_VERDICTS[outcome]} at {count} node{'s' * (count > 1)}" for outcome, count in outcomes.most_common()
-    )
+    verdicts = filter(None, (report["models"][name].get("verdict") for name in sites))
+    outcomes = Counter("not tested" if found["obstacle"] else _VERDICTS[found["outcome"]] for found in verdicts)
+    counts = ", ".join(f"{outcome} at {count} node{'s' * (count > 1)}" for outcome, count in outcomes.most_common())
     peak = max((line["control_accuracy"] or 0 for line in report["rounds"] if not line.get("task")), default=0)
     overfit = f" Alone peaked at {percent(peak)}." * (round(peak, 3) > round(alone, 3))
     return _gain_text(together, alone, report["options"]) + f" Training together is {counts}." * bool(counts) + overfit
@@ -363,7 +381,8 @@ def _screening_text(line: dict[str, Any], options: dict[str, Any], *, is_brief: 
     task = "task 0" if options.get("tasks", 1) > 1 else "the task"
     expelled = f", and was expelled from {task}" if line["is_barred"] else ""
     remarks = () if is_brief else map(printable, line.get("remarks", ()))
-    return " ".join([f"{name}: {verdict}. It earned {pay} for them{expelled}.", *remarks])
+    fees = [f"Its duties earned {line['fees'] / TOKEN:.2f} tokens in fees."] if line.get("fees") else []
+    return " ".join([f"{name}: {verdict}. It earned {pay} for them{expelled}.", *fees, *remarks])
 
 
 def _print_statements(report: dict[str, Any], *, is_brief: bool) -> None:

@@ -29,6 +29,7 @@ from bflnode.node.testnets._advised_model import (
     sites_gap_text,
     trailed_kind,
 )
+from bflnode.node.testnets._likely_cause import unscreened_fault
 from bflnode.node.testnets.demo_summary import Json
 from bflnode.node.testnets.folder import TestnetOptions
 from bflnode.node.testnets.trial_summary import main_metric
@@ -53,8 +54,9 @@ class Advice:
 
 
 def trial_advice(report: Json) -> Advice:
-    """The advice for a report of `--data` or `--sites`. The order of causes: labels, a missed mean, model, noise.
+    """The advice for a report of `--data` or `--sites`.
 
+    The order of causes: a planted fault, labels, a missed mean, model, noise.
     With `--sites`, it begins by saying if the global model trails training alone. A `--data` report has said so.
     """
     advice = _first_cause(report)
@@ -65,6 +67,8 @@ def trial_advice(report: Json) -> Advice:
 
 def _first_cause(report: Json) -> Advice:
     sites, options = report["models"], TestnetOptions(**report["options"])
+    if fault := unscreened_fault(report):
+        return Advice(fault)
     if doubted := {name: site for name, site in sites.items() if "label_warning" in site}:
         return Advice(common_next_step(doubted))
     if broken := _sites_to_repair(report):

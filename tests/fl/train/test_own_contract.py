@@ -15,7 +15,7 @@ from torch.optim import SGD, lr_scheduler
 from torch.utils.data import DataLoader, TensorDataset
 
 from bflnode.fl.data.manifest import ModuleSpec
-from bflnode.fl.data.samples import save_shard
+from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.models import inference, own_hooks
 from bflnode.fl.models.own_network import own_network
@@ -137,6 +137,18 @@ CLASSIFIERS = {
     "weight norm": (lambda: nn.utils.weight_norm(nn.Linear(4, 2)), (X, Y), X, {}),
     "no linear": (lambda: nn.Sequential(nn.Conv2d(1, 2, 2), nn.Flatten()), (IMAGES, Y), IMAGES, {}),
 }
+
+
+def test_a_convolution_predicts_from_the_images_without_a_channel_axis_that_it_trained_on(tmp_path):
+    grey = X.view(-1, 2, 2)
+    stored = LabelledData(IMAGES.numpy(), Y.numpy(), ("no", "yes"))
+    save_shard(path := tmp_path / "shard.npz", Shard(stored, stored))
+    task = Task(path, lambda: nn.Sequential(nn.Conv2d(1, 4, 2), nn.Flatten(), nn.Linear(4, 2)))
+    task.train()
+    model = task.delivered()
+    for inputs in (grey, grey.double().numpy(), list(grey.numpy()), IMAGES):
+        assert model.predict_classes(inputs).tolist() == Y.tolist()
+    torch.testing.assert_close(model(grey), model(IMAGES))
 
 
 @pytest.mark.filterwarnings("ignore:.*weight_norm")

@@ -1,6 +1,8 @@
 """The verbs `bflnode testnet …` without processes: what they print, and how they refuse. With processes: tests/e2e."""
 
 import json
+import re
+import time
 from contextlib import ExitStack
 from io import StringIO
 from pathlib import Path
@@ -217,6 +219,16 @@ def test_progress_is_told_of_the_node_that_is_furthest_ahead(net: Path, capsys: 
     view.update(testnet, nodes)
     view.update(testnet, nodes)
     assert capsys.readouterr().err.count(text) == 1
+
+
+def test_a_terminal_counts_the_seconds_of_a_step_without_news(monkeypatch) -> None:
+    screen = StringIO()
+    with Live(console=Console(file=screen, force_terminal=True, width=100), auto_refresh=False) as live:
+        LiveView(live).step("loading")
+        later = time.monotonic() + 100
+        monkeypatch.setattr(time, "monotonic", lambda: later)
+        live.refresh()
+    assert re.search(r"10\d\.\d s  loading", screen.getvalue())
 
 
 def test_a_terminal_shows_how_far_the_data_are_read() -> None:

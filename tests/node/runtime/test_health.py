@@ -98,6 +98,14 @@ def test_a_node_that_sees_no_validator_looks_at_its_own_network_last() -> None:
     assert finding.remedy.endswith("if all is well there, check this machine's network")
 
 
+def test_a_guest_of_a_stopped_testnet_is_told_so_briefly() -> None:
+    guest = with_others(replace(LATE, stake=0, peers=0, is_testnet=True), away(30), away(30), away(30))
+    assert list(map(str, diagnose(guest))) == [
+        "the testnet has disconnected: if it was stopped, run `bflnode testnet up` on its machine, or stop this node",
+        "no blocks arrive without the testnet's validators",
+    ]
+
+
 def test_validators_that_are_there_and_do_not_vote_are_told_from_those_that_are_away() -> None:
     text = only(with_others(LATE, {"has_voted": False, "blocks_behind": 300}, {"has_voted": False})).text
     assert "aaaaaaaaaaaa (25 %, connected, but 300 blocks behind)" in text

@@ -11,8 +11,8 @@ from bflnode.consensus.store.tables import TASKS
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.fl.scoring.verdict import Measured, compare_with_alone
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.api.site_model_text import absent_classes_text, against_alone_text, next_step_text
-from bflnode.node.api.site_scores import common_next_step
+from bflnode.node.api.site_model_text import absent_classes_text, against_alone_text, next_step_text, poor_fit
+from bflnode.node.api.site_scores import common_next_step, steps_cautions
 from bflnode.node.state.next_step import FinishedTask, with_next_step
 from bflnode.node.state.verdicts import final_verdict
 from bflnode.node.tasks.publish import build_draft
@@ -211,6 +211,36 @@ def test_images_get_a_better_network_or_more_rounds(finish, draft, architecture,
 
     assert step_of(BEHIND_ON_IMAGES, finish(task, image_curve(accuracies)))["settings"] == settings
     assert draft(task | settings)
+
+
+@pytest.mark.parametrize(
+    ("accuracies", "baseline_steps", "settings"),
+    [((0.68, 0.69, 0.7), 300, {"rounds": 15}), ((0.68, 0.69, 0.7), 100, {}), (FLAT, 300, {})],
+)
+def test_a_task_far_shorter_than_its_baseline_gets_more_rounds_while_it_improves(
+    finish, accuracies, baseline_steps, settings
+):
+    scores = site({"accuracy": 0.7}, {"accuracy": 1.0})
+    scores["verdict"] |= {"task_steps": 60, "baseline_steps": baseline_steps}
+    finished = finish(IMAGES, image_curve(accuracies))
+
+    assert step_of(scores, finished)["settings"] == settings
+    assert bool(steps_cautions({"east": scores})) == (baseline_steps == 300)
+
+
+@pytest.mark.parametrize(
+    ("changes", "steps", "cause"),
+    [
+        ({"has_noise": True}, 300, "the privacy noise"),
+        ({}, 60, "the task may be too short"),
+        ({}, 300, "the sites may"),
+    ],
+)
+def test_a_useless_global_model_is_first_blamed_on_the_tasks_settings(changes, steps, cause):
+    scores = site({"accuracy": 0.3}, {"accuracy": 0.9}, has_informative_own_model=True, **changes)
+    scores["verdict"] |= {"task_steps": steps, "baseline_steps": 300}
+
+    assert poor_fit(scores).cause.startswith(f"This site's own model does better: {cause}")
 
 
 def test_an_own_model_is_never_told_to_use_a_built_in_one(finish):

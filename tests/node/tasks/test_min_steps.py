@@ -11,7 +11,7 @@ from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.config.home import Home
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.run_task import with_task_defaults
-from bflnode.node.tasks.assembly import resolve_settings
+from bflnode.node.tasks.assembly import masked_steps_warning, resolve_settings
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.node.tasks.venues import TESTNET
 from tests.node.command_line import run
@@ -72,3 +72,19 @@ async def test_a_dry_run_and_task_show_print_the_resolved_settings(tmp_path, edi
     assert expected in planned
     assert expected in shown
     assert ("Set min_steps = 20 to keep it" in planned) == (edition == 6)
+
+
+@pytest.mark.parametrize(
+    ("given", "is_warned"),
+    [
+        ({"secure_aggregation": True}, True),
+        ({"secure_aggregation": True, "training": {"epochs": 20}}, False),
+        ({"secure_aggregation": True, "epsilon": 2}, False),
+        ({"rule": "paa"}, False),
+        ({}, False),
+    ],
+)
+def test_a_plan_says_when_masks_cost_a_task_its_minimum_of_steps(given, is_warned):
+    settings = parse_settings({"name": "a", "architecture": "mlp/1x8x8/10", "reward": 1, "participants": 4, **given})
+    warning = masked_steps_warning(resolve_settings(settings, TESTNET, rules_of(12)), rules_of(12))
+    assert ("only 5 optimiser steps per round, instead of at least 20" in warning) == is_warned

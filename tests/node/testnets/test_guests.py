@@ -19,6 +19,7 @@ from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.testnets import demo, homes
+from bflnode.storage.home_lock import running_pid
 from bflnode.storage.known_process import KnownProcess
 from tests.fork_server import forking
 from tests.node.command_line import complaint, read, run
@@ -166,6 +167,18 @@ def test_the_default_guest_follows_successive_tasks_and_ends_with_its_testnet(mo
     assert "now need `--home" in run("found", "--name", "north", "--address", "127.0.0.1").stderr
     assert read("status")["name"] == "north"
     assert read("status", "--home", "testnet/default-guest")["name"] == "guest1"
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("_forking")
+def test_a_guest_joins_a_later_task_of_a_live_testnet_with_shapley_pay(monkeypatch):
+    monkeypatch.setattr(demo, "LIVE_SHAPLEY_ROUNDS", 1)
+    assert run("testnet", "up", "-v", 3, "--pay", "shapley", "--election", "race").exit_code == 0
+    with running_guest() as log:
+        eventually("a published task pays the guest", lambda: re.search(r"digits-\d+.* paid ", log.read_text()))
+    assert "created with --pay shapley" in complaint(run("testnet", "up", "--pay", "bfln"), 1)
+    assert run("testnet", "down").exit_code == 0
+    assert running_pid(Path("testnet/run/publisher")) is None
 
 
 def test_a_users_own_link_to_an_absent_home_is_kept():

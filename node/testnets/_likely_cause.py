@@ -1,0 +1,78 @@
+"""The likely cause of a testnet's poor result, where its options explain it, and the option to change.
+
+A site sees only its own scores, so it suspects its labels or another site's data. The testnet's owner knows more: the
+faults that were planted, the noise, and how the data was partitioned.
+"""
+
+from statistics import fmean
+from typing import Any
+
+from bflnode.node.api.site_scores import commonest_step
+from bflnode.node.formatting import listed
+from bflnode.node.tasks.task_file import flatten
+
+from .demo_summary import Json
+
+POOR_GAP = 0.05
+"""A mean accuracy this far below training alone needs an explanation. Seeds alone move it by about three points."""
+
+
+def unscreened_fault(report: Json) -> str:
+    """Why a planted fault reached the models, and the remedy; empty if there is none, or if it was screened."""
+    lines = [line for line in report.get("screening", ()) if line["is_faulty"] and not line["screened"]]
+    options = report["options"]
+    if not lines or not report["rounds"]:
+        return ""
+    stated, names = flatten(options["agreed"]), listed([line["node"] for line in lines])
+    if options["probe_mode"] != "public":
+        why, step = "--probe-mode aggregator turns screening off", "leave out --probe-mode"
+    elif stated.get("secure_aggregation"):
+        why, step = "secure aggregation hides each site's update", "leave out --secure-aggregation, or --faulty"
+    elif stated.get("screen") == "off":
+        why, step = "the setting screen is off", "leave out that setting"
+    else:
+        return ""
+    return f"The faulty updates of {names} were not left out, because {why}. Next step: {step}."
+
+
+def likely_cause(report: Json) -> str:
+    """For a partitioned dataset: the cause of a poor result with the next step, or empty."""
+    if fault := unscreened_fault(report):
+        return fault
+    if not (sites := report.get("accuracies")):
+        return ""
+    gap = fmean(site["alone"] - site["together"] for site in sites.values())
+    if gap < POOR_GAP or not (found := _cause_and_step(report)):
+        return ""
+    return f"Likely cause of the loss of {100 * gap:.1f} points: {found[0]}. Next step: {found[1]}."
+
+
+def _cause_and_step(report: Json) -> tuple[str, str] | None:
+    options, stated = report["options"], flatten(report["options"]["agreed"])
+    is_skewed = bool(options["alpha"]) and not options["has_planted_groups"]
+    if epsilon := report["chain"].get("epsilon"):
+        skew = " Label skew widens the gap, which --alpha 0 shows" * is_skewed
+        cause = f"the noise for epsilon {epsilon:g}, which the local-only models do not have.{skew}".rstrip(".")
+        return cause, "leave out --epsilon, which gives up differential privacy"
+    if (step := commonest_step(report["models"])[1]) is not None and step["kind"] == "rounds":
+        return f"too little training. {step['reason'].rstrip('.')}", f"give --rounds {step['settings']['rounds']}"
+    if step is not None and step["kind"] == "architecture":
+        return None
+    if stated.get("secure_aggregation") and (is_skewed or options["has_planted_groups"]):
+        cause = "the sites' data differs, but secure aggregation gives all of them the same model"
+        return cause, "leave out --secure-aggregation" + ", or give --alpha 0 for sites that are alike" * is_skewed
+    if options["rule"] == "paa" and is_skewed:
+        cause = "label skew. PAA's cluster models ignore a site's class rates, which its local-only model learns"
+        return cause, "leave out --rule paa, or give --demo for sites that form groups"
+    if not report["chain"].get("adapts_clusters") and options["clusters"] > 1 and is_skewed:
+        return "a fixed number of clusters separates sites that form no groups", "leave out --clusters"
+    return None
+
+
+def without_suspicions(sites: Json) -> dict[str, Any]:
+    """The sites' final scores without their own guesses at a cause, for a report that names the cause."""
+    return {name: {**site, "next_step": None, "warnings": _other_warnings(site)} for name, site in sites.items()}
+
+
+def _other_warnings(site: Json) -> list[str]:
+    return [text for text in site["warnings"][site["is_uninformative"] :] if text != site.get("label_warning")]

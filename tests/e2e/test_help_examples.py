@@ -33,7 +33,7 @@ VARIATIONS = {
     "--pay shapley --election race --faulty 2 --tasks 2 --rounds 3": "node3 and node4 cost no reputation",
     "--epsilon 2 --samples 500": "not tested at",
     "--secure-aggregation -v 3": "",
-    "--secure-aggregation --epochs 1 --learning-rate 0.001 --rounds 5": "too little training",
+    "--secure-aggregation --epochs 20 --learning-rate 0.001 --rounds 2": "too little training",
     "--secure-aggregation --faulty 1": "secure aggregation hides each site's update",
 }
 """Options, and words that their report must have."""

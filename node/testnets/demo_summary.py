@@ -168,7 +168,8 @@ def contribution_table(report: Json) -> tuple[Table, str] | None:
     if report["options"]["tasks"] == 1:
         return ((*headings[:4], *columns), rows), " ".join(["The total pay includes fees.", *paid.notes])
     earned = {line["node"]: _tokens(line["earned"]) for line in report["balances"]}
-    rows = [(*row, earned[str(row[0])]) for row in rows]
+    first = {report["names"].get(site["account"]): _tokens(site["total"]) for site in statement["sites"]}
+    rows = [(*row[:-1], first.get(row[0]), earned[str(row[0])]) for row in rows]
     text = "The last column is the income from all tasks, and the others are of task 0. Pay includes fees."
     return ((*headings[:4], *columns[:-1], "pay", "all tasks"), rows), " ".join([text, *paid.notes])
 

@@ -50,6 +50,7 @@ from bflnode.node.queries.sum_tasks import strategy_text
 from bflnode.node.queries.task_remarks import earlier_remarks, task_remarks
 from bflnode.node.reports.statement import Statement
 from bflnode.node.state._round_findings import task_warnings
+from bflnode.node.state._task_reputation import task_bars
 from bflnode.node.state.journal import EVALUATIONS, RoundEntry
 from bflnode.node.state.next_step import finished_task, trees_obstacle
 from bflnode.node.state.result_groups import last_group_cautions
@@ -292,9 +293,7 @@ class _Reporter:
             accuracies=_accuracies(models),
             groups={name: group_of(index) for index, name in enumerate(founders)},
             samples=self._testnet.samples,
-            statements=tuple(
-                task_statement(self._chain.genesis, self._chain.state, task) for task in all_tasks(self._chain.state)
-            ),
+            statements=tuple(map(self._statement, all_tasks(self._chain.state))),
             names={account_text(account): name for account, name in self._chain.names.items()},
             findings=tuple(
                 one.to_json() for one in trial_findings(self._testnet, self._chain.state, self._chain.settled)
@@ -304,6 +303,10 @@ class _Reporter:
     @property
     def _honest(self) -> list[StoppedNode]:
         return [node for node in self._chain.nodes if node.name not in faulty_names(self._testnet)]
+
+    def _statement(self, task: Task) -> Statement:
+        state = self._chain.state
+        return {**task_statement(self._chain.genesis, state, task), "barred": task_bars(state, task)}
 
     def _group_cautions(self, task: Task) -> list[str]:
         names = {node.name: account_text(node.account) for node in self._chain.nodes}

@@ -59,7 +59,8 @@ def print_summary(report: dict[str, Any]) -> None:
         paragraph(_screening_text(line, report["options"], is_brief=line["is_faulty"]))
     for remark in (*demo.penalty_texts(report), *demo.other_remarks(report), *site_warnings(report["models"])):
         paragraph(remark)
-    for check in report["checks"]:
+    has_room = report["options"]["tasks"] == 1
+    for check in (check for check in report["checks"] if has_room or not check["ok"]):
         paragraph(f"{mark(check['ok'])} {check['title']}" + f": {check['detail']}" * (not check["ok"]))
     took = f" Took {report['timings']['total_s']:.0f} s." if "timings" in report else ""
     paragraph(f"{_checks_text(report)}{took} --full or --json shows all details.")

@@ -138,7 +138,7 @@ class LoadedOwnModel(LoadedModel):
         """A batch with the axes that training has added for the model, such as the channel of grey images."""
         takes_stored = self._spec.input_shape and not (self._spec.sample_shape or self._form.collate)
         is_batch = isinstance(inputs, np.ndarray | torch.Tensor) and inputs.ndim > 1
-        return with_added_axes(inputs, self._spec.input_shape) if takes_stored and is_batch else inputs  # type: ignore[arg-type]  # tensors reshape alike
+        return with_added_axes(inputs, self._spec.input_shape) if takes_stored and is_batch else inputs
 
     def _stacked(self, inputs: Any) -> Any:
         """A list of single samples as one batch. Any other list holds the arguments of the user's `forward`."""

@@ -161,8 +161,8 @@ def lost_steps_warning(resolved: TaskSettings, rules: Rules) -> str:
 def masked_steps_warning(resolved: TaskSettings, rules: Rules) -> str:
     """The warning that secure aggregation has turned off the default of `with_default_steps`; otherwise empty."""
     unmasked = resolved.model_copy(update={"secure_aggregation": False, "rule": DEFAULTS.rule})
-    is_masked = resolved.secure_aggregation and resolved.trains_locally
-    if not is_masked or with_default_steps(unmasked, rules).min_steps == resolved.min_steps:
+    may_lose_steps = resolved.needs_all_updates and resolved.trains_locally
+    if not may_lose_steps or with_default_steps(unmasked, rules).min_steps == resolved.min_steps:
         return ""
     epochs, batch_size = resolved.training.epochs, resolved.training.batch_size
     return (

@@ -26,7 +26,7 @@ def unscreened_fault(report: Json) -> str:
     stated, names = flatten(options["agreed"]), listed([line["node"] for line in lines])
     if options["probe_mode"] != "public":
         why, step = "--probe-mode aggregator turns screening off", "leave out --probe-mode"
-    elif stated.get("secure_aggregation"):
+    elif report["chain"].get("needs_all_updates"):
         why, step = "secure aggregation hides each site's update", "leave out --secure-aggregation, or --faulty"
     elif stated.get("screen") == "off":
         why, step = "the setting screen is off", "leave out that setting"
@@ -48,7 +48,7 @@ def likely_cause(report: Json) -> str:
 
 
 def _cause_and_step(report: Json) -> tuple[str, str] | None:
-    options, stated = report["options"], flatten(report["options"]["agreed"])
+    options = report["options"]
     is_skewed = bool(options["alpha"]) and not options["has_planted_groups"]
     if epsilon := report["chain"].get("epsilon"):
         skew = " Label skew widens the gap, which --alpha 0 shows" * is_skewed
@@ -58,7 +58,7 @@ def _cause_and_step(report: Json) -> tuple[str, str] | None:
         return f"too little training. {step['reason'].rstrip('.')}", f"give --rounds {step['settings']['rounds']}"
     if step is not None and step["kind"] == "architecture":
         return None
-    if stated.get("secure_aggregation") and (is_skewed or options["has_planted_groups"]):
+    if report["chain"].get("needs_all_updates") and (is_skewed or options["has_planted_groups"]):
         cause = "the sites' data differs, but secure aggregation gives all of them the same model"
         return cause, "leave out --secure-aggregation" + ", or give --alpha 0 for sites that are alike" * is_skewed
     if options["rule"] == "paa" and is_skewed:

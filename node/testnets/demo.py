@@ -6,9 +6,10 @@ from typing import Any
 
 from bflnode.fl.data.planted_groups import GUEST_SAMPLES, NODE_SAMPLES, group_of
 from bflnode.node.config.home import HomeError
-from bflnode.node.tasks.task_file import DEFAULTS
+from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings
 
 from .folder import SPARE_SHARDS, TestnetOptions
+from .task import task_settings
 
 TRAINING_SAMPLES = 240
 """Of five nodes: thirty per shard, spares included. With all digits, a site alone is as accurate as the federation."""
@@ -25,6 +26,8 @@ MASKED_TRAINING = {"rounds": 15, "epochs": 10, "learning_rate_micro": 10_000}
 rounds then help more than more epochs."""
 
 _MASKED_FIELDS = {"rounds": "rounds", "training.epochs": "epochs", "training.learning_rate": "learning_rate_micro"}
+
+_OWN_MODELS = ("encoder", "recipe", "evaluate")
 
 COMPATIBLE_OPTIONS = frozenset(
     {"rounds", "seed", "faulty", "screen", "pay", "reward", "election", "control", "base_port"}
@@ -113,7 +116,7 @@ def with_demo_defaults(options: TestnetOptions, given: Collection[str]) -> Testn
 def as_demo(options: TestnetOptions, given: Collection[str]) -> TestnetOptions:
     """The options with the demo's planted groups, and with its epochs unless `given` names the length of training."""
     check_demo_size(options.nodes)
-    if _has_open_length(options, given):
+    if _has_open_length(given) and _plain_digits_task(options):
         options = replace(options, epochs=EPOCHS.get(options.agreed.get("rule", options.rule), options.epochs))
     return replace(options, has_planted_groups=True, samples=GUEST_SAMPLES * (options.nodes + SPARE_SHARDS), alpha=0.0)
 
@@ -125,25 +128,26 @@ def with_digits_training(options: TestnetOptions, given: Collection[str]) -> Tes
         options: of a command.
         given: the options and task settings that the user has stated. They stay as they are.
     """
-    if not _trains_plainly_on_digits(options):
+    if (settings := _plain_digits_task(options)) is None:
         return options
     fields: dict[str, Any] = {}
-    if options.agreed.get("secure_aggregation"):
+    if settings.needs_all_updates:
         fields = {field: MASKED_TRAINING[field] for key, field in _MASKED_FIELDS.items() if key not in given}
-    elif options.agreed.get("rule", options.rule) == "paa" and _has_open_length(options, given):
+    elif options.agreed.get("rule", options.rule) == "paa" and _has_open_length(given):
         fields = {"epochs": EPOCHS["paa"]}
     return replace(options, **fields)
 
 
-def _has_open_length(options: TestnetOptions, given: Collection[str]) -> bool:
-    return _trains_plainly_on_digits(options) and not {"training.epochs", "min_steps"} & set(given)
+def _has_open_length(given: Collection[str]) -> bool:
+    return {"training.epochs", "min_steps"}.isdisjoint(given)
 
 
-def _trains_plainly_on_digits(options: TestnetOptions) -> bool:
-    """Whether a built-in network learns the built-in digits by gradient steps without noise."""
-    other_methods = ("epsilon", "encoder", "recipe", "analysis", "evaluate", "shared_noise")
-    has_other_method = any(map(options.agreed.get, other_methods)) or options.agreed.get("solver") not in (
-        None,
-        "gradient",
-    )
-    return options.dataset == "digits" and not (options.is_founded or has_other_method)
+def _plain_digits_task(options: TestnetOptions) -> TaskSettings | None:
+    """The task's settings, if a built-in network learns the built-in digits by gradient steps without noise."""
+    if options.dataset != "digits" or options.is_founded or any(map(options.agreed.get, _OWN_MODELS)):
+        return None
+    try:
+        settings = task_settings(options)
+    except HomeError:  # creating the testnet reports it, with the name of any task file
+        return None
+    return settings if settings.trains_locally and not settings.epsilon else None

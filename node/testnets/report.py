@@ -331,6 +331,7 @@ class _Reporter:
             + list(self._repair.remarks),
             "strategy": "" if options_suffice else strategy_text(first),
             "compares_prototypes": first.specification.similarity is Similarity.PROTOTYPES,
+            "needs_all_updates": profile_of(first).needs_all_updates,
             "adapts_clusters": first.terms is not None and first.terms.adapts_clusters,
             "epsilon": epsilon_asked(first.terms),
             "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),

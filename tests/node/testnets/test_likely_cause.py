@@ -17,7 +17,11 @@ def report_of(options, together=0.5, epsilon=0, step=None, screened=0):
     faulty = [{"node": "node4", "is_faulty": True, "screened": screened}] * options.get("faulty", 0)
     return {
         "options": asdict(Options(**options)),
-        "chain": {"epsilon": epsilon, "adapts_clusters": "clusters" not in options},
+        "chain": {
+            "epsilon": epsilon,
+            "adapts_clusters": "clusters" not in options,
+            "needs_all_updates": "agreed" in options,
+        },
         "rounds": [{"control_accuracy": 0.9}],
         "screening": faulty,
         "accuracies": {"node0": {"together": together, "alone": 0.9}},

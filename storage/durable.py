@@ -80,6 +80,15 @@ def write_for_now(path: Path, data: bytes) -> None:
         file.write(data)
 
 
+def is_present(path: Path) -> bool:
+    """Whether a file exists. Raises `OSError` if the disk cannot tell, where `Path.exists` of Python 3.14 says no."""
+    try:
+        path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return True
+
+
 def sync_files(paths: Iterable[Path]) -> None:
     """Make files and their folders survive a power failure: many at once cost little more than one.
 

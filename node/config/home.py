@@ -24,7 +24,7 @@ from bflnode.node.keys.private_files import (
     make_private_folder,
     refused_mode,
 )
-from bflnode.storage.durable import write_durably
+from bflnode.storage.durable import is_present, write_durably
 
 from ._testnet_homes import is_testnet_home, is_testnet_key
 from .home_layout import HomeLayout
@@ -62,7 +62,7 @@ class Home(HomeLayout):
 
     def confirm_withdrawals(self) -> None:
         """Record that the withdrawal list is complete, and create an empty list if there is none. Raises `OSError`."""
-        if not self.withdrawal_file.exists():
+        if not is_present(self.withdrawal_file):
             write_durably(self.withdrawal_file, b"{}\n", mode=KEY_MODE)
         write_durably(self.withdrawal_stamp_file, self.withdrawal_stamp(), mode=KEY_MODE)
 
@@ -338,7 +338,7 @@ def make_home(root: Path, *, account_seed: bytes | None = None, remote_key: "Rem
 
 def write_seed(path: Path, seed: bytes) -> None:
     """Write a key file that nobody else can read, and never over an existing one."""
-    if path.exists():
+    if is_present(path):
         raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), os.fspath(path))
     write_durably(path, f"{seed.hex()}\n".encode("ascii"), mode=KEY_MODE)
 

@@ -14,7 +14,7 @@ from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
 from bflnode.node.config.toml_file import Table, parse_toml, read_bytes
-from bflnode.storage.durable import write_durably
+from bflnode.storage.durable import is_present, write_durably
 from bflnode.storage.errors import disk_errors
 
 _Account = Annotated[str, AfterValidator(lambda text: account_text(parse_account(text)))]
@@ -77,8 +77,9 @@ def load_policies(home: Home) -> dict[str, Policy]:
         HomeError: the file is not valid.
     """
     path = home.policy_file
-    if not path.exists():
-        return {}
+    with disk_errors(path, "reading the dataset policies"):
+        if not is_present(path):
+            return {}
     return dict(parse_toml(_PolicyFile, read_bytes(path, "policy"), path, "policy").datasets)
 
 

@@ -26,7 +26,7 @@ from bflnode.fl.dp.row_matching import without_rows
 from bflnode.node.config.home import KEY_MODE, HomeError
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event, Ledger
-from bflnode.storage.durable import write_durably
+from bflnode.storage.durable import is_present, write_durably
 from bflnode.storage.errors import disk_errors
 
 Use = tuple[str, str]
@@ -187,7 +187,7 @@ class UsedPersons:
         """Add fingerprints to a budget, and then the versions that they cover: a crash in between only repeats this."""
         path = self._folder / f"used-{budget}.fingerprints"
         with disk_errors(path, "writing fingerprints of a dataset"):
-            write_durably(path, merged(path.read_bytes() if path.exists() else b"", persons), mode=KEY_MODE)
+            write_durably(path, merged(path.read_bytes() if is_present(path) else b"", persons), mode=KEY_MODE)
         index = self._index()
         self._save(replace(index, recorded=tuple(sorted({*index.recorded, *((one, budget) for one in versions)}))))
 
@@ -239,7 +239,7 @@ class UsedPersons:
 
     def _index(self) -> _Index:
         with disk_errors(self._index_file, "reading the list of used datasets"):
-            if not self._index_file.exists():
+            if not is_present(self._index_file):
                 return _Index()
             index = _parsed(self._index_file, self._index_file.read_bytes())
         return index if index.key_check == self._key_check() else _Index()

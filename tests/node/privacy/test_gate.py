@@ -18,6 +18,7 @@ from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner.enrolment import Consent, approve, register, reject
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Approval, Event
+from bflnode.storage.errors import StorageError
 from tests.node.command_line import complaint, run
 
 from .sites import Site, patients
@@ -356,3 +357,10 @@ def test_a_founding_task_does_not_fall_back_to_the_first_dataset_if_there_was_an
     site.command("data", "add", "shard", patients(site.folder, "north"))
     with pytest.raises(PolicyError, match="no record of the dataset"):
         site.train(0, 1)
+
+
+def test_a_policy_file_that_cannot_be_examined_is_not_taken_for_a_missing_one(site):
+    site.home.policy_file.unlink(missing_ok=True)
+    site.home.policy_file.symlink_to(site.home.policy_file)
+    with pytest.raises(StorageError, match="reading the dataset policies"):
+        site.register(0)

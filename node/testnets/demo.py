@@ -116,6 +116,11 @@ def with_demo_defaults(options: TestnetOptions, given: Collection[str]) -> Testn
 def as_demo(options: TestnetOptions, given: Collection[str]) -> TestnetOptions:
     """The options with the demo's planted groups, and with its epochs unless `given` names the length of training."""
     check_demo_size(options.nodes)
+    if options.agreed.get("epsilon"):
+        raise HomeError(
+            "a private task draws its own test split, so the nodes would not keep the demo's few training samples: "
+            "leave out --demo or --epsilon"
+        )
     if _has_open_length(given) and _plain_digits_task(options):
         options = replace(options, epochs=EPOCHS.get(options.agreed.get("rule", options.rule), options.epochs))
     return replace(options, has_planted_groups=True, samples=GUEST_SAMPLES * (options.nodes + SPARE_SHARDS), alpha=0.0)

@@ -69,8 +69,7 @@ def test_the_digits_get_enough_training_unless_the_command_states_its_own(short_
 
 def test_a_private_task_keeps_its_own_training_defaults(short_path):
     plain = training(created(short_path / "plain", "-v", 3, "--epsilon", 2))
-    for number, option in enumerate(["--secure-aggregation", "--demo"]):
-        assert training(created(short_path / str(number), "-v", 3, "--epsilon", 2, option)) == plain
+    assert training(created(short_path / "masked", "-v", 3, "--epsilon", 2, "--secure-aggregation")) == plain
 
 
 def test_twenty_nodes_of_the_demo_have_thirty_samples_each_and_enough_for_a_test(short_path):
@@ -87,6 +86,7 @@ def test_successive_tasks_keep_the_demos_data_at_any_size():
     [
         ("run --demo -v 21", 1, "need 2 to 20 nodes, not 21"),
         ("up net --demo -v 1", 1, "need 2 to 20 nodes, not 1"),
+        ("run --demo --epsilon 2", 1, "leave out --demo or --epsilon"),
         ("run --demo --alpha 0.1", 2, "--alpha cannot be used with --demo"),
         ("up net --demo --data .", 2, "--data cannot be used with --demo"),
     ],

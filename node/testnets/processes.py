@@ -243,7 +243,8 @@ def down(testnet: "Testnet", names: Sequence[str] = (), *, deadline_s: float = S
         TestnetError: a process can't be ended.
     """
     killed = stop_nodes(testnet, names, deadline_s=deadline_s)
-    if all(running_pid(home.root) is None for home in testnet.homes):
+    # With all nodes stopped, a home's lock can only be a reader's, such as the publisher of later tasks.
+    if not names or all(running_pid(home.root) is None for home in testnet.homes):
         stop_launcher(testnet)
     return killed
 

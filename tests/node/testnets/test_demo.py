@@ -15,6 +15,7 @@ from bflnode.node.testnets.demo import with_demo_defaults
 from bflnode.node.testnets.demo_summary import found_groups
 from bflnode.node.testnets.folder import TestnetOptions, load_testnet
 from bflnode.node.testnets.homes import POCKET, make_testnet
+from bflnode.storage.home_lock import HomeLock
 from tests.node.command_line import complaint, run
 
 
@@ -169,6 +170,15 @@ def test_up_creates_a_testnet_with_its_options_and_refuses_others_later(short_pa
     assert (task.specification.rule, task.terms.election, task.repeats) == (Rule.PAA, Election.RACE, True)
     assert "was created with --election race" in complaint(run("testnet", "up", "--election", "cacc"), 1)
     assert "would start" in complaint(run("testnet", "up"), 1)
+
+
+def test_down_ends_the_launcher_although_a_reader_has_just_opened_a_stopped_home(short_path, monkeypatch):
+    testnet, stopped = make_testnet(short_path, TestnetOptions(validators=1)), []
+    monkeypatch.setattr(processes, "stop_nodes", lambda *_, **__: ())
+    monkeypatch.setattr(processes, "stop_launcher", stopped.append)
+    with HomeLock(testnet.homes[0].root):
+        processes.down(testnet)
+    assert stopped == [testnet]
 
 
 def test_the_last_nodes_are_faulty_and_rounds_do_not_need_them(short_path):

@@ -159,7 +159,6 @@ def summary_lines(view: RoundView) -> list[SummaryLine]:
         *_election_facts(view),
         *_approval_facts(view),
         ("hashes", _hash_text(view)),
-        *_input_facts(view),
         *_pay_facts(view),
         *_exclusion_facts(view["clients"]),
         *([("barred", bars_text(bars))] if (bars := view.get("barred")) else []),
@@ -270,11 +269,17 @@ def _hash_text(view: RoundView) -> str:
     return text
 
 
-def _input_facts(view: RoundView) -> Iterator[Fact]:
-    """The aggregator's transaction lists no input hashes, unlike BFLN's: they follow from the chain."""
-    if view["aggregate"] is not None:
-        count = sum(client["is_aggregated"] for client in view["clients"])
-        yield "inputs", f"{count} model hash{'es' * (count != 1)}, derived from the reveals: the block lists none"
+def shown_lines(view: RoundView) -> Iterator[SummaryLine]:
+    """The view's `summary` with a line on the aggregation's inputs, which would move the JSON's lines.
+
+    The aggregator's transaction lists no input hashes, unlike BFLN's: they follow from the chain.
+    """
+    for line in view["summary"]:
+        yield line
+        if line["topic"] == "hashes" and view["aggregate"] is not None:
+            count = sum(client["is_aggregated"] for client in view["clients"])
+            text = f"{count} model hash{'es' * (count != 1)}, derived from the reveals: the block lists none"
+            yield {"topic": "inputs", "text": text}
 
 
 def _pay_facts(view: RoundView) -> Iterator[Fact]:

@@ -23,6 +23,7 @@ from bflnode.node.api.comparison_text import score as score
 from bflnode.node.api.comparison_text import worth as worth
 from bflnode.node.api.learning_types import OPEN, JournalEntry, TaskLine
 from bflnode.node.api.named_metrics import metric_names, stage_metrics
+from bflnode.node.api.round_view import shown_lines
 from bflnode.node.api.site_model_types import Verdict
 from bflnode.node.formatting import duration, percent, plain_tokens, short, size_text, task_title, title_of_task_in
 from bflnode.node.privacy.budget_text import budget_text, cost_text, public_text
@@ -223,6 +224,7 @@ FILTERS: Mapping[str, Callable[..., str]] = {
     "privacy_cost": cost_text,
     "disclosed": items_text,
     "spent": public_text,
+    "shown_lines": shown_lines,
     "moment": moment,
     "duration": duration,
     "percent": percent,

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from bflnode.node.api._private_findings import PRIVATE_TOPIC, private_finding_texts
-from bflnode.node.api.round_view import OWN_TOPIC
+from bflnode.node.api.round_view import OWN_TOPIC, shown_lines
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import Labels
 from bflnode.node.commands.console.options import rpc_url
@@ -58,7 +58,7 @@ def render_view(view: "RoundView", label: Labels, before: Facts, after: Facts) -
     """Print the view's summary between other facts, and then its clients."""
     topics = {OWN_TOPIC: f"{OWN_TOPIC} *"} if any(client["is_own"] for client in view["clients"]) else {}
     summary = [
-        (topics.get(line["topic"], line["topic"]), with_home(label.in_text(line["text"]))) for line in view["summary"]
+        (topics.get(line["topic"], line["topic"]), with_home(label.in_text(line["text"]))) for line in shown_lines(view)
     ]
     facts([*before, *summary, *after])
     clients = sorted(

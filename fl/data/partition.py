@@ -26,7 +26,11 @@ MAX_ALPHA = 1e300
 """Shares are all alike long before; beyond it the sum of what is drawn for many clients is no float any more."""
 
 MAX_DRAWN_PARTS = 400_000
-"""Clients' parts drawn before giving up, half a minute: a draw takes the longer the more clients there are."""
+"""Clients' parts drawn before giving up, some seconds: a draw takes the longer the more clients there are."""
+
+
+class NoDrawError(DatasetError):
+    """No Dirichlet draw gave every client its minimum of samples."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,12 +98,9 @@ def dirichlet(shard: Shard, alpha: float, spread: Spread) -> tuple[Assignment, .
     generator = np.random.default_rng(spread.seed)
     draws = max(1, min(MAX_DRAWS, MAX_DRAWN_PARTS // spread.clients))
     for _ in range(draws):
-        assignments = _draw_dirichlet(shard, alpha, spread.clients, generator)
-        if assignments is not None and all(
-            len(part.train) >= spread.min_train and len(part.test) >= spread.min_test for part in assignments
-        ):
+        if assignments := _draw_dirichlet(shard, alpha, spread, generator):
             return assignments
-    raise DatasetError(
+    raise NoDrawError(
         f"{draws} draws with alpha {alpha} left some of {spread.clients} clients with fewer than {spread.min_train} "
         f"training or {spread.min_test} test samples: use fewer clients, more data, a larger alpha or lower minimums"
     )
@@ -117,7 +118,8 @@ def dirichlet_topped_up(shard: Shard, alpha: float, spread: Spread) -> tuple[Ass
     check_alpha(alpha)
     _refuse_too_many_clients(shard, spread)
     generator = np.random.default_rng(spread.seed)
-    draws = (_draw_dirichlet(shard, alpha, spread.clients, generator) for _ in range(MAX_DRAWS))
+    any_size = replace(spread, min_train=0, min_test=0)
+    draws = (_draw_dirichlet(shard, alpha, any_size, generator) for _ in range(MAX_DRAWS))
     if (drawn := next(filter(None, draws), None)) is None:
         raise DatasetError(f"every draw with alpha {alpha} left a class without a client: use a larger alpha")
     train = _topped_up([part.train for part in drawn], spread.min_train, generator)
@@ -132,6 +134,50 @@ def _topped_up(parts: list[Indices], minimum: int, generator: np.random.Generato
         while len(part) < minimum:
             part.append(max(shuffled, key=len).pop())
     return [np.sort(np.array(part, dtype=parts[0].dtype)) for part in shuffled]
+
+
+def fixed_classes(shard: Shard, classes: int, spread: Spread) -> tuple[Assignment, ...]:
+    """The "pathological" label skew: each client has exactly this many classes, in its training and its test data.
+
+    Each client in turn draws its classes among those with the fewest holders so far, so the numbers of holders differ
+    by at most one. A class's samples are split evenly among its holders. The sorted shards of McMahan et al. (2017,
+    section 3) differ: they can give a client one class twice.
+
+    Returns:
+        One assignment per client; together they hold every sample of the training data's classes once.
+
+    Raises:
+        DatasetError: a class would have no holder, or there is too little data.
+    """
+    _refuse_too_many_clients(shard, spread)
+    present, generator = np.unique(shard.train.labels), np.random.default_rng(spread.seed)
+    if not (least := -(-len(present) // spread.clients)) <= classes <= len(present):
+        raise DatasetError(
+            f"{spread.clients} clients with {classes} classes each cannot hold the data's {len(present)} classes: "
+            f"give {least} to {len(present)} classes per client"
+        )
+    holds, holders = np.zeros((spread.clients, len(present)), dtype=bool), np.zeros(len(present))
+    for own in holds:
+        own[np.argsort(holders + generator.random(len(present)))[:classes]] = True
+        holders += own
+    sides = []
+    for what, data, minimum in (("training", shard.train, spread.min_train), ("test", shard.test, spread.min_test)):
+        owners = np.full(len(data), -1)
+        for category, column in zip(present, holds.T, strict=True):
+            members, clients = generator.permutation(np.flatnonzero(data.labels == category)), np.flatnonzero(column)
+            if len(members) < len(clients):
+                raise DatasetError(
+                    f"class {data.class_names[category]} has {len(members)} {what} samples for {len(clients)} "
+                    "clients: use fewer clients, fewer classes per client, or more data"
+                )
+            owners[members] = np.resize(generator.permutation(clients), len(members))
+        sides.append(_by_owner(owners, spread.clients))
+        if (smallest := min(map(len, sides[-1]))) < minimum:
+            raise DatasetError(
+                f"with {classes} classes each, a client has {smallest} {what} samples, below the minimum of "
+                f"{minimum}: use fewer clients, more data or a lower minimum"
+            )
+    return tuple(map(Assignment, *sides))
 
 
 def check_alpha(alpha: float) -> None:
@@ -268,36 +314,33 @@ def _refuse_too_many_clients(shard: Shard, spread: Spread) -> None:
 
 
 def _draw_dirichlet(
-    shard: Shard, alpha: float, clients: int, generator: np.random.Generator
+    shard: Shard, alpha: float, spread: Spread, generator: np.random.Generator
 ) -> tuple[Assignment, ...] | None:
-    """One draw, or nothing where all shares of a class came out as zero."""
-    train: list[list[Indices]] = [[] for _ in range(clients)]
-    test: list[list[Indices]] = [[] for _ in range(clients)]
-    counts = np.zeros(clients, dtype=np.int64)
+    """One draw, or nothing where all shares of a class came out as zero or a client has too few samples."""
+    clients, sides = spread.clients, (shard.train, shard.test)
+    owners = [np.full(len(data), -1) for data in sides]
+    counts = np.zeros((len(sides), clients), dtype=np.int64)
     fair_share = len(shard.train) / clients
     for category in range(shard.classes):
-        shares = generator.dirichlet(np.full(clients, alpha)) * (counts < fair_share)
+        shares = generator.dirichlet(np.full(clients, alpha)) * (counts[0] < fair_share)
         total = shares.sum()
         if not total > 0.0:
             return None
-        shares /= total
-        parts = _cut(shard.train.labels, category, shares, generator)
-        counts += [len(part) for part in parts]
-        for client, part in enumerate(parts):
-            train[client].append(part)
-        for client, part in enumerate(_cut(shard.test.labels, category, shares, generator)):
-            test[client].append(part)
-    return tuple(
-        Assignment(np.sort(np.concatenate(train[client])), np.sort(np.concatenate(test[client])))
-        for client in range(clients)
-    )
+        ends = np.cumsum(shares / total)[:-1]
+        for data, own, count in zip(sides, owners, counts, strict=True):
+            members = generator.permutation(np.flatnonzero(data.labels == category))
+            sizes = np.diff((ends * len(members)).astype(np.int64), prepend=0, append=len(members))
+            own[members] = np.repeat(np.arange(clients), sizes)
+            count[:] += sizes
+    if counts[0].min() < spread.min_train or counts[1].min() < spread.min_test:
+        return None
+    return tuple(map(Assignment, *(_by_owner(own, clients) for own in owners)))
 
 
-def _cut(labels: Labels, category: int, shares: NDArray[np.float64], generator: np.random.Generator) -> list[Indices]:
-    """The samples of one class, shuffled and cut by shares."""
-    members = generator.permutation(np.flatnonzero(labels == category))
-    cuts = (np.cumsum(shares)[:-1] * len(members)).astype(np.int64)
-    return np.split(members, cuts)
+def _by_owner(owners: Indices, clients: int) -> list[Indices]:
+    """The ascending indices of each client's samples. The owner -1 is nobody."""
+    order = np.argsort(owners, kind="stable")
+    return np.split(order, np.searchsorted(owners[order], np.arange(clients)))[1:]
 
 
 def _interleave_classes(labels: Labels, generator: np.random.Generator) -> Indices:

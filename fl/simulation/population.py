@@ -22,9 +22,12 @@ from bflnode.fl.data.partition import (
     Assignment,
     HeldOut,
     Indices,
+    NoDrawError,
     Spread,
     check_alpha,
     dirichlet,
+    dirichlet_topped_up,
+    fixed_classes,
     hold_out,
     iid,
     subset,
@@ -122,6 +125,8 @@ class PopulationOptions:
         shift: of features and test labels.
         attack: what hostile clients do; label flips are part of their data. Somebody must be honest: what is measured
             is measured of honest clients.
+        tops_up: whether a Dirichlet partition is `dirichlet_topped_up`.
+        classes_per_client: unless 0, the partition is `fixed_classes`, whatever `alpha` is.
     """
 
     clients: int
@@ -133,6 +138,8 @@ class PopulationOptions:
     min_test: int = MIN_TEST_SAMPLES
     shift: Shift = Shift()
     attack: Attack | None = None
+    tops_up: bool = False
+    classes_per_client: int = 0
 
     def __post_init__(self) -> None:
         if self.alpha:
@@ -357,11 +364,22 @@ def make_population(whole: Shard, options: PopulationOptions) -> Population:
         _part(whole.test, options.test_samples, options.seed),
     )
     held = hold_out(used, **held_out_sizes(used), seed=options.seed)
-    spread = Spread(clients=options.clients, seed=options.seed, min_train=options.min_train, min_test=options.min_test)
-    parts = dirichlet(held.rest, options.alpha, spread) if options.alpha > 0 else iid(held.rest, spread)
+    parts = _partition(held.rest, options)
     mixture = options.shift.mixture
     mixed = HeldOut(mixture(held.probe), mixture(held.validation), mixture(held.global_test), held.rest)
     return Population(options, mixed, parts, whole.preprocessing)
+
+
+def _partition(shard: Shard, options: PopulationOptions) -> tuple[Assignment, ...]:
+    spread = Spread(clients=options.clients, seed=options.seed, min_train=options.min_train, min_test=options.min_test)
+    if options.classes_per_client:
+        return fixed_classes(shard, options.classes_per_client, spread)
+    if not options.alpha > 0:
+        return iid(shard, spread)
+    try:
+        return (dirichlet_topped_up if options.tops_up else dirichlet)(shard, options.alpha, spread)
+    except NoDrawError as error:
+        raise DatasetError(f"{error}, or set data.top_up = true to fill up the smallest clients") from error
 
 
 def population_of_sites(sites: Sequence[Shard], options: PopulationOptions) -> Population:

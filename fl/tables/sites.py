@@ -99,6 +99,18 @@ def common_schema(
     return hinted if keeps_hints else schema
 
 
+def with_pooled_scales(schema: Schema, tables: Sequence[Table]) -> Schema:
+    """A common schema whose inputs are standardised by the rows of all sites, which only a simulation can see."""
+    tables = [table.in_units(stored=False) for table in tables]
+    columns = list(schema.columns)
+    for place, column in enumerate(columns):
+        if isinstance(column, NumberColumn):
+            pooled = drafted_column(_stacked(column.name, [_own(table, column.name) for table in tables]))
+            if isinstance(pooled, NumberColumn):
+                columns[place] = replace(column, centre=pooled.centre, scale=pooled.scale, transform=pooled.transform)
+    return replace(schema, columns=tuple(columns))
+
+
 def _warn_of_other_codes(table: Table, hinted: Schema) -> None:
     """Non-IID sites can contradict hints too, so hints that nobody has reviewed stop no site."""
     columns = tuple(one for one in hinted.columns if table.has(one.name))

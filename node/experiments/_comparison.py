@@ -77,6 +77,8 @@ class Condition:
         """The partition of the data, in words."""
         if self.scenario.experiment.has_sites:
             return "per-site data"
+        if classes := self.scenario.experiment.data.classes_per_client:
+            return f"{classes} {'class' if classes == 1 else 'classes'} per client"
         return f"alpha {self.alpha:g}" if self.alpha else "even (IID)"
 
     @property

@@ -3,6 +3,7 @@
 Each run records the hash of the code that it uses, so an edit costs only the runs that depend on it.
 """
 
+import logging
 import shlex
 import sys
 from collections.abc import Collection, Iterator
@@ -23,14 +24,33 @@ PIN_FILE = "code.sha256"
 
 RULES_COPY = "used-rules.py"
 
+IMPORTS_COPY = "used-imports"
+"""A folder with the files that the rule file imports, and with the rule file under its own name."""
+
+_log = logging.getLogger(__name__)
+
 
 def experiment_rules(experiment: Experiment, source: Path) -> RuleFile:
     """Load the rule file of an experiment whose file is in `source`; raises `ExperimentError`."""
     if not experiment.rules:
         return NO_RULES
+    return _loaded(source / expanded(experiment.rules))
+
+
+def folder_rules(folder: ExperimentFolder) -> RuleFile:
+    """Like `experiment_rules`. If the rule file is gone, as after a move, the folder's copy stands in for it."""
+    path = folder.source / expanded(folder.experiment.rules)
+    if folder.experiment.rules and not path.exists():
+        for copy in filter(Path.is_file, (folder.path / IMPORTS_COPY / path.name, folder.path / RULES_COPY)):
+            _log.warning("%s is missing, so its copy %s runs", path, copy)
+            return _loaded(copy)
+    return experiment_rules(folder.experiment, folder.source)
+
+
+def _loaded(path: Path) -> RuleFile:
     runtime.preload()  # a plain import of torch would leave it to the garbage collector, at a fifth more CPU time
     try:
-        return load_rule_file(source / expanded(experiment.rules))
+        return load_rule_file(path)
     except RuleFileError as error:
         raise ExperimentError(str(error)) from error
 
@@ -66,12 +86,23 @@ class CodePins:
         folder = self._folder
         if folder.experiment.rules:
             write_durably(folder.path / RULES_COPY, self._rules.source)
+            self._copy_imports()
             folder.save_metadata(rules_sha256=self._rules.digest)
         if packages := self._packages(plan):
             folder.save_metadata(method_packages=folder.metadata().get("method_packages", {}) | packages)
         if lines := self._lines(plan):
             folder.run(plan).path.mkdir(parents=True, exist_ok=True)
             write_durably(folder.run(plan).path / PIN_FILE, "".join(f"{line}\n" for line in lines).encode())
+
+    def _copy_imports(self) -> None:
+        rules, top = self._rules, self._folder.path / IMPORTS_COPY
+        files = {Path(self._folder.experiment.rules).name: rules.source, **rules.imported} if rules.imported else {}
+        for path in list(top.rglob("*.py")):
+            if path.relative_to(top).as_posix() not in files:
+                path.unlink()
+        for name, content in files.items():
+            (top / name).parent.mkdir(parents=True, exist_ok=True)
+            write_durably(top / name, content)
 
     def _lines(self, plan: RunPlan) -> list[str]:
         attack, rules = plan.attack or self._folder.experiment.attack, self._rules

@@ -209,6 +209,11 @@ def description(comparison: Comparison, described: dict[str, Any]) -> str:
         parts.append(f"The model is {architecture}.")
     if tests := metadata.get("test_samples"):
         parts.append(f"The local test sets come from {tests['local']} samples; the global one has {tests['global']}.")
+    if experiment.data.top_up and any(experiment.spreads):
+        parts.append(
+            f"Clients were topped up to {experiment.data.min_train} training and {experiment.data.min_test} test "
+            "samples from the largest ones, so the smallest are less skewed than alpha says."
+        )
     if experiment.has_sites:
         parts.append(
             "Each site's test set (sizes in measures.csv) is the same for all seeds, so the standard deviations "

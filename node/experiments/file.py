@@ -7,6 +7,7 @@ of it is checked here. What runs do is in `run`, where results go in `store`.
 """
 
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import product
@@ -127,6 +128,10 @@ class Data(Section):
     min_train: Annotated[int, Field(ge=1)] = 10
     """Fewest training samples of a client; 10 is the papers'."""
     min_test: Annotated[int, Field(ge=1)] = 2
+    top_up: bool = False
+    """Fill up the clients that a Dirichlet draw leaves below the minimums, instead of drawing again."""
+    classes_per_client: Annotated[int, Field(ge=0)] = 0
+    """Give each client exactly this many classes, instead of a Dirichlet partition; 0 for that partition."""
     site: str = ""
     """Of `SITES` in one table: the column that names them."""
     target: str = ""
@@ -295,6 +300,11 @@ class Experiment(Section):
             self._require_nothing_is_spread()
         elif self.data.site or (self.data.target and not self.encoder and self.data.kind != "table") or self.data.cuts:
             raise ValueError(f'data.site, data.target and data.cuts are for kind = "{SITES}"; a "table" takes a target')
+        if self.data.classes_per_client and ("alphas" in self.model_fields_set or self.data.top_up):
+            other = "data.top_up" if self.data.top_up else "alphas"
+            raise ValueError(
+                f"{other} is for a Dirichlet partition, which data.classes_per_client replaces: leave one out"
+            )
         self._require_runs_have_names()
         if self.sample > self.clients:
             raise ValueError(f"sample is {self.sample} of {self.clients} clients: give at most as many, or 0 for all")
@@ -374,8 +384,8 @@ class Experiment(Section):
 
     @property
     def spreads(self) -> tuple[float, ...]:
-        """The alphas that runs have; a single 0 where nothing is spread."""
-        return (0.0,) if self.has_sites else self.alphas
+        """The alphas that runs have; a single 0 for sites, and for a fixed number of classes per client."""
+        return (0.0,) if self.has_sites or self.data.classes_per_client else self.alphas
 
     @property
     def has_prototypes(self) -> bool:
@@ -450,19 +460,20 @@ class Experiment(Section):
         for title in titles:
             _checked_name(title)
         for what, values in (("methods", titles), ("seeds", self.seeds), ("alphas", self.alphas)):
-            twice = [value for value in values if list(values).count(value) > 1]
+            twice = [value for value, count in Counter(values).items() if count > 1]
             if twice:
                 remedy = "give each its own label" if what == "methods" else "name it once"
                 raise ValueError(f"{what} has {twice[0]} twice: {remedy}")
-        for place, alpha in enumerate(self.alphas):
-            for other in self.alphas[:place]:
-                if f"{other:g}" == f"{alpha:g}":
-                    raise ValueError(f"alphas {other!r} and {alpha!r} are both {alpha:g} in results: leave one out")
+        shown_as: dict[str, float] = {}
+        for alpha in self.alphas:
+            if (other := shown_as.setdefault(f"{alpha:g}", alpha)) != alpha:
+                raise ValueError(f"alphas {other!r} and {alpha!r} are both {alpha:g} in results: leave one out")
 
     def _require_nothing_is_spread(self) -> None:
         if not self.data.path:
             raise ValueError("data.path: name the folder that has a file or folder for each site, or their one table")
-        spread = {"samples", "test_samples", "min_train", "min_test"} & self.data.model_fields_set
+        keys = {"samples", "test_samples", "min_train", "min_test", "top_up", "classes_per_client"}
+        spread = keys & self.data.model_fields_set
         if "alphas" in self.model_fields_set or spread:
             name = f"data.{min(spread)}" if spread else "alphas"
             raise ValueError(f"{name} is for a partitioned dataset, and sites have their own data: leave it out")

@@ -6,8 +6,8 @@ A run itself is in `round`. torch is imported when this starts.
 import logging
 import platform
 import time
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from importlib.metadata import PackageNotFoundError, version
@@ -44,6 +44,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import schema_file_beside, schema_text
 from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.config.home import expanded
+from bflnode.node.data.datasets import kind_and_place
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.conflicts import NUMERIC_TARGET
 from bflnode.node.tasks.publish import fixed_input_shape
@@ -51,10 +52,11 @@ from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import InUseError, StorageError
 from bflnode.storage.home_lock import HomeLock
 
-from ._own_code import CodePins, experiment_rules
+from ._growth import record_versions
+from ._own_code import CodePins, experiment_rules, folder_rules
 from ._usage_text import divergence_text, fallback_warning, run_records, usage_cautions
 from .classifier_run import Run
-from .data_digest import data_digest
+from .data_digest import data_digest, files_digest
 from .file import Experiment, ExperimentError, MethodEntry, RunPlan
 from .gpu_child import has_unused_gpu, in_child
 from .pool import Pool, make_pool
@@ -137,7 +139,7 @@ def _run_all(
 ) -> None:
     experiment = folder.experiment
     todo = [plan for plan in folder.plans if not _has_ended(folder, plan)]
-    rules = experiment_rules(experiment, folder.source)
+    rules = folder_rules(folder)
     pins = CodePins(folder, rules)
     pins.check()
     if not todo:
@@ -149,10 +151,12 @@ def _run_all(
     if experiment.model.needs_code_approval and workers.ray_address is not None:
         raise ExperimentError("a recipe is never sent to other machines: use --jobs without --ray")
     with _refusals(experiment.name), device_setting(lambda: experiment.training.device):
+        _pin_task_files(folder)
         if experiment.model.module is not None:
-            make_cohort = _module_cohorts(folder, on_reading, resources)
+            make_cohort = _module_cohorts(folder, on_reading, resources, todo)
         else:
-            make_cohort = _read_cohorts(folder, on_reading, will_fork=workers.count > 1 and workers.ray_address is None)
+            will_fork = workers.count > 1 and workers.ray_address is None
+            make_cohort = _read_cohorts(folder, on_reading, todo, will_fork=will_fork)
     folder.save_metadata(machine=platform.machine(), python=platform.python_version(), packages=_versions())
     clock = _Clock(sum(experiment.rounds - _round_of(folder, plan) for plan in todo))
     for (alpha, seed, attack), group in groupby(todo, key=lambda plan: (plan.alpha, plan.seed, plan.attack)):
@@ -167,6 +171,7 @@ def _run_all(
                 method = methods[plan.entry.title]
                 with _refusals(plan.name, method):
                     pins.record(plan)
+                    record_versions(folder.run(plan))
                     run = _make_run(scenario, plan, method, cohort, pool)
                     try:
                         for record in run.rounds():
@@ -212,7 +217,7 @@ def _check_finished(folder: ExperimentFolder) -> None:
 
 
 def _read_cohorts(
-    folder: ExperimentFolder, progress: ReadingProgress, *, will_fork: bool = False
+    folder: ExperimentFolder, progress: ReadingProgress, todo: Sequence[RunPlan] = (), *, will_fork: bool = False
 ) -> "Callable[[PopulationOptions], AbstractContextManager[Population | RecipeCohort]]":
     """Read the data once, and return a function that makes the clients for an alpha and a seed."""
     from .recipe_run import recipe_cohort
@@ -241,9 +246,31 @@ def _read_cohorts(
     population = partial(population_of_sites, shards) if experiment.has_sites else partial(make_population, shards[0])
     if any(shard.train.targets is not None for shard in shards):
         raise DatasetError(NUMERIC_TARGET)
+    if not experiment.has_sites:
+        _check_partitions(experiment, shards[0], todo)
     if experiment.model.needs_code_approval:
         return lambda options: recipe_cohort(folder, digest, options, population(options))
     return lambda options: nullcontext(population(options))
+
+
+def _check_partitions(experiment: Experiment, whole: Shard, todo: Sequence[RunPlan]) -> None:
+    """Draw the later partitions before the first run, so that an impossible one costs no training."""
+    unattacked = experiment.model_copy(update={"attack": None})
+    for alpha, seed in list(dict.fromkeys((plan.alpha, plan.seed) for plan in todo))[1:]:
+        with _refusals(f"alpha {alpha:g}, seed {seed}"):
+            make_population(whole, population_options(unattacked, alpha, seed))
+
+
+def _pin_task_files(folder: ExperimentFolder) -> None:
+    """Pin the files that `[task]` names. A run reports one that is missing."""
+    settings = folder.experiment.task_settings
+    paths = {"initial": folder.source / expanded(settings.initial) if settings.initial else None}
+    for key in ("probe", "validation"):
+        with suppress(DatasetError):
+            paths[key] = kind_and_place(source, folder.source)[1] if (source := getattr(settings, key)) else None
+    for key, path in paths.items():
+        if path is not None and path.exists() and not folder.path.resolve().is_relative_to(path.resolve()):
+            folder.pin(f"task.{key}", files_digest(path))
 
 
 def _pin_recipe(folder: ExperimentFolder) -> str:
@@ -255,7 +282,7 @@ def _pin_recipe(folder: ExperimentFolder) -> str:
 
 
 def _module_cohorts(
-    folder: ExperimentFolder, progress: ReadingProgress, resources: ExitStack
+    folder: ExperimentFolder, progress: ReadingProgress, resources: ExitStack, todo: Sequence[RunPlan] = ()
 ) -> "Callable[[PopulationOptions], AbstractContextManager[Population | RecipeCohort]]":
     """Like `_read_cohorts` for a recipe without `train`, which stays imported until `resources` closes."""
     from .module_run import loaded_module, module_population, with_input_shape
@@ -266,6 +293,7 @@ def _module_cohorts(
     if not folder.experiment.has_sites:
         whole = read_data(sized, progress)
         folder.pin("data", data_digest([whole]))
+        _check_partitions(folder.experiment, whole, todo)
         partition = partial(make_population, whole)
     elif not module.loads_data:
         sites = read_sites(sized, progress)
@@ -453,6 +481,8 @@ def population_options(
         test_samples=experiment.data.test_samples,
         min_train=experiment.data.min_train,
         min_test=experiment.data.min_test,
+        tops_up=experiment.data.top_up,
+        classes_per_client=experiment.data.classes_per_client,
         shift=Shift(name=shift.name, groups=shift.groups, test_prior=shift.test_prior),
         attack=None if attack is None else rules.attacks.get(attack.name, Attack)(**dict(attack)),
     )

@@ -4,9 +4,11 @@
     DIR/experiment.json          versions, machine, where the file was, its SHA-256
     DIR/used-schema.toml         for tables, the given or drafted schema
     DIR/used-rules.py            the rule file, as it was run
+    DIR/used-imports/            the same with the files that it imports, if there are any
     DIR/clients.csv …            tables over all runs (see `results`), written when a command ends
     DIR/runs/NAME/state.json     after which learning round the run is, and with what
     DIR/runs/NAME/code.sha256    hashes of the rule file and packages that the run uses
+    DIR/runs/NAME/versions.txt   versions of the software that has played its rounds
     DIR/runs/NAME/clients.csv    rows of each client and round; rounds.csv, payouts.csv likewise
     DIR/runs/NAME/models/        what clients were given, by id; until the next checkpoint also their updates
     DIR/runs/NAME/kept/          what clients kept: CLIENT-ROUND.safetensors; a method's state-ROUND.npz
@@ -22,6 +24,7 @@ import io
 import json
 import os
 import shlex
+import shutil
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -33,8 +36,10 @@ from pydantic import Field, TypeAdapter, ValidationError
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.storage.durable import sync_files, write_durably, write_for_now
-from bflnode.storage.home_lock import running_pid
+from bflnode.storage.errors import InUseError
+from bflnode.storage.home_lock import HomeLock, running_pid
 
+from ._growth import reused_runs
 from .file import Experiment, ExperimentError, RunPlan, parse_experiment, plans
 from .task import TASK_EDITION
 
@@ -355,7 +360,7 @@ class ExperimentFolder:
         return _metadata(self.path)
 
     def pin(self, part: str, digest: str) -> None:
-        """Record the hash of the `data`, `encoder` or `recipe`; raises `ExperimentError` if rounds used another."""
+        """Record the hash of an input, such as `data` or `recipe`; raises `ExperimentError` if rounds used another."""
         key = f"{part}_sha256"
         if self.metadata().get(key, digest) != digest and any(self.run(plan).state() for plan in self.plans):
             raise ExperimentError(
@@ -367,11 +372,11 @@ class ExperimentFolder:
         """Add facts to `experiment.json`."""
         stored = self.metadata()
         if (updated := stored | facts) != stored:
-            write_durably(self.path / "experiment.json", (json.dumps(updated, indent=2) + "\n").encode())
+            _write_metadata(self.path, updated)
 
 
 def make_folder(path: Path, file: Path, experiment: Experiment, content: bytes) -> ExperimentFolder:
-    """The folder for an experiment: a new one, one that has the same file, or one in which no round has ended yet.
+    """The folder for an experiment: a new one, one in which no round has ended yet, or one whose runs it can reuse.
 
     Raises:
         ExperimentError: it has another experiment, or other things; or it can't be written.
@@ -381,12 +386,7 @@ def make_folder(path: Path, file: Path, experiment: Experiment, content: bytes) 
             # A file that was refused before its first round ended is corrected and run again.
             is_begun = any((path / "runs").glob("*/state.json")) or running_pid(path) is not None
             if is_begun:
-                if (path / "experiment.toml").read_bytes() == content:
-                    return open_folder(path)
-                raise ExperimentError(
-                    f"{path} has an experiment with another file: choose another folder with -o, or continue "
-                    f"that one: `bflnode experiment resume {shlex.quote(str(path))}`"
-                )
+                return _continued(open_folder(path), file, experiment, content)
             _refuse_links(path)
         elif path.exists() and any(path.iterdir()):
             raise ExperimentError(f"{path} is not empty and has no experiment: choose another folder with -o")
@@ -400,11 +400,50 @@ def make_folder(path: Path, file: Path, experiment: Experiment, content: bytes) 
             **({} if experiment.model.module is None else {"recipe_kind": experiment.recipe_kind}),
             "experiment_sha256": hashlib.sha256(content).hexdigest(),
         }
-        write_durably(path / "experiment.json", (json.dumps(facts, indent=2) + "\n").encode())
+        _write_metadata(path, facts)
         write_durably(path / "experiment.toml", content)
     except OSError as error:
         raise ExperimentError(f"cannot make {path}: {error.strerror}: choose another folder with -o") from error
     return ExperimentFolder(path, experiment, source)
+
+
+def _continued(folder: ExperimentFolder, file: Path, experiment: Experiment, content: bytes) -> ExperimentFolder:
+    """A begun folder with this file, whose runs keep their results."""
+    path, source = folder.path, file.absolute().parent
+    is_same = (path / "experiment.toml").read_bytes() == content
+    has_moved = not folder.source.is_dir() and not source.samefile(path)
+    if is_same and not has_moved:
+        return folder
+    try:
+        lock = HomeLock(path)
+    except InUseError as error:
+        raise ExperimentError(
+            f"{path} has an experiment with another file, which {error.holder} is running: wait for it, or choose "
+            "another folder with -o"
+        ) from error
+    with lock:
+        folder = replace(open_folder(path), source=source)
+        if not is_same:
+            _adopt(folder, experiment, content)
+        folder.save_metadata(source=str(source), experiment_sha256=hashlib.sha256(content).hexdigest())
+    return open_folder(path)
+
+
+def _adopt(folder: ExperimentFolder, experiment: Experiment, content: bytes) -> None:
+    """Replace a folder's file. After an interruption, no run counts for other inputs than its own."""
+    names, runs, facts = reused_runs(folder, experiment), folder.path / "runs", folder.metadata()
+    for old, new in names.items():
+        if old != new:
+            if (runs / new).exists():  # it has no checkpoint
+                shutil.rmtree(runs / new)
+            (runs / old).rename(runs / new)
+    facts["screening"] = {names[old]: kinds for old, kinds in facts.get("screening", {}).items() if old in names}
+    if "equal_prototypes" in facts:
+        titles = {plan.entry.title for plan in folder.plans if plan.name in names}
+        facts["equal_prototypes"] = sorted(titles.intersection(facts["equal_prototypes"]))
+    facts.pop("experiment_sha256", None)  # without it, either file opens
+    _write_metadata(folder.path, facts)
+    write_durably(folder.path / "experiment.toml", content)
 
 
 def open_folder(path: Path) -> ExperimentFolder:
@@ -509,6 +548,10 @@ def _metadata(path: Path) -> dict[str, Any]:
     if not isinstance(content, dict):
         raise ExperimentError(f"{file} is damaged: run the experiment again elsewhere")
     return content
+
+
+def _write_metadata(path: Path, facts: Mapping[str, object]) -> None:
+    write_durably(path / "experiment.json", (json.dumps(facts, indent=2) + "\n").encode())
 
 
 def _csv(rows: Iterable[Row]) -> bytes:

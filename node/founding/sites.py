@@ -38,10 +38,12 @@ from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.loading import SiteTable, TableOptions, read_site
 from bflnode.fl.tables.readers.formats import is_table, table_name
 from bflnode.fl.tables.schemas.columns import text_of
+from bflnode.fl.tables.schemas.findings import Finding, UnitFinding
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import PLACES, schema_beside, schema_file_beside
-from bflnode.fl.tables.sites import common_schema, parted
+from bflnode.fl.tables.sites import common_schema, parted, with_pooled_scales
 from bflnode.fl.tables.values.table import name_key
+from bflnode.fl.tables.views.derivation import listed
 from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
 from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_of, shown
@@ -364,8 +366,17 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
     log_questions(whole.table, whole.check(schema).findings)
     if given is not None:
         _check_sites(tables, given)
-    shards = {name: split_off_tests(encoded(read.table, schema, read.answers)) for name, read in tables.items()}
-    return {name: replace(shard, schema=schema.to_bytes()) for name, shard in shards.items()}
+    return {name: _site_shard(name, read, schema, column) for name, read in tables.items()}
+
+
+def _site_shard(name: str, read: SiteTable, schema: Schema, column: str) -> Shard:
+    try:
+        return replace(split_off_tests(encoded(read.table, schema, read.answers)), schema=schema.to_bytes())
+    except DatasetError as error:
+        raise DatasetError(
+            f"{read.table.path}: the site {printable(name)!r} has {error}. If that name is mistyped, correct it in "
+            f"the column {column}"
+        ) from error
 
 
 def given_schema(table: Path, wish: Wish) -> Schema | None:
@@ -417,8 +428,18 @@ def _common_schema(
         with_mapped_values(with_mapped_names(one.table, one.answers), one.answers.value) for one in tables.values()
     ]
     schema = common_schema(mapped, wish.target, wish.cuts, options=options, keeps_hints=keeps_hints)
+    found = {name: checked(one.table, schema.without_hints(), one.answers).findings for name, one in tables.items()}
+    if site_column and (differing := {name: own for name in found if (own := _unit_columns(found[name]))}):
+        _log.warning(
+            "%s: some sites differ widely from the largest one (%s), so the inputs are standardised by all rows. If "
+            "that is another unit, correct those rows",
+            place,
+            printable(listed([f"{name} in {listed(own)}" for name, own in differing.items()])),
+        )
+        schema = with_pooled_scales(schema, mapped)
+        found = {name: tuple(one for one in own if not isinstance(one, UnitFinding)) for name, own in found.items()}
     for name, read in tables.items():
-        findings = checked(read.table, schema.without_hints(), read.answers).findings
+        findings = found[name]
         finding = next((one for one in findings if one.is_serious), None)
         if finding is not None:
             log_questions(read.table, [one for one in findings if one is not finding])
@@ -433,6 +454,11 @@ def _common_schema(
                 advice = _mapping_advice(largest, read.table.path, written, wish, options)
             raise DatasetError(f"{name}: {finding.column} {finding.text} {advice}")
     return schema
+
+
+def _unit_columns(findings: Sequence[Finding]) -> list[str]:
+    """The columns for which a site is refused as having another unit."""
+    return [one.column for one in findings if one.is_serious and isinstance(one, UnitFinding)]
 
 
 def _mapping_advice(largest: Path, misfit: Path, written: Path, wish: Wish, options: DraftOptions) -> str:

@@ -9,6 +9,7 @@ from bflnode.fl.data.partition import (
     Spread,
     dirichlet,
     dirichlet_topped_up,
+    fixed_classes,
     hold_out,
     iid,
     shards_of,
@@ -208,3 +209,26 @@ def test_a_topped_up_partition_gives_every_client_its_minimum_and_stays_skewed(c
     assert min(len(part.test) for part in parts) == 2
     majorities = [np.bincount(shard.train.labels[part.train]).max() / len(part.train) for part in parts]
     assert np.mean(majorities) > 0.45, "an IID partition of five classes has about 0.35"
+
+
+@given(st.integers(3, 12), st.integers(2, 5), st.integers(0, 2**32))
+def test_each_client_has_exactly_its_classes_on_both_sides(clients: int, classes: int, seed: int) -> None:
+    shard = some_shard()
+
+    assignments = fixed_classes(shard, classes, Spread(clients=clients, seed=seed))
+
+    assert_is_partition(shard, assignments)
+    counts = np.array([own.train.histogram() for own in shards_of(shard, assignments)])
+    assert ((counts > 0).sum(axis=1) == classes).all()
+    assert np.ptp((counts > 0).sum(axis=0)) <= 1
+    assert all(np.ptp(own[own > 0]) <= 1 for own in counts.T)
+    assert np.array_equal(counts > 0, np.array([own.test.histogram() for own in shards_of(shard, assignments)]) > 0)
+
+
+@pytest.mark.parametrize(
+    ("clients", "classes", "message"),
+    [(2, 2, "give 3 to 5 classes per client"), (4, 6, "give 2 to 5"), (30, 5, "test samples for 30 clients")],
+)
+def test_impossible_classes_per_client_are_refused(clients: int, classes: int, message: str) -> None:
+    with pytest.raises(DatasetError, match=message):
+        fixed_classes(some_shard(), classes, Spread(clients=clients, seed=0))

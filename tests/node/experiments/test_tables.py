@@ -6,11 +6,12 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from bflnode.fl.data.samples import LabelledData, Shard
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard
+from bflnode.fl.support.progress import silent
 from bflnode.node.experiments.data_digest import data_digest
 from bflnode.node.experiments.file import ExperimentError, read_experiment
 from bflnode.node.experiments.report import write_report
-from bflnode.node.experiments.run import Workers, run_experiment
+from bflnode.node.experiments.run import Workers, read_sites, run_experiment
 from bflnode.node.experiments.store import make_folder, open_folder
 
 FILE = """
@@ -221,3 +222,26 @@ def test_the_report_names_a_site_that_was_left_out(tmp_path):
 
     assert [(one["site"], one["exclusions"]) for one in answer["excluded_clients"]] == [("d", {"oversized": 2})]
     assert "| 3 (d), attacker | 2 of 2 | screening: oversized (2) |" in (tmp_path / "report.md").read_text()
+
+
+def test_sites_of_one_table_that_differ_widely_are_standardised_by_all_rows(tmp_path, caplog):
+    folder = begun(tmp_path, SITES)
+    table = pd.read_csv(tmp_path / "rows.csv")
+    table["width"] = (table["width"] + 10) * np.where(table["site"] == "a", 1, 37)
+    table.to_csv(tmp_path / "rows.csv", index=False)
+    other = make_folder(tmp_path / "other", tmp_path / "file.toml", folder.experiment, SITES.encode())
+
+    run_experiment(other, Workers(), lambda _: None)
+
+    assert "differ widely from the largest one (b in width)" in caplog.text
+    (width,) = (one for one in read_sites(other, silent) if len(one.train) == 80)
+    assert 0 < np.ptp(width.train.inputs[..., 0]) < 5
+
+
+def test_a_mistyped_site_is_named(tmp_path):
+    folder = begun(tmp_path, SITES)
+    with (tmp_path / "rows.csv").open("a") as file:
+        file.write("\naa,0.5,0.1,large")
+
+    with pytest.raises(DatasetError, match="the site 'aa' has 1 training and 0 test samples"):
+        read_sites(folder, silent)

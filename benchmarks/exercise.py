@@ -32,6 +32,8 @@ class Exercise:
         workers: processes that train.
         is_mixed: whether layers compute in bfloat16 (autocast) and weights stay float32.
         has_own_clients: whether clients train with `bflnode.fl` instead of plain PyTorch.
+        optimiser: "sgd" only for the comparison of weights, in PFLlib and pfl-research.
+        table: the table that `path` was encoded from, and its target. bflnode reads this one, for its defaults.
     """
 
     kind: str
@@ -46,6 +48,8 @@ class Exercise:
     workers: int = 1
     is_mixed: bool = False
     has_own_clients: bool = False
+    optimiser: str = "adam"
+    table: tuple[str, str] | None = None
 
     @classmethod
     def read(cls, path: str) -> Self:

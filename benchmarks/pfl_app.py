@@ -13,6 +13,7 @@ import torch
 from pfl.aggregate.simulate import SimulatedBackend
 from pfl.algorithm.base import NNAlgorithmParams
 from pfl.algorithm.federated_averaging import FederatedAveraging
+from pfl.algorithm.fedprox import FedProx, FedProxParams
 from pfl.callback.base import TrainingProcessCallback
 from pfl.data.dataset import Dataset
 from pfl.data.federated_dataset import FederatedDataset
@@ -76,8 +77,10 @@ class Report(TrainingProcessCallback):
         return False, Metrics()
 
 
-def main() -> None:
-    exercise = Exercise.read(sys.argv[1])
+def learn(
+    exercise: Exercise, *, mu: float | None = None, momentum: float = 0.0, inner: nn.Module | None = None
+) -> nn.Module:
+    """The global model after FedAvg with this server momentum, or with `mu` after FedProx."""
     os.environ["PFL_PYTORCH_DEVICE"] = exercise.device
     population, training, seeds = exercise.clients(), exercise.training, exercise.seeds
     rounds, count = len(seeds), len(seeds[0])
@@ -85,16 +88,19 @@ def main() -> None:
     data = [
         (in_torch(shard.train, exercise.device), Dataset(in_torch(shard.test, exercise.device))) for shard in shards
     ]
-    inner = network(exercise.architecture)
-    inner.load_state_dict(exercise.initial_state())
-    model = Measured(Network(inner), torch.optim.Adam, torch.optim.SGD(inner.parameters(), lr=1.0))
+    if inner is None:
+        inner = network(exercise.architecture)
+        inner.load_state_dict(exercise.initial_state())
+    local = partial(torch.optim.Adam, fused=True) if exercise.optimiser == "adam" else torch.optim.SGD
+    model = Measured(Network(inner), local, torch.optim.SGD(inner.parameters(), lr=1.0, momentum=momentum))
 
     # pfl draws one user after the other; these are all clients, round by round.
     turns = chain(product(range(rounds), range(count)), repeat((0, 0)))
     training_data = FederatedDataset(lambda turn: Client(*data[turn[1]], seeds[turn[0]][turn[1]]), partial(next, turns))
     report = Report(exercise)
-    FederatedAveraging().run(
-        NNAlgorithmParams(
+    parameters = NNAlgorithmParams if mu is None else partial(FedProxParams, mu=mu)
+    (FederatedAveraging() if mu is None else FedProx()).run(
+        parameters(
             central_num_iterations=rounds, evaluation_frequency=1, train_cohort_size=count, val_cohort_size=None
         ),
         SimulatedBackend(training_data, training_data),
@@ -108,8 +114,9 @@ def main() -> None:
         [report],
     )
     exercise.finish(**report.found)
+    return inner
 
 
 if __name__ == "__main__":
     torch.set_num_threads(1)
-    main()
+    learn(Exercise.read(sys.argv[1]))

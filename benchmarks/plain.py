@@ -67,7 +67,7 @@ def train(
     is_mixed: bool = False,
 ) -> None:
     """Adam on the cross entropy, where wanted in mixed precision: layers in bfloat16, weights and loss in float32."""
-    optimiser = torch.optim.Adam(trained.parameters(), learning_rate)
+    optimiser = torch.optim.Adam(trained.parameters(), learning_rate, fused=True)
     generator = torch.Generator().manual_seed(seed)
     for _ in range(epochs):
         for inputs, labels in shuffled(data, batch_size, generator):

@@ -1,7 +1,7 @@
 """FedProto and FedHKD: clients exchange what they know of each class, beside or instead of their models."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 import torch
@@ -203,8 +203,11 @@ def mean_knowledge(sent: Sequence[Sent], names: Sequence[str], before: Tensors) 
 
 def combined_models(gathered: Gathered) -> dict[str, Tensor]:
     """One model of all that were sent, without what is known of classes."""
-    models = [without(KNOWLEDGE, sent.tensors) for sent in gathered.sent]
-    return gathered.combine(models, [without(KNOWLEDGE, sent.received) for sent in gathered.sent])
+    models = tuple(
+        replace(sent, tensors=without(KNOWLEDGE, sent.tensors), received=without(KNOWLEDGE, sent.received))
+        for sent in gathered.sent
+    )
+    return replace(gathered, sent=models).combined([0] * len(models))[0]
 
 
 def class_targets(received: Tensors, name: str, classifier: Classifier) -> tuple[torch.Tensor, torch.Tensor] | None:

@@ -202,6 +202,7 @@ class Gathered:
         aggregator: the client that aggregates this round. The first one is drawn at random.
         next_clients: the clients that the experiment has drawn for the next round.
         rejected: the updates that a `Mechanism` has screened out; `sent` then lacks them.
+        weighs_samples: whether `combined` weights each update by its client's samples.
     """
 
     round: int
@@ -222,6 +223,7 @@ class Gathered:
     aggregator: int = 0
     next_clients: tuple[int, ...] = ()
     rejected: tuple[Sent, ...] = ()
+    weighs_samples: bool = False
 
     def classifier(self, tensors: Tensors) -> Classifier:
         """A module with copies of these tensors, on the CPU."""
@@ -244,7 +246,12 @@ class Gathered:
     def outputs(self, rule: AggregationRule, labels: Sequence[int]) -> dict[int, dict[str, Tensor]]:
         """What a rule of the chain makes of what was sent, by label, in order of label."""
         contributions = [
-            Contribution(sent=sent.tensors, received=sent.received, holds=[count > 0 for count in sent.histogram])
+            Contribution(
+                sent=sent.tensors,
+                received=sent.received,
+                holds=[count > 0 for count in sent.histogram],
+                weight=sent.samples if self.weighs_samples else 1,
+            )
             for sent in self.sent
         ]
         return dict(outputs(self._completed(rule), contributions, labels))
@@ -346,7 +353,9 @@ class Method:
 
 @dataclass(frozen=True, kw_only=True)
 class FedAvg(Method):
-    """Federated averaging (McMahan et al. 2017, algorithm 1). Deviation: clients count equally, as in BFLN's code.
+    """Federated averaging (McMahan et al. 2017, algorithm 1).
+
+    Deviation: clients count equally, as in BFLN's code, unless the experiment's entry has `weighting = "samples"`.
 
     Attributes:
         image_shifts: "off" as in the paper, "on", or "auto" as in a task; see `fl.train.augmentation`.

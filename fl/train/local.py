@@ -33,6 +33,7 @@ from .fine_tuning import own_model
 from .fitting import (
     DivergenceError,
     Losses,
+    Objective,
     ProgressCallback,
     TrainingConfig,
     TrainingError,
@@ -355,9 +356,11 @@ def learn(
     data: LabelledData,
     config: TrainingConfig,
     on_progress: ProgressCallback | None = None,
+    *,
+    objective: Objective | None = None,
 ) -> Losses:
-    """Do `learning` by itself."""
-    return together([learning(model, data, config, on_progress)])[0]
+    """Do `learning` by itself. `objective(module, inputs, labels)` gives a batch's loss in place of the usual one."""
+    return together([learning(model, data, config, on_progress, objective=objective)])[0]
 
 
 def measure(

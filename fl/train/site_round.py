@@ -15,7 +15,17 @@ from bflnode.fl.models.networks import Classifier, get_tensors
 from bflnode.fl.models.own_network import OwnClassifier, OwnNetwork
 from bflnode.fl.tensors.weights import Tensors
 
-from .fitting import Fit, Losses, ProgressCallback, SmoothedCrossEntropy, TrainingConfig, Work, cross_entropy, doubting
+from .fitting import (
+    Fit,
+    Losses,
+    Objective,
+    ProgressCallback,
+    SmoothedCrossEntropy,
+    TrainingConfig,
+    Work,
+    cross_entropy,
+    doubting,
+)
 from .own_data import LazyInputs, batch_order
 from .personal import MovingAverage, personalise
 from .prior import WithPrior, with_prior, with_site_rates
@@ -164,6 +174,7 @@ def learning(
     on_progress: ProgressCallback | None = None,
     *,
     start: Tensors | None = None,
+    objective: Objective | None = None,
 ) -> Work[Losses]:
     """Train a client's model in place as `fit` does, and where its labels teach nothing, teach others what it sees.
 
@@ -172,11 +183,14 @@ def learning(
     learns to tell the client's samples from all classes, without the prior and with `DOUBT`. The decision layer stays,
     unless it is all there is: without samples of other classes, its row would grow for theirs as well.
 
-    `start` has the model's present weights, if the caller keeps them anyway; that saves a copy.
+    `start` has the model's present weights, if the caller keeps them anyway; that saves a copy. An `objective` replaces
+    the loss, on the same batches; then nothing else is trained.
 
     Returns:
         The mean loss on the client's own labels in each epoch.
     """
+    if objective is not None:
+        return (yield Fit(model, data, config, objective, on_progress=on_progress))
     shared = model.classifier if isinstance(model, WithPrior) else model
     if own_objective := getattr(shared, "own_objective", None):
         return (yield Fit(shared, data, config, own_objective, on_progress=on_progress))

@@ -27,6 +27,7 @@ from bflnode.node.data.datasets import uniform_histogram
 from bflnode.node.tasks.builder import OrderError, adapts_clusters, has_group_models
 from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, initial_weights, samples_for
 
+from ._weighting import weighs_samples
 from .chain import ChainSetup, Offer, Registration
 from .file import CHAIN_METHODS, RunPlan
 from .pool import Pool
@@ -213,6 +214,7 @@ class Run(Simulation):
             cluster=self._clustering or cluster_exactly,
             has_group_models=self._has_group_models,
             combine=self._combination,
+            weighs_samples=weighs_samples(self._plan.entry, type(self._method)),
             data=cache(self._scoring_data),
             training=training_config(self._experiment.training),
             attackers=self._cohort.hostile,

@@ -31,6 +31,7 @@ from bflnode.node.config.home import expanded
 from bflnode.node.config.memory import memory_limits
 from bflnode.node.tasks.recipe_task import for_edition
 
+from ._weighting import weighs_samples
 from .chain import Registration
 from .file import ExperimentError, RunPlan
 from .pool import Pool
@@ -162,4 +163,9 @@ class RecipeRun(Simulation):
 
     def _outputs(self, sent: Sequence[Sent], labels: Sequence[int]) -> dict[int, Tensors]:
         rule = AggregationRule(combination=self._combination, roles=self._model.roles)
-        return dict(outputs(rule, [Contribution(sent=one.tensors, received=one.received) for one in sent], labels))
+        is_weighted = weighs_samples(self._plan.entry, type(self._method))
+        entries = [
+            Contribution(sent=one.tensors, received=one.received, weight=one.samples if is_weighted else 1)
+            for one in sent
+        ]
+        return dict(outputs(rule, entries, labels))

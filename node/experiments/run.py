@@ -55,6 +55,7 @@ from bflnode.storage.home_lock import HomeLock
 from ._growth import record_versions
 from ._own_code import CodePins, experiment_rules, folder_rules
 from ._usage_text import divergence_text, fallback_warning, run_records, usage_cautions
+from ._weighting import check_weighting, own_settings
 from .classifier_run import Run
 from .data_digest import data_digest, files_digest
 from .file import Experiment, ExperimentError, MethodEntry, RunPlan
@@ -362,8 +363,9 @@ def checked_methods(experiment: Experiment, rules: RuleFile = NO_RULES) -> "dict
         entry.title: _with_paa_defaults(make_configured_method(entry, rules), experiment, entry)
         for entry in experiment.methods
     }
-    for title, method in methods.items():
-        with _refusals(title, method):
+    for entry in experiment.methods:
+        with _refusals(entry.title, method := methods[entry.title]):
+            check_weighting(experiment, entry, type(method))
             method.check_training(training_config(experiment.training))
     return methods
 
@@ -385,10 +387,10 @@ def make_configured_method(entry: MethodEntry, rules: RuleFile = NO_RULES) -> "M
     Raises:
         ExperimentError: there is none, or it doesn't take them.
     """
-    from bflnode.fl.methods.registry import make_method
+    from bflnode.fl.methods.registry import make_method, method_class
 
     with _refusals(entry.title):
-        return make_method(entry.name, entry.settings, rules.methods)
+        return make_method(entry.name, own_settings(entry, method_class(entry.name, rules.methods)), rules.methods)
 
 
 def read_data(folder: ExperimentFolder, progress: ReadingProgress = silent) -> Shard:

@@ -224,6 +224,9 @@ class Gathered:
     next_clients: tuple[int, ...] = ()
     rejected: tuple[Sent, ...] = ()
     weighs_samples: bool = False
+    _similarities: list[tuple[LabelledData, list[bytes], CorrelationMatrix]] = field(
+        default_factory=list, repr=False, compare=False
+    )
 
     def classifier(self, tensors: Tensors) -> Classifier:
         """A module with copies of these tensors, on the CPU."""

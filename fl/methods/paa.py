@@ -22,7 +22,12 @@ PROTOTYPES, UPDATES = SIMILARITIES = ("prototypes", "updates")
 def similarities(gathered: Gathered) -> CorrelationMatrix:
     """How alike the models are on the probe (BFLN 2024, eq. 1 to 3)."""
     models = [serialize(sent.tensors) for sent in gathered.sent]
-    return correlation_matrix(prototypes(gathered.architecture, models, gathered.probe.inputs))
+    for probe, compared, matrix in gathered._similarities:
+        if probe is gathered.probe and compared == models:
+            return matrix
+    matrix = correlation_matrix(prototypes(gathered.architecture, models, gathered.probe.inputs))
+    gathered._similarities[:] = [(gathered.probe, models, matrix)]  # `Bfln.elect` asks again
+    return matrix
 
 
 def correlations(gathered: Gathered, similarity: str) -> CorrelationMatrix:

@@ -80,6 +80,8 @@ def _is_shuffled(logits: Matrix, one_hot: Matrix, embeddings: Callable[[], Matri
     """
     critical = -NormalDist().inv_cdf(LEVEL)
     scores = _standardised(logits, one_hot)
+    if np.sum(scores * one_hot) >= critical:  # the usual case, which needs no fitting
+        return False
     promised = np.sum(scores * _probabilities(logits, one_hot))
 
     def falls_short(standardised: Matrix) -> bool:

@@ -1,8 +1,9 @@
 """The label check of nodes and experiments: the other sites' joint model of a settled round, and a site's report."""
 
 from collections import Counter
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
 
 from bflnode.consensus.chain.label_grades import encode_report
 from bflnode.consensus.chain.screen_records import CONFUSED, NO_REPORT, ScreenedUpdate
@@ -28,6 +29,25 @@ def report_for(found: LabelCheck, terms: Terms | None) -> int:
 
 
 @dataclass(frozen=True, slots=True)
+class _Totals:
+    """The facts of a settled round that are the same for all sites.
+
+    Attributes:
+        positions: of the sites whose updates are in the round's last output, by account.
+        weight: the sum of those sites' weights.
+        class_weights: the same sum over each class's holders.
+        holders: the number of each class's holders.
+        verdicts: on the screened updates, by account.
+    """
+
+    positions: Mapping[AccountId, int]
+    weight: int
+    class_weights: Mapping[int, int]
+    holders: Mapping[int, int]
+    verdicts: Mapping[AccountId, ScreenedUpdate]
+
+
+@dataclass(frozen=True)
 class JointSource:
     """A settled round as one site sees it."""
 
@@ -35,6 +55,23 @@ class JointSource:
     terms: Terms | None
     settled: SettledRound
     account: AccountId
+
+    def seen_by(self, account: AccountId) -> "JointSource":
+        """The same round as another site sees it. Both share the sums over all sites."""
+        other = replace(self, account=account)
+        vars(other)["_totals"] = self._totals
+        return other
+
+    @cached_property
+    def _totals(self) -> _Totals:
+        clients, class_weights, holders = self.settled.clients, Counter[int](), Counter[int]()
+        positions = {clients[at].account: at for at in self._averaged}
+        for client in (clients[at] for at in positions.values()):
+            holders.update(held := held_classes(client.classes))
+            class_weights.update(dict.fromkeys(held, self._weight(client)))
+        verdicts = {clients[at].account: one for at, one in verdicts_of(self.settled).items()}
+        weight = sum(self._weight(clients[at]) for at in positions.values())
+        return _Totals(positions, weight, class_weights, holders, verdicts)
 
     @property
     def others(self) -> list[SettledClient]:
@@ -59,13 +96,13 @@ class JointSource:
     @property
     def verdict(self) -> ScreenedUpdate | None:
         """The verdict on this site's update, if it was screened."""
-        verdicts = verdicts_of(self.settled).items()
-        return next((one for at, one in verdicts if self.settled.clients[at].account == self.account), None)
+        return self._totals.verdicts.get(self.account)
 
     @property
     def is_usable(self) -> bool:
         """Whether there is a joint model, with BatchNorm statistics that suit this site's inputs."""
-        return bool(self.others) and not (self.verdict is not None and self.verdict.has_outlying_statistics)
+        has_others = len(self._totals.positions) > (self.account in self._totals.positions)
+        return has_others and not (self.verdict is not None and self.verdict.has_outlying_statistics)
 
     def files(self) -> list[BlobId]:
         """The files that `model` names."""
@@ -81,16 +118,20 @@ class JointSource:
     def model(self, path_of: Callable[[BlobId], str]) -> JointModel:
         """The joint model in terms of stored files."""
         assert self.settled.aggregation is not None, "there are other sites"
-        class_weights: Counter[int] = Counter()
-        for other in self.others:
-            class_weights.update(dict.fromkeys(held_classes(other.classes), self._weight(other)))
+        class_weights = Counter(self._totals.class_weights)
+        if (position := self._totals.positions.get(self.account)) is not None:
+            own = self.settled.clients[position]
+            for one in held_classes(own.classes):
+                class_weights[one] -= self._weight(own)
+                if self._totals.holders[one] == 1:
+                    del class_weights[one]
         common = path_of(self.settled.aggregation.outputs[-1])
         return JointModel(common, tuple(sorted(class_weights)), self._contribution(path_of, class_weights))
 
     def _contribution(self, path_of: Callable[[BlobId], str], class_weights: Counter[int]) -> OwnContribution | None:
         """None if the site's update is not in the last output, or entered it by a rule that is not linear."""
         settled, specification = self.settled, self.specification
-        position = next((at for at in self._averaged if settled.clients[at].account == self.account), None)
+        position = self._totals.positions.get(self.account)
         if position is None or specification.combination is not Combination.MEAN or optimiser_of(self.terms):
             return None
         own, verdict = settled.clients[position], self.verdict
@@ -106,7 +147,7 @@ class JointSource:
         weight, shared = self._weight(own), class_weights.keys() & held_classes(own.classes)
         classes = range(self.specification.classes if strategy_of(self.specification).needs_class_rows else 0)
         return Influence(
-            ratio=weight / sum(map(self._weight, self.others)),
+            ratio=weight / (self._totals.weight - weight),
             server_step=self.specification.step_permille / PERMILLE,
             class_ratios=tuple(weight / class_weights[one] if one in shared else 0.0 for one in classes),
         )

@@ -62,7 +62,7 @@ from bflnode.consensus.codec.bitmaps import bitmap
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import SecretKey, account_text
 from bflnode.consensus.codec.rejection import Rejection
-from bflnode.consensus.codec.types import MAX_VALIDATORS, TOKEN, AccountId, BlobId, Hash
+from bflnode.consensus.codec.types import MAX_VALIDATORS, TOKEN, AccountId, BlobId, ChainId, Hash
 from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.ledger import Execution, build_block, genesis_state, validate_block
 from bflnode.consensus.rounds import duties as owed
@@ -189,6 +189,13 @@ class FinalPayout:
     centre_income: int
 
 
+class _JustSigned(Transaction):
+    """A transaction that a virtual chain has signed itself. Read from a block's bytes, it is checked like any other."""
+
+    def verify_signature(self, chain_id: ChainId) -> None:
+        """Check nothing."""
+
+
 class VirtualChain:
     """The ledger of one run. Clients are numbered by the order of their keys, as the ledger orders them.
 
@@ -224,6 +231,7 @@ class VirtualChain:
         self._commit = genesis_commit(self._genesis.chain_id)
         self._unsaved: list[bytes] = []
         self._trouble = ""
+        self._joint: tuple[int, JointSource | None] = (-1, None)
         self._reports: Mapping[int, int] = {}
         self._chosen_bases: Mapping[int, BlobId] = {}
         self.clusters = self.task.specification.clusters
@@ -269,12 +277,12 @@ class VirtualChain:
 
     def joint_source(self, client: int) -> JointSource | None:
         """The source of a client's joint model; None unless a round is running that checks labels."""
-        current = current_round(self.tree)
-        settled = self.settled(current.slot.number - 1) if current and takes_label_reports(current) else None
-        if settled is None:
-            return None
-        source = JointSource(self.task.specification, self.task.terms, settled, self._accounts[client])
-        return source if source.is_usable else None
+        if self._joint[0] != self.height:
+            current, task = current_round(self.tree), self.task
+            settled = self.settled(current.slot.number - 1) if current and takes_label_reports(current) else None
+            self._joint = self.height, settled and JointSource(task.specification, task.terms, settled, task.requester)
+        source = self._joint[1] and self._joint[1].seen_by(self._accounts[client])
+        return source if source and source.is_usable else None
 
     def open(self, clients: Sequence[int]) -> None:
         """Register the clients of the first learning round, which opens it."""
@@ -429,7 +437,8 @@ class VirtualChain:
         return self._sign(client, body, nonce=account.nonce)
 
     def _sign(self, client: int, body: Body, nonce: int = 0) -> Transaction:
-        return sign_transaction(self._keys[client], self._genesis.chain_id, body, nonce=nonce)
+        signed = sign_transaction(self._keys[client], self._genesis.chain_id, body, nonce=nonce)
+        return _JustSigned(signed.sender, signed.nonce, signed.fee, signed.valid_until_ms, body, signed.signature)
 
     def _answers(
         self,
@@ -438,21 +447,41 @@ class VirtualChain:
         aggregate: Callable[[Offer], AggregateBody | Outcome],
     ) -> list[Transaction]:
         """What everybody who may owe something does about it."""
-        members = {client.account for client in current.clients}
         if current.phase in (Phase.AVAILABLE, Phase.ATTEST):
-            members = {member.account for member in current.committee}
-        elif current.phase is Phase.AGGREGATE:
+            return self._votes(current, models, aggregate)
+        members = {client.account for client in current.clients}
+        if current.phase is Phase.AGGREGATE:
             members = {current.aggregator}
         elif current.phase is Phase.COMMIT and self._own_probe is not None:
             members |= {member.account for member in current.line}
-        answers = []
-        for account in sorted(members):
-            client = self._numbers[account]
-            for duty in duties(self._genesis, self.tree, account, has_credential=False, is_client=False):
-                body = self._answer(client, duty, models, aggregate)
-                if body is not None:
-                    answers.append(self._sign(client, body))
+        answers = [
+            self._sign(self._numbers[account], body)
+            for account in sorted(members)
+            for body in self._bodies(account, models, aggregate)
+        ]
         return sorted(answers, key=lambda answer: not isinstance(answer.body, Probe))  # the last commit ends the phase
+
+    def _votes(
+        self,
+        current: LearningRound,
+        models: Mapping[int, tuple[BlobId, int]],
+        aggregate: Callable[[Offer], AggregateBody | Outcome],
+    ) -> list[Transaction]:
+        """The committee's missing votes. All are alike, and a duty lists every update, so only one duty is listed."""
+        cast = current.availability if current.phase is Phase.AVAILABLE else current.attestations
+        voters = sorted({member.account for member in current.committee} - {vote.account for vote in cast})
+        bodies = self._bodies(voters[0], models, aggregate) if voters else []
+        return [self._sign(self._numbers[account], body) for account in voters for body in bodies]
+
+    def _bodies(
+        self,
+        account: AccountId,
+        models: Mapping[int, tuple[BlobId, int]],
+        aggregate: Callable[[Offer], AggregateBody | Outcome],
+    ) -> list[Body]:
+        found = duties(self._genesis, self.tree, account, has_credential=False, is_client=False)
+        bodies = (self._answer(self._numbers[account], duty, models, aggregate) for duty in found)
+        return [body for body in bodies if body is not None]
 
     def _answer(
         self,

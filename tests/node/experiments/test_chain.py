@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 import pytest
 
+from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, Block
 from bflnode.consensus.codec.types import TOKEN, BlobId
 from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
 from bflnode.node.experiments.chain import ChainOptions, Offer, Outcome, Registration, VirtualChain
@@ -120,3 +121,17 @@ def test_a_damaged_block_is_refused() -> None:
         VirtualChain(OPTIONS, lambda client: Registration(10 + client, (10, client))).replay(
             [blocks[0], broken], "start anew"
         )
+
+
+def test_only_signatures_that_the_chain_has_just_made_go_unchecked(monkeypatch: pytest.MonkeyPatch) -> None:
+    checked: list[str] = []
+    monkeypatch.setattr("bflnode.consensus.chain.transaction.verify", lambda _, kind, *__: checked.append(kind))
+    chain = open_chain()
+    chain.play_round(models((0, 1, 2, 3), 1), (), aggregate)
+    blocks = chain.take_blocks()
+    assert not checked
+
+    VirtualChain(OPTIONS, lambda client: Registration(10 + client, (10, client))).replay(blocks, "start anew")
+
+    read = (Block.from_bytes(block, max_bytes=MAX_BLOCK_BYTES) for block in blocks)
+    assert len(checked) == sum(len(block.transactions) for block in read) > 20

@@ -7,8 +7,7 @@
 All train the same clients from the same initial model on the same batches with Adam, and evaluate each client before
 and after training. The other frameworks have a client in plain PyTorch (`plain`); Flower also runs with bflnode's
 training code. Only bflnode writes tables and a checkpoint in each round. The frameworks take turns, with a new seed per
-turn. Flower's engine is Ray, with usage reports and cloud detection turned off. `--methods` adds bflnode's other
-methods, with the same number of steps, which shows the cost of the ledger.
+turn. Flower's engine is Ray, with usage reports and cloud detection turned off.
 
 The benefit of `--bfloat16` on a GPU is unmeasured, and a CPU gains nothing, so bflnode has no mixed precision.
 """
@@ -142,8 +141,9 @@ class Outcome:
 Side = Callable[[Exercise, Path], Outcome]
 
 
-def run_ours(exercise: Exercise, folder: Path, method: str = "fedavg") -> Outcome:
-    file, results, population = folder / "experiment.toml", folder / "results", exercise.population
+def experiment_file(exercise: Exercise, folder: Path, method: str) -> Path:
+    """The exercise as an experiment of bflnode."""
+    file, population = folder / "experiment.toml", exercise.population
     kind, path = exercise.kind, "" if exercise.path is None else f"path = {json.dumps(exercise.path)}\n"
     if exercise.table is not None:
         kind, path = "table", "path = {}\ntarget = {}\n".format(*map(json.dumps, exercise.table))
@@ -157,6 +157,11 @@ def run_ours(exercise: Exercise, folder: Path, method: str = "fedavg") -> Outcom
         f'[training]\nbatch_size = {exercise.training["batch_size"]}\ndevice = "{exercise.device}"\n'
         f'[[methods]]\nname = "{method}"\n{"min_steps = 0" if method == "prior-rows" else ""}'
     )
+    return file
+
+
+def run_ours(exercise: Exercise, folder: Path) -> Outcome:
+    file, results = experiment_file(exercise, folder, "fedavg"), folder / "results"
     program = [sys.executable, "-m", "bflnode.node.cli", "experiment", "run", str(file), "-o", str(results)]
     taken = run([*program, "--jobs", str(exercise.workers)], {})
     with (results / "rounds.csv").open() as rows:
@@ -186,10 +191,8 @@ def sides_of(options: argparse.Namespace) -> dict[str, Side]:
     """Those that can run here, ours first."""
     found: dict[str, Side] = {
         "bflnode": run_ours,
-        **{f"bflnode, {method}": partial(run_ours, method=method) for method in options.methods},
+        "PyTorch": partial(run_app, program=sys.executable, app="plain_app"),
     }
-    if not options.no_plain:
-        found["PyTorch"] = partial(run_app, program=sys.executable, app="plain_app")
     if options.bfloat16:
         found["PyTorch, bfloat16"] = run_mixed
     if options.pfl:
@@ -257,8 +260,6 @@ def parser(description: str | None, **defaults: object) -> argparse.ArgumentPars
     options.add_argument("--flower", metavar="PYTHON", help="the Python that has flwr[simulation]; likewise")
     options.add_argument("--pfllib", metavar="CLONE", type=Path, help="a clone of PFLlib's repository; likewise")
     options.add_argument("--adult", metavar="FILE", type=Path, help="the Adult table, with the column income")
-    options.add_argument("--methods", nargs="+", default=[], help="further methods of bflnode, such as paa")
-    options.add_argument("--no-plain", action="store_true", help="leave out plain PyTorch")
     options.add_argument("--bfloat16", action="store_true", help="also measure plain PyTorch in mixed precision")
     options.add_argument("--cases", nargs="+", choices=CASES, default=["tables", "digits", "images"])
     options.add_argument("--model", metavar="ID", help="another architecture, as `cnn/1x8x8/10` for the digits")

@@ -329,7 +329,8 @@ def _draw_dirichlet(
         ends = np.cumsum(shares / total)[:-1]
         for data, own, count in zip(sides, owners, counts, strict=True):
             members = generator.permutation(np.flatnonzero(data.labels == category))
-            sizes = np.diff((ends * len(members)).astype(np.int64), prepend=0, append=len(members))
+            cuts = (ends * len(members)).astype(np.int64)
+            sizes = np.diff(cuts, prepend=0, append=len(members)).astype(np.int64)
             own[members] = np.repeat(np.arange(clients), sizes)
             count[:] += sizes
     if counts[0].min() < spread.min_train or counts[1].min() < spread.min_test:

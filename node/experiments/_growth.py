@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Any, Protocol
 
 from pydantic import BaseModel
 
@@ -20,9 +20,6 @@ from bflnode.node.config.home import expanded
 from bflnode.storage.durable import write_durably
 
 from .file import Experiment, ExperimentError, RunPlan, plans
-
-if TYPE_CHECKING:
-    from .store import ExperimentFolder, RunFolder
 
 VERSIONS_FILE = "versions.txt"
 """In a run's folder: the software that has played its rounds, one package per line."""
@@ -33,14 +30,37 @@ _PER_RUN = frozenset({"seeds", "alphas", "methods", "attack", "robust", "rules"}
 _NEW_FOLDER = "choose another folder with -o"
 
 
-def record_versions(run: "RunFolder") -> None:
+class _Run(Protocol):
+    """The part of `store.RunFolder` that is read here; that module imports this one."""
+
+    path: Path
+
+    def state(self) -> object: ...
+
+
+class _Folder(Protocol):
+    """Likewise for `store.ExperimentFolder`."""
+
+    @property
+    def path(self) -> Path: ...
+    @property
+    def experiment(self) -> Experiment: ...
+    @property
+    def source(self) -> Path: ...
+    @property
+    def plans(self) -> tuple[RunPlan, ...]: ...
+    def run(self, plan: RunPlan) -> _Run: ...
+    def metadata(self) -> dict[str, Any]: ...
+
+
+def record_versions(run: _Run) -> None:
     """Add the installed versions to those of a run that is about to play a round."""
     earlier = _recorded_versions(run) if run.state() else set()
     run.path.mkdir(parents=True, exist_ok=True)
     write_durably(run.path / VERSIONS_FILE, "".join(f"{line}\n" for line in sorted(earlier | _versions())).encode())
 
 
-def reused_runs(folder: "ExperimentFolder", changed: Experiment) -> dict[str, str]:
+def reused_runs(folder: _Folder, changed: Experiment) -> dict[str, str]:
     """The name of each begun run of a folder, with its name in the changed experiment. A list of attacks renames runs.
 
     Raises:
@@ -67,7 +87,7 @@ def reused_runs(folder: "ExperimentFolder", changed: Experiment) -> dict[str, st
     return names
 
 
-def _shared_changes(folder: "ExperimentFolder", changed: Experiment) -> Iterator[str]:
+def _shared_changes(folder: _Folder, changed: Experiment) -> Iterator[str]:
     """The changed settings that all runs have. Within a table, naming a default can replace a derived one."""
     old = folder.experiment
     for key in Experiment.model_fields:
@@ -91,7 +111,7 @@ def _run_inputs(experiment: Experiment, plan: RunPlan) -> str:
     return _text([method, float(plan.alpha), plan.seed, dict(attack) if attack and attack.share else None])
 
 
-def _unchecked_inputs(folder: "ExperimentFolder", begun: Sequence[RunPlan]) -> Iterator[str]:
+def _unchecked_inputs(folder: _Folder, begun: Sequence[RunPlan]) -> Iterator[str]:
     experiment = folder.experiment
     if experiment.recipe:
         names = defined_names(folder.source / expanded(experiment.recipe))
@@ -102,7 +122,7 @@ def _unchecked_inputs(folder: "ExperimentFolder", begun: Sequence[RunPlan]) -> I
             yield f"{plan.name} ran with {' and '.join(other)}"
 
 
-def _recorded_versions(run: "RunFolder") -> set[str]:
+def _recorded_versions(run: _Run) -> set[str]:
     try:
         return set((run.path / VERSIONS_FILE).read_text(encoding="utf-8", errors="replace").splitlines())
     except FileNotFoundError:
@@ -120,7 +140,7 @@ def _versions() -> frozenset[str]:
     return frozenset(found)
 
 
-def _paths(folder: "ExperimentFolder", stale: Sequence[str], stored: Sequence[str]) -> str:
+def _paths(folder: _Folder, stale: Sequence[str], stored: Sequence[str]) -> str:
     """The stale runs as shell words, with one pattern for all runs of a method or of a seed."""
     runs, words, left = Path(folder.path, "runs"), [], set(stale)
     for name in stale:

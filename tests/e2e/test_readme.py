@@ -112,7 +112,7 @@ def test_the_demo_finds_the_groups_beats_a_trained_baseline_and_catches_a_faulty
     home, model = str(kept / "node0"), folder / "result.safetensors"
     run_program("task", "result", "digits", "--home", home, "-o", str(model))
     assert model.exists()
-    assert list(report["models"]) == ["node0", "node1", "node2", "node3"]
+    assert list(report["models"]) == ["node0", "node1", "node2", "node3", "node4"]
     scores = report["models"]["node0"]["scores"]
     assert [one["kind"] for one in scores] == ["global", "shared", "local-only"]
     assert all(one["command"] in text for one in scores)

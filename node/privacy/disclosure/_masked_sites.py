@@ -62,7 +62,7 @@ def absence_warning(home: Home, tasks: Sequence[TaskView], task: TaskView, site:
 
 def site_warnings(home: Home, context: Context, task: TaskView) -> list[str]:
     """The warnings for a site's owner: about the other sites, and about joining their masked sums as a newcomer."""
-    if task.is_private or not task.is_open:
+    if not task.is_open or not any(_comparable(context.tasks, task)):
         return []
     found = [absence_warning(home, context.tasks, task, account_text(home.load_account()))]
     missed = [one for one in _comparable(context.tasks, task) if one.participant is None and _has_output(one)]

@@ -69,7 +69,9 @@ class CodePins:
         for plan in folder.plans:
             pin = folder.run(plan).path / PIN_FILE
             if pin.exists() and folder.run(plan).state():
-                lines = pin.read_text(encoding="utf-8", errors="replace").splitlines()
+                text = pin.read_text(encoding="utf-8", errors="replace")
+                # Version 0.11.0 hashed the rule file without the modules that it imports.
+                lines = text.replace(sha256(self._rules.source).hexdigest(), self._rules.digest).splitlines()
                 if changed := set(lines).symmetric_difference(self._lines(plan)):
                     stale[plan] = min(line.partition("  ")[2] for line in changed)
         if stale:

@@ -3,6 +3,7 @@
 import json
 import re
 import sys
+from hashlib import sha256
 
 import numpy as np
 import pytest
@@ -400,6 +401,15 @@ def test_a_module_beside_the_rules_is_imported_and_hashed(make, tmp_path):
     assert heads(run(make(UNUSUAL, into="second", rounds=1))) != heads(first)
     make(MINE, into="third")
     assert ("beside" in sys.modules, str(tmp_path) in sys.path) == (False, False)
+
+
+def test_a_released_run_is_pinned_to_its_rule_file_without_the_imports(make, tmp_path):
+    (tmp_path / "beside.py").write_text("RATE = 0.1")
+    folder = run(make(UNUSUAL, rounds=1))
+    pin = folder.run(folder.plans[0]).path / "code.sha256"
+    pin.write_text(f"{sha256((tmp_path / 'rules.py').read_bytes()).hexdigest()}  rules.py\n")
+
+    assert heads(run(folder)) == heads(folder)
 
 
 def test_factories_and_lambdas_reach_worker_processes(make, tmp_path):

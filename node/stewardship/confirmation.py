@@ -26,7 +26,7 @@ def safeguard_lines(store: DatasetStore, context: Context) -> list[str]:
     if (use := load_former_use(home)) is not None:
         lines.append(f"Earlier key: {use.text}.")
     if lost := lost_exports(store, context):
-        lines.append(f"No new privacy budget can start yet, because {lost_text(lost)}.")
+        lines.append(f"No new privacy budget can start yet, because {lost_text(store, lost)}.")
     for name in store.names():
         facts = dict(policy_facts(home, policy_json(Gate(store), context, name)))
         lines += [f"Dataset {name}:", *(f"  {label}: {facts[label]}" for label in _SHOWN)]

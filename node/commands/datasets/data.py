@@ -76,6 +76,7 @@ def data_list(home: "Home", as_json: bool) -> None:
 def _list_data(home: "Home", as_json: bool) -> None:
     from bflnode.fl.data.samples import DatasetError
     from bflnode.node.data.datasets import summary
+    from bflnode.node.privacy.datasets._lost_exports import persons_obstacle
     from bflnode.node.privacy.owner.report import policy_json
 
     sets = data_sets(home)
@@ -89,7 +90,9 @@ def _list_data(home: "Home", as_json: bool) -> None:
         row: dict[str, Any] = {"name": _name_of(home, path), "path": str(path), "size_bytes": path.stat().st_size}
         row["policy"] = opened and policy_json(*opened, row["name"])
         row["privacy"] = status.get("separate_budgets", {}).get(_budget_of(row), status["privacy"])
+        row["obstacle"] = ""
         try:
+            row["obstacle"] = persons_obstacle(opened[0].store, opened[1], row["name"]) if opened else ""
             rows.append({**row, **_summary_json(summary(path), path), "fault": None})
         except DatasetError as error:
             unknown = dict.fromkeys(("input_shape", "encoder", "intensity", "folder", "table", "has_random_split"))
@@ -145,6 +148,8 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
             click.echo(printable(f"{row['name']}: {', '.join(' '.join(fact) for fact in preparation)}"))
     for name, budget in {_budget_of(row): row["privacy"] for row in rows if row["privacy"]}.items():
         paragraph(with_home(f"Privacy budget ({name or 'shared'}): {budget_text(budget)}."))
+    for obstacle in filter(None, (row["obstacle"] for row in rows)):
+        paragraph(with_home(printable(f"Not usable: {obstacle}.")))
     notes: dict[str, str] = next((row["policy"].get("rebuilt", {}) for row in rows if row["policy"]), {})
     for label, text in hold_facts(notes):
         paragraph(with_home(f"{label.capitalize()}: {text}."))

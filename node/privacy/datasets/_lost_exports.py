@@ -10,8 +10,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+import numpy as np
+
 from bflnode.fl.data.overlap import fingerprints, shared_records, shared_units, without_known
 from bflnode.fl.data.samples import DatasetError, Shard
+from bflnode.fl.dp.row_matching import NOBODY, without_rows
+from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.data.datasets import MAX_REMEMBERED
 from bflnode.node.formatting import listed, short
 from bflnode.node.privacy.context import NO_TASK, Context, TaskView
@@ -21,9 +25,13 @@ from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event
 from ._used_persons import Use, use_of
 from .store import DatasetStore, budget_name
 from .used_data import may_lack_tasks, predates_ledger
+from .withdrawal_checks import identified_keys, withdrawals
 
 MAX_LISTED_TASKS = 6
 """Tasks that a message names. The owner starts with the oldest, and the next message has the others."""
+
+MAX_TRIED_WITHDRAWALS = 20
+"""Earlier forms of an export that an import compares with the lost ones. Each costs one writing of the dataset."""
 
 _overlaps: dict[object, tuple[str, bool] | None] = {}
 """Results of `used_elsewhere`: each round and each status asks the gate again, and must not load the dataset."""
@@ -65,7 +73,16 @@ def check_persons(store: DatasetStore, context: Context, entry: Entry) -> None:
     if budget and budget not in budgets and entry.event in RELEASES and may_lack_tasks(store.home):
         raise PolicyError(f"this home was restored, so {budget_name(budget)} waits until the node has caught up")
     if holding := holding_exports(store, lost_exports(store, context), budget):
-        raise PolicyError(f"dataset {name} cannot be used yet, because {lost_text(holding)}")
+        raise PolicyError(f"dataset {name} cannot be used yet, because {lost_text(store, holding)}")
+
+
+def persons_obstacle(store: DatasetStore, context: Context, name: str) -> str:
+    """Why `check_persons` would refuse any task on a stored dataset; empty if it would not."""
+    try:
+        check_persons(store, context, store.describe(Event.APPROVED, name))
+    except PolicyError as refusal:
+        return str(refusal)
+    return ""
 
 
 def used_elsewhere(store: DatasetStore, name: str, budget: str, version: str = "") -> tuple[str, bool] | None:
@@ -130,20 +147,55 @@ def holding_exports(store: DatasetStore, lost: Sequence[LostExport], budget: str
     return list(lost) if any(is_new or one.budget not in (budget, None) for one in lost) else []
 
 
-def lost_text(lost: Sequence[LostExport]) -> str:
+def lost_text(store: DatasetStore, lost: Sequence[LostExport]) -> str:
     """The tasks whose persons are unknown, and both remedies."""
+    shown = lost[:MAX_LISTED_TASKS]
     uses = [
         ("the member file" if one.task == NO_TASK.hex() else f"task {short(one.task)}")
         + (f" (dataset {one.dataset})" if one.dataset else "")
-        for one in lost[:MAX_LISTED_TASKS]
+        for one in shown
     ]
     uses += [f"{len(lost) - len(uses)} more"] * (len(lost) > len(uses))
-    name = lost[0].dataset or "NAME"
+    commands = dict.fromkeys(_import_command(store, one) for one in shown)
     return (
         f"this home does not know the persons of {listed(uses)}. Import the export that each one used, oldest first "
-        f"and with its dataset's name and options: `bflnode data add {name} FILE --force`. If an export is gone, add "
-        "--confirm-lost to the import of a current one; all persons imported so far then count as used"
+        f"and with its earlier options: {', then '.join(commands)}. If an export is gone, add --confirm-lost to the "
+        "import of a current one; all persons imported so far then count as used"
     )
+
+
+def _import_command(store: DatasetStore, lost: LostExport) -> str:
+    """`--new-persons` changes nothing in an export that did not need it, so it is advised wherever it may be needed."""
+    has_several = lost.budget != "" or store.used_persons.used_budgets() != {""}
+    leaves_out = has_several and bool(store.policy(lost.dataset or FIRST).unit)
+    return f"`bflnode data add {lost.dataset or 'NAME'} FILE --force{' --new-persons' * leaves_out}`"
+
+
+def record_before_withdrawals(store: DatasetStore, context: Context, name: str, export: Shard) -> None:
+    """Record an export if a lost task used it before some of its persons withdrew. Their rows are not kept.
+
+    `export` is the `stored_form` of a dataset that has just been imported.
+    """
+    used, budget = store.used_persons, store.policy(name).budget
+    with store.ledger.locked():
+        lost = {one.task for one in lost_exports(store, context) if one.budget == budget}
+        recorded = {use_of(one)[0] for one in used.lost_releases() if one.budget == budget}
+        tasks = [(task.id, task.participant) for task in context.tasks if task.key in lost and task.participant]
+        for form in _earlier_forms(store, export, budget) if lost else ():
+            version = store.version_for(name, form)
+            if version in recorded or any(store.commits_to(task, own.data_commitment, version) for task, own in tasks):
+                used.add(budget, fingerprints(store.comparable(form), used.key()), [version])
+
+
+def _earlier_forms(store: DatasetStore, export: Shard, budget: str) -> Iterator[Shard]:
+    """An export as it was stored before each of the latest withdrawals of its persons, and before all of them."""
+    owners = np.array(withdrawals(store).owners(identified_keys(store, export) or (), export.unit))
+    places = sorted(set(owners.tolist()) - {NOBODY})
+    for place in dict.fromkeys((*places[:1], *places[-MAX_TRIED_WITHDRAWALS:])):
+        is_gone = (owners != NOBODY) & (owners < place)
+        with suppress(DatasetError, PolicyError):  # no task can have used a form without training rows
+            form = without_rows(export, is_gone.tolist()) if is_gone.any() else export
+            yield store.used_persons.without_other_budgets(form, budget)[0]
 
 
 def confirm_lost(store: DatasetStore, context: Context, export: Shard) -> None:

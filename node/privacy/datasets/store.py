@@ -253,11 +253,7 @@ class DatasetStore:
         Tables and private datasets get the keyed split at once; others get it before their first private task.
         `pinned` are the versions that tasks still depend on. `new_persons` leaves out the persons of other budgets.
         """
-        self.ensure_key()
-        if shard.is_table:
-            shard = self._registered(name, shard)
-        elif is_private or shard.schema:
-            shard = split_by_key(shard, self._secret("split"))
+        shard = self.stored_form(name, shard, is_private=is_private)
         with self.ledger.locked():
             finish_withdrawal(self)
             self.used_persons.complete()
@@ -271,22 +267,29 @@ class DatasetStore:
             self._replace(name, stored.shard)
         return stored
 
+    def stored_form(self, name: str, shard: Shard, *, is_private: bool) -> Shard:
+        """A dataset with the keys and the split that `save` gives it, before anybody is left out."""
+        self.ensure_key()
+        if shard.is_table:
+            return self._registered(name, shard)
+        return split_by_key(shard, self._secret("split")) if is_private or shard.schema else shard
+
     def _pinned_form(self, name: str, shard: Shard, mapping: bytes, pinned: Collection[str]) -> Shard:
         """The dataset as an earlier release stored it, if that has a pinned version; otherwise unchanged."""
         if (unzoned := without_entries(mapping, "time_zone")) != mapping:  # before 0.10.0, imports did not add these
             for answers in (unzoned, unzoned.removesuffix(b"\n")):
                 earlier = self._pinned_form(name, replace(shard, answers=answers), answers, pinned)
-                if self._version_for(name, earlier) in pinned:
+                if self.version_for(name, earlier) in pinned:
                     return earlier
         if shard.train.mapped_cells is None and shard.answers == mapping and not shard.text_column:
             return shard
         for answers in (mapping, without_cells(mapping)):  # the latter after a withdrawal from such a dataset
             earlier = replace(without_counts(shard), answers=answers, text_column="")
-            if self._version_for(name, earlier) in pinned:
+            if self.version_for(name, earlier) in pinned:
                 return earlier
         return shard
 
-    def _version_for(self, name: str, shard: Shard) -> str:
+    def version_for(self, name: str, shard: Shard) -> str:
         """The version that a dataset would have; the caller holds the ledger's lock."""
         path = staged_path(self.path(name))
         try:
@@ -515,7 +518,9 @@ class DatasetStore:
                 continue
             has_identifiers = shared_units(own, theirs) > 0
             remedy = "give --new-persons to leave them out" if has_identifiers else "leave these records out"
-            if any(shared_records(own, used[third]) for third in used if third != other):
+            if not has_identifiers and shard.unit and shared_units(theirs, theirs):
+                remedy = "they have other identifiers there, so give each person the same one in all exports"
+            elif any(shared_records(own, used[third]) for third in used if third != other):
                 remedy = f"no single budget covers all its records, so {remedy}"
             elif not self._is_used(name):
                 remedy += f", or give --budget {other}" if other else ", or do not declare the dataset disjoint"

@@ -6,7 +6,7 @@ from bflnode.fl.data.overlap import shared_units
 from bflnode.node.data.datasets import summary
 from bflnode.node.formatting import listed, short
 from bflnode.node.privacy.context import Context
-from bflnode.node.privacy.datasets._lost_exports import LostExport, holding_exports, lost_exports, lost_text
+from bflnode.node.privacy.datasets._lost_exports import LostExport, persons_obstacle, used_elsewhere
 from bflnode.node.privacy.datasets.store import DatasetStore, budget_name
 
 
@@ -27,19 +27,22 @@ def left_out_warning(store: DatasetStore, name: str, persons: int) -> str:
 
 def budget_warnings(store: DatasetStore, context: Context, name: str) -> Iterator[str]:
     """The reasons why tasks cannot use a stored dataset, now or once another budget has used its persons."""
-    budget, used = store.policy(name).budget, store.used_persons
-    holding = holding_exports(store, lost_exports(store, context), budget)
-    if holding and (store.version(name), budget) not in used.known_uses():
-        yield f"no task can use dataset {name} yet, because {lost_text(holding)}"
-    if others := store.of_other_budgets(name, budget):
-        own = used.fingerprints_of(store.path(name))
-        for other, theirs in others.items():
-            if shared := shared_units(own, theirs):
-                yield (
-                    f"{shared:,} persons of dataset {name} are also in dataset {other}, which has "
-                    f"{budget_name(store.policy(other).budget)}. They go to the budget that a task uses first, and "
-                    "must then be left out of the other dataset, by an import with --force --new-persons"
-                )
+    yield from filter(None, [persons_obstacle(store, context, name)])
+    budget = store.policy(name).budget
+    if not (others := store.of_other_budgets(name, budget)):
+        return
+    own = store.used_persons.fingerprints_of(store.path(name))
+    for other, theirs in others.items():
+        if not (shared := shared_units(own, theirs)):
+            continue
+        if used_elsewhere(store, other, store.policy(other).budget):
+            yield persons_obstacle(store, context, other)
+        else:
+            yield (
+                f"{shared:,} persons of dataset {name} are also in dataset {other}, which has "
+                f"{budget_name(store.policy(other).budget)}. They go to the budget that a task uses first, and must "
+                "then be left out of the other dataset, by an import with --force --new-persons"
+            )
 
 
 def separate_budget_note(store: DatasetStore, name: str) -> str:

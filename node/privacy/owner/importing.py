@@ -13,7 +13,7 @@ from bflnode.fl.tables.views.keys import NO_IDENTIFIER_WARNING
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.ingest import Source
 from bflnode.node.privacy.context import Context, TaskView
-from bflnode.node.privacy.datasets._lost_exports import confirm_lost, lost_exports
+from bflnode.node.privacy.datasets._lost_exports import confirm_lost, lost_exports, record_before_withdrawals
 from bflnode.node.privacy.datasets.fitted_models import kept_model_warnings
 from bflnode.node.privacy.datasets.people import file_people
 from bflnode.node.privacy.datasets.sent_data import sent_without_noise
@@ -112,6 +112,8 @@ def store_dataset(
             new_persons=new_persons,
         )
         shard, withdrawn_rows, used_persons = saved.shard, saved.rows, saved.used_persons
+        if lost and withdrawn_rows:
+            record_before_withdrawals(store, context, name, store.stored_form(name, dataset, is_private=is_private))
         if confirms_loss:
             confirm_lost(store, context, dataset)
         warnings += [left_out_warning(store, name, used_persons)] if new_persons else []

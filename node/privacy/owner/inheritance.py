@@ -321,6 +321,8 @@ class Relatives:
             if name in self._store.names() and self._store.policy(name).budget == result.policy.budget:
                 result.warnings.append(f"{text}, so they spend two budgets: leave them out of one dataset")
                 return
+            if len(new.units) and (unit := self.holders[other].unit):
+                raise PolicyError(f"{text}, but not under the same identifiers: give each person the same {unit}")
             remedy = f"give --budget {budget}" if budget else "do not declare the dataset disjoint"
             raise PolicyError(f"{text}: leave these people out, or {remedy}")
 

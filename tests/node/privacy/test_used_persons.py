@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from bflnode.fl.data.samples import load_shard
-from bflnode.node.privacy.datasets._lost_exports import LostExport, lost_exports
+from bflnode.node.privacy.datasets._lost_exports import LostExport, lost_exports, lost_text
 from bflnode.node.privacy.datasets._used_persons import UsedPersons
 from bflnode.node.privacy.owner._binding import choose_dataset
 from bflnode.node.privacy.owner.enrolment import approve
@@ -63,6 +63,7 @@ def test_of_two_budgets_that_have_imported_a_person_only_the_first_to_run_a_task
         site.register(approved, second)
     assert site.gate.ledger.entries() == before
     assert findings(site.gate, site.context) == []
+    assert [one["name"] for one in site.command("data", "list") if "has persons that" in one["obstacle"]] == [second]
 
     answer = site.add(second, 4, "--new-persons")
     assert any(f"{second} keeps" in one for one in answer["warnings"]) == (second == "shard")
@@ -166,7 +167,7 @@ def test_no_new_budget_is_usable_until_the_exports_since_the_backup_are_imported
     site.restore(backup)
     assert lost(site) == [LostExport(key, "shard", "") for key in tasks]
     assert tasks[0][:12] in run("data", "withdraw", "--confirm-list", "--yes", "--home", site.home.root).output
-    assert any("no task can use dataset later yet" in one for one in site.add("later", 4, "--new-persons")["warnings"])
+    assert any("dataset later cannot be used yet" in one for one in site.add("later", 4, "--new-persons")["warnings"])
 
     for period, key in zip((2, 3), tasks, strict=True):
         with pytest.raises(PolicyError, match=f"does not know the persons of task {key[:12]}"):
@@ -179,12 +180,51 @@ def test_no_new_budget_is_usable_until_the_exports_since_the_backup_are_imported
     assert site.stored("later") == persons(4, 4)
 
 
+@pytest.mark.parametrize(("name", "options"), [("shard", ()), ("later", ("--new-persons",))])
+def test_an_export_is_recognised_after_its_withdrawals_were_repeated(site, name, options):
+    backup = site.backup()
+    site.add(name, 2, *options)
+    site.command("data", "withdraw", "P40", "--yes")
+    site.learn(name)
+    site.restore(backup)
+    for person in ("P40", "P41"):
+        site.command("data", "withdraw", person, "--allow-unknown", "--yes")
+    site.add("shard", 1)
+
+    assert "This is the export of task" in site.add(name, 2, *options)["note"]
+    assert (lost(site), site.stored(name) & {40, 41}) == ([], set())
+    site.command("data", "withdraw", "P41", "--undo", "--yes")
+    site.add("third", 3, "--new-persons")
+    assert site.stored("third") == persons(3, 3)
+
+
+def test_the_advice_after_a_restore_has_a_command_for_each_dataset(site):
+    site.add("later", 2, "--new-persons")
+    backup = site.backup()
+    site.learn("later")
+    site.add("shard", 3, "--new-persons")
+    site.learn("shard")
+    site.restore(backup)
+    text = lost_text(site.gate.store, lost(site))
+    for name, period in (("later", 2), ("shard", 3)):
+        assert f"`bflnode data add {name} FILE --force --new-persons`" in text
+        site.add(name, period, "--new-persons")
+    assert lost(site) == []
+
+
+@pytest.mark.parametrize("option", ["--new-persons", "--disjoint"])
+def test_known_records_under_other_identifiers_are_refused_for_that_reason(site, option):
+    path = site.export(2)
+    path.write_text(path.read_text().replace("\nP", "\nN-"))
+    assert "give each person the same" in site.refusal("data", "add", "later", path, option)
+
+
 def test_the_budget_that_the_lost_tasks_were_charged_to_goes_on(site):
     backup = site.backup()
     site.add("shard", 2)
     site.learn("shard")
     site.restore(backup)
-    assert not any("no task can use" in one for one in site.add("shard", 3)["warnings"])
+    assert not any("cannot be used" in one for one in site.add("shard", 3)["warnings"])
     site.confirm()
     site.learn("shard")
 

@@ -33,13 +33,13 @@ from .fine_tuning import own_model
 from .fitting import (
     DivergenceError,
     Losses,
-    Objective,
     ProgressCallback,
     TrainingConfig,
     TrainingError,
     diverged,
     together,
 )
+from .fitting import Objective as Objective
 from .personal import MovingAverage
 from .prior import WithPrior, with_site_rates
 from .site_round import SiteRound

@@ -113,7 +113,7 @@ def _run_inputs(experiment: Experiment, plan: RunPlan) -> str:
 
 def _unchecked_inputs(folder: _Folder, begun: Sequence[RunPlan]) -> Iterator[str]:
     experiment = folder.experiment
-    if experiment.recipe:
+    if experiment.model.needs_code_approval:
         names = defined_names(folder.source / expanded(experiment.recipe))
         if experiment.model.has_own_loop or "load_data" in names or "data_sha256" not in folder.metadata():
             yield "its recipe loads its own data, which may have changed"

@@ -215,7 +215,7 @@ def _fill(value: float) -> str:
     return f'class="{"below" if value < 0 else "above"}" fill-opacity="{abs(value) * STRONGEST_FILL:.2f}"'
 
 
-FILTERS: Mapping[str, Callable[..., str]] = {
+FILTERS: Mapping[str, Callable[..., object]] = {
     "counted_kinds": counted_kinds,
     "kind": kind,
     "progress": progress,

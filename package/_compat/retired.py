@@ -203,7 +203,6 @@ RETIRED = {
         "DOUBT": "fl.train.fitting",
         "LABEL_SMOOTHING": "fl.train.settings",
         "MICRONATS": "fl.scoring.evaluation",
-        "Objective": "fl.train.fitting",
         "cross_entropy": "fl.train.fitting",
         "fit": "fl.train.fitting",
         "regularised": "_compat.names.node.site_training",

@@ -10,8 +10,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-import numpy as np
-
 from bflnode.fl.data.overlap import fingerprints, shared_records, shared_units, without_known
 from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.dp.row_matching import NOBODY, without_rows
@@ -189,12 +187,12 @@ def record_before_withdrawals(store: DatasetStore, context: Context, name: str, 
 
 def _earlier_forms(store: DatasetStore, export: Shard, budget: str) -> Iterator[Shard]:
     """An export as it was stored before each of the latest withdrawals of its persons, and before all of them."""
-    owners = np.array(withdrawals(store).owners(identified_keys(store, export) or (), export.unit))
-    places = sorted(set(owners.tolist()) - {NOBODY})
+    owners = withdrawals(store).owners(identified_keys(store, export) or (), export.unit)
+    places = sorted(set(owners) - {NOBODY})
     for place in dict.fromkeys((*places[:1], *places[-MAX_TRIED_WITHDRAWALS:])):
-        is_gone = (owners != NOBODY) & (owners < place)
+        is_gone = [owner != NOBODY and owner < place for owner in owners]
         with suppress(DatasetError, PolicyError):  # no task can have used a form without training rows
-            form = without_rows(export, is_gone.tolist()) if is_gone.any() else export
+            form = without_rows(export, is_gone) if any(is_gone) else export
             yield store.used_persons.without_other_budgets(form, budget)[0]
 
 

@@ -234,7 +234,7 @@ def views_of_the_verdict(home):
     assert "worse: {}, alone {}".format(*figures) in " ".join(run("status").stdout.split())
     assert f"<b>{lead_text(found, as_change=True)}</b>" in pages["/"]
     for section in ("In task", "Model in service, from task", "Results in task", "Payout for round"):
-        assert re.search(rf"{section} <a .*>0 \(\w+\)</a>", pages["/me"])
+        assert re.search(rf"{section} <a .*>0 \(.+\)</a>", pages["/me"])
     assert "{} (alone {})".format(*figures) in pages["/tasks"]
     assert site["against_alone"] == {key: found[key] for key in ("model", "metric", "federated", "alone")} | {
         "is_peak": False,

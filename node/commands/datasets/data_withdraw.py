@@ -116,7 +116,8 @@ def _withdraw(home: "Home", given: Sequence[str], unit: str, as_json: bool, flag
         folder = shlex.quote(str(home.root.resolve().parent))
         others = [f"this is one node of a testnet, and --home {folder} reaches all of them"]
     if plan.unknown and not flags["allow_unknown"]:
-        raise CommandError(". Note: ".join([_unknown_text(answer, [given[at] for at in plan.unknown], unit), *others]))
+        notes = [*others, *["this home has no dataset yet"] * (not store.names())]
+        raise CommandError(". Note: ".join([_unknown_text(answer, [given[at] for at in plan.unknown], unit), *notes]))
     answer["out_of_reach"] += [f"other homes: {text}" for text in others]
     lines = withdrawal_consequences(answer)
     if flags["confirm_list"]:

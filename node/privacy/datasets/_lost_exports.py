@@ -155,11 +155,15 @@ def lost_text(store: DatasetStore, lost: Sequence[LostExport]) -> str:
     ]
     uses += [f"{len(lost) - len(uses)} more"] * (len(lost) > len(uses))
     commands = dict.fromkeys(_import_command(store, one) for one in shown)
+    unnamed = (
+        ". A task without a dataset here counts against every budget, and for good unless you import its dataset under "
+        "the earlier name before the next approval"
+    )
     return (
         f"this home does not know the persons of {listed(uses)}. Import the export that each one used, oldest first "
         f"and with its earlier options: {', then '.join(commands)}. If an export is gone, add --confirm-lost to the "
         "import of a current one; all persons imported so far then count as used"
-    )
+    ) + unnamed * any(one.budget is None for one in lost)
 
 
 def _import_command(store: DatasetStore, lost: LostExport) -> str:

@@ -248,6 +248,8 @@ def test_a_budget_that_the_backup_lacks_gets_its_own_costs_back_when_its_export_
     site.learn("later", 3)
     site.restore(backup)
     assert [one.budget for one in lost(site)] == [None]
+    assert "counts against every budget" in lost_text(site.gate.store, lost(site))
+    assert "this home has no dataset yet" in site.refusal("data", "withdraw", "P1", "--yes")
     site.add("shard", 1)
     site.add("later", 2, "--new-persons")
     site.confirm()

@@ -133,10 +133,13 @@ def joint_rounds_command(task: Task) -> str:
     return f"bflnode task publish --name joint-{task.number} {settings}"
 
 
-def group_cautions(task: Task, number: int, groups: Sequence[Group], *, is_last: bool, advice: str = "") -> list[str]:
+def group_cautions(
+    task: Task, number: int, groups: Sequence[Group], *, is_last: bool, advice: str = "", joint: str = ""
+) -> list[str]:
     """For users of a round's result: the `result_groups`, which of them the result fits, and how to get their models.
 
     Clusters are numbered anew in every round, so the default `advice` selects the round unless it `is_last`.
+    `joint` replaces the command that continues the task.
     """
     if not groups or not has_group_models(task.terms):
         return []
@@ -146,10 +149,11 @@ def group_cautions(task: Task, number: int, groups: Sequence[Group], *, is_last:
     else:
         fit = f"The result is cluster {fitted['cluster']}'s model, and can be much worse at the other sites"
     advice = advice or _advice(task, number, is_last)
+    joint = joint or f"`{joint_rounds_command(task)}`"
     return [
         f"After round {number}, {_groups_text(groups)}. {fit}. Get a cluster's model with {advice}. "
         "For a single model, continue the finished task with `clusters = 1`: "
-        f"`{joint_rounds_command(task)}`. Sites that were set apart then take part again, and no single model can fit "
+        f"{joint}. Sites that were set apart then take part again, and no single model can fit "
         "groups whose labels conflict."
     ]
 
@@ -164,7 +168,9 @@ def _advice(task: Task, number: int, is_last: bool) -> str:
     return f"`bflnode model get --task {task.number} --round {number} --cluster N --described -o FILE`"
 
 
-def last_group_cautions(state: StateReader, task: Task, names: Mapping[str, str], advice: str = "") -> list[str]:
+def last_group_cautions(
+    state: StateReader, task: Task, names: Mapping[str, str], advice: str = "", joint: str = ""
+) -> list[str]:
     """`group_cautions` for a task's latest result; for a table's clusters, what their scores mean."""
     has_clustered_table = task.terms is not None and task.terms.schema != NO_BLOB and task.specification.clusters > 1
     number = last_successful_round(state, task) if has_group_models(task.terms) or has_clustered_table else 0
@@ -176,7 +182,8 @@ def last_group_cautions(state: StateReader, task: Task, names: Mapping[str, str]
             f"After round {number}, {_groups_text(groups)}. In the scores of a round, a site's global model is its "
             "cluster's. The task's single result (`--which global`) can be much worse."
         ]
-    return group_cautions(task, number, groups, is_last=True, advice=advice) + kept_result_cautions(state, settled)
+    cautions = group_cautions(task, number, groups, is_last=True, advice=advice, joint=joint)
+    return cautions + kept_result_cautions(state, settled)
 
 
 def _groups_text(groups: Sequence[Group]) -> str:

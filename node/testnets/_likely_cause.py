@@ -7,14 +7,22 @@ faults that were planted, the noise, and how the data was partitioned.
 from statistics import fmean
 from typing import Any
 
+from bflnode.fl.data.planted_groups import GROUPS
 from bflnode.node.api.site_scores import commonest_step
 from bflnode.node.formatting import listed
-from bflnode.node.tasks.task_file import flatten
+from bflnode.node.tasks.task_file import MICRO, flatten
 
 from .demo_summary import Json
+from .folder import TestnetOptions
 
 POOR_GAP = 0.05
 """A mean accuracy this far below training alone needs an explanation. Seeds alone move it by about three points."""
+
+POOR_ACCURACY = 0.5
+"""Below this, with a global model that is no better than a constant, a site has learnt next to nothing."""
+
+RATE_FACTOR = 10
+"""A learning rate within this factor of the default is not blamed. Secure aggregation's default is that much higher."""
 
 
 def unscreened_fault(report: Json) -> str:
@@ -35,10 +43,34 @@ def unscreened_fault(report: Json) -> str:
     return f"The faulty updates of {names} were not left out, because {why}. Next step: {step}."
 
 
+def unsuitable_rate(report: Json) -> str:
+    """The cause and the remedy if an unusual learning rate kept every site from learning, even alone; or empty."""
+    options, chain, sites = report["options"], report["chain"], report.get("models", {}).values()
+    stated = flatten(options.get("agreed", {}))
+    has_other_default = chain.get("epsilon") or any(
+        options.get(key) or stated.get(key) for key in ("encoder", "recipe")
+    )
+    if has_other_default or not chain.get("trains_locally", True) or not sites or not all(map(_learnt_nothing, sites)):
+        return ""
+    rate, default = options["learning_rate_micro"], TestnetOptions().learning_rate_micro
+    if default / RATE_FACTOR <= rate <= default * RATE_FACTOR:
+        return ""
+    return (
+        f"No site has a useful model. Likely cause: the learning rate {rate / MICRO:g} is too "
+        f"{'high' if rate > default else 'low'}. Next step: leave out --learning-rate."
+    )
+
+
+def _learnt_nothing(site: Json) -> bool:
+    return bool(site.get("is_uninformative")) and all(
+        score["metrics"].get("accuracy", 1) < POOR_ACCURACY for score in site["scores"]
+    )
+
+
 def likely_cause(report: Json) -> str:
     """For a partitioned dataset: the cause of a poor result with the next step, or empty."""
-    if fault := unscreened_fault(report):
-        return fault
+    if cause := unscreened_fault(report) or unsuitable_rate(report):
+        return cause
     if not (sites := report.get("accuracies")):
         return ""
     gap = fmean(site["alone"] - site["together"] for site in sites.values())
@@ -54,6 +86,9 @@ def _cause_and_step(report: Json) -> tuple[str, str] | None:
         skew = " Label skew widens the gap, which --alpha 0 shows" * is_skewed
         cause = f"the noise for epsilon {epsilon:g}, which the local-only models do not have.{skew}".rstrip(".")
         return cause, "leave out --epsilon, which gives up differential privacy"
+    has_fixed_clusters = not (report["chain"].get("adapts_clusters") or report["chain"].get("needs_all_updates"))
+    if options["has_planted_groups"] and has_fixed_clusters and options["clusters"] < len(GROUPS):
+        return "one cluster gives the upright and the rotated group the same model", "leave out --clusters"
     if (step := commonest_step(report["models"])[1]) is not None and step["kind"] == "rounds":
         return f"too little training. {step['reason'].rstrip('.')}", f"give --rounds {step['settings']['rounds']}"
     if step is not None and step["kind"] == "architecture":
@@ -71,7 +106,16 @@ def _cause_and_step(report: Json) -> tuple[str, str] | None:
 
 def without_suspicions(sites: Json) -> dict[str, Any]:
     """The sites' final scores without their own guesses at a cause, for a report that names the cause."""
-    return {name: {**site, "next_step": None, "warnings": _other_warnings(site)} for name, site in sites.items()}
+    return {
+        name: {**site, "next_step": None, "warnings": _other_warnings(site), "verdict": _without_steps(site)}
+        for name, site in sites.items()
+    }
+
+
+def _without_steps(site: Json) -> Json | None:
+    """From the numbers of steps in a verdict, a site guesses that the task was too short."""
+    found = site.get("verdict")
+    return found and {key: value for key, value in found.items() if key not in ("task_steps", "baseline_steps")}
 
 
 def _other_warnings(site: Json) -> list[str]:

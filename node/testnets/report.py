@@ -53,7 +53,7 @@ from bflnode.node.state._round_findings import task_warnings
 from bflnode.node.state._task_reputation import task_bars
 from bflnode.node.state.journal import EVALUATIONS, RoundEntry
 from bflnode.node.state.next_step import finished_task, trees_obstacle
-from bflnode.node.state.result_groups import last_group_cautions
+from bflnode.node.state.result_groups import joint_rounds_command, last_group_cautions
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.notes import privacy_note
 
@@ -313,7 +313,8 @@ class _Reporter:
         home = f"DIR/{self._chain.first.name}"
         command = f"bflnode task result {task.number} --cluster N --described -o FILE --home {home}"
         advice = f"`{command}`, where DIR is the testnet's folder (`testnet run --keep DIR` keeps it)"
-        return last_group_cautions(self._chain.state, task, names, advice)
+        joint = f"`bflnode testnet up DIR`, then `{joint_rounds_command(task)} --home {home}`"
+        return last_group_cautions(self._chain.state, task, names, advice, joint)
 
     def _model_facts(self) -> dict[str, Any]:
         first = all_tasks(self._chain.state)[0]

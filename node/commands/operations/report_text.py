@@ -68,11 +68,14 @@ def print_summary(report: dict[str, Any]) -> None:
 
 def _with_cause(report: dict[str, Any]) -> tuple[dict[str, Any], str]:
     """The likely cause of a poor result, which replaces the sites' own guesses. `_print_advice` has a trial's."""
-    from bflnode.node.testnets._likely_cause import likely_cause, unscreened_fault, without_suspicions
+    from bflnode.node.testnets._likely_cause import likely_cause, unscreened_fault, unsuitable_rate, without_suspicions
 
     has_own_data = report["options"].get("data") or report["options"].get("sites")
     if not (cause := unscreened_fault(report) if has_own_data else likely_cause(report)):
         return report, ""
+    if cause == unsuitable_rate(report):  # the groups' models are as useless as the result
+        remarks = [text for text in report["chain"].get("remarks", ()) if "Get a cluster's model" not in text]
+        report = {**report, "chain": {**report["chain"], "remarks": remarks}}
     return {**report, "models": without_suspicions(report.get("models", {}))}, "" if has_own_data else cause
 
 

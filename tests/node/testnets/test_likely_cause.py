@@ -4,8 +4,8 @@ from dataclasses import asdict
 
 import pytest
 
-from bflnode.node.api.site_scores import common_next_step, site_warnings
-from bflnode.node.commands.operations.report_text import _mean_gain_text
+from bflnode.node.api.site_scores import common_next_step, site_warnings, steps_cautions
+from bflnode.node.commands.operations.report_text import _mean_gain_text, _with_cause
 from bflnode.node.testnets._likely_cause import likely_cause, without_suspicions
 from bflnode.node.testnets.folder import TestnetOptions as Options
 
@@ -39,6 +39,8 @@ def report_of(options, together=0.5, epsilon=0, step=None, screened=0):
         (report_of(MASKED), "the same model", "leave out --secure-aggregation, or give --alpha 0"),
         (report_of({"rule": "paa"}), "label skew", "leave out --rule paa"),
         (report_of({"clusters": 4}), "a fixed number of clusters", "leave out --clusters"),
+        (report_of({"clusters": 1, "has_planted_groups": True}, step=MORE_ROUNDS), "one cluster", "leave out --clu"),
+        (report_of({"clusters": 2, "has_planted_groups": True}, step=MORE_ROUNDS), "too little", "give --rounds"),
     ],
 )
 def test_the_cause_comes_with_the_option_to_change(report, cause, step):
@@ -61,6 +63,34 @@ def test_a_named_cause_replaces_only_the_sites_guesses():
     sites = without_suspicions({"node0": site})
     assert site_warnings(sites) == ["Warning from node0: Predict with `--which local-only`."]
     assert common_next_step(sites) == ""
+
+
+def test_an_unscreened_fault_is_not_also_blamed_on_a_short_task():
+    report = report_of({"faulty": 1, **MASKED})
+    verdict = {"outcome": "worse", "is_final": True, "task_steps": 450, "baseline_steps": 1422}
+    report["models"]["node0"] |= {"verdict": verdict, "warnings": [], "is_uninformative": False}
+    shown, cause = _with_cause(report)
+    assert steps_cautions(report["models"])
+    assert (steps_cautions(shown["models"]), shown["models"]["node0"]["verdict"]["outcome"]) == ([], "worse")
+    assert cause.startswith("The faulty updates of node4")
+
+
+@pytest.mark.parametrize(
+    ("rate", "alone", "words"),
+    [(1_000_000, 0.14, "1 is too high"), (10, 0.14, "1e-05 is too low"), (10_000, 0.14, ""), (1_000_000, 0.9, "")],
+)
+def test_an_unusual_learning_rate_is_blamed_if_no_model_learns(rate, alone, words):
+    report = report_of({"learning_rate_micro": rate})
+    report["accuracies"]["node0"] = {"together": 0.1, "alone": alone}
+    remarks = report["chain"]["remarks"] = ["Another remark.", "2 groups. Get a cluster's model with `task result`."]
+    scores = [{"metrics": {"accuracy": accuracy}} for accuracy in (0.1, alone)]
+    report["models"]["node0"] |= {"is_uninformative": True, "scores": scores, "warnings": ["Use the group's model."]}
+    shown, cause = _with_cause(report)
+    if words:
+        assert cause.endswith(f"the learning rate {words}. Next step: leave out --learning-rate.")
+        assert (shown["chain"]["remarks"], site_warnings(shown["models"])) == (remarks[:1], [])
+    else:
+        assert (shown, cause) == (report, "")
 
 
 @pytest.mark.parametrize(("obstacle", "words"), [("few samples", "not tested"), ("", "not significantly different")])

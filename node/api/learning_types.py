@@ -767,6 +767,8 @@ class Reputation(TypedDict):
     ended_tasks: int
     new: float
     bad_cost: int
+    max_good: NotRequired[int]
+    """The maximum number of good tasks that count."""
     bar: float
     accounts: list[Standing]
 

@@ -249,6 +249,21 @@ def previous_text(site: SiteModels) -> str:
     return change_text(previous["verdict"], previous["task_number"])
 
 
+def written_score_text(site: SiteModels, written: AppliedModel | None) -> str:
+    """The final score of an exported model; empty for the global model, and for a model without a score."""
+    if written is None or written["id"] == site["result"]:
+        return ""
+    for score in site["scores"]:
+        name = "accuracy" if "accuracy" in score["metrics"] else "loss"
+        if (score["id"], score["class_rates"]) == (written["id"], written["class_rates"]) and name in score["metrics"]:
+            value = format_metric(name, score["metrics"][name])
+            return (
+                f"This file has the {model_name(score['kind'])}, not the global model: {name} {value} on this site's "
+                f"{_test_split(score['samples'])}."
+            )
+    return ""
+
+
 def previous_warning(site: SiteModels) -> str:
     """The warning if the global model is clearly worse than that task's; otherwise empty."""
     previous = site.get("previous")
@@ -271,6 +286,8 @@ def shown_step(site: SiteModels) -> NextStep | None:
 def next_step_text(step: NextStep, *, in_python: bool = False, sites: str = "") -> str:
     """The advice, with its settings as options or as keyword arguments. `sites` names those that give it."""
     source = f" for {sites}" if sites else ""
+    if "first_round" in step:
+        return f"Next step{source}: take part in the next task from its first round. {step['reason']}"
     if step["kind"] == "none":
         return f"The measurements support no next step{source}. {step['reason']}"
     if step["kind"] == "labels":

@@ -754,7 +754,8 @@ class Inspector:
         else:
             raise InspectionError(f'{reference!r} is not a learning round: give its number, "current" or "latest"')
         if number == 0 and reference in ("current", "latest"):
-            raise InspectionError(f"no learning round of task {owner.specification.name} is settled yet")
+            advice = self._earlier_task_advice(owner)
+            raise InspectionError(f"no learning round of task {owner.specification.name} is settled yet{advice}")
         if current is not None and number == current.slot.number:
             return current, owner
         settled = SETTLED.get(self._state, settled_key(owner.id, number))
@@ -763,6 +764,13 @@ class Inspector:
             there += self._repetition_advice(owner, number)
             raise InspectionError(f"task {owner.specification.name} has no learning round {number}: {there}")
         return settled, owner
+
+    def _earlier_task_advice(self, owner: Task) -> str:
+        """Names the last earlier task that has a settled round; empty if there is none."""
+        for earlier in reversed(all_tasks(self._state)):
+            if earlier.number < owner.number and self._last_settled(earlier):
+                return f": for the earlier task {earlier.specification.name}, give --task {earlier.number}"
+        return ""
 
     def _repetition_advice(self, owner: Task, number: int) -> str:
         """Names the last earlier run of a repeating task that has this round; empty if there is none."""
@@ -900,7 +908,9 @@ class Inspector:
             caution = "This site's own models and their scores cannot be checked: run `bflnode doctor`."
             return {**found, "cautions": [*found["cautions"], caution]}
         if found["site"]["status"] == "scored":
-            finished = finished_task(self._state, self._sources.blobs, task, self.learning_curve(task.id.hex()))
+            finished = finished_task(
+                self._state, self._sources.blobs, task, self.learning_curve(task.id.hex()), self.account_id
+            )
             found["site"] = with_next_step(found["site"], finished)
         elif found["site"]["verdict"] is None:
             entries = self._sources.journal.entries(task=task.id)

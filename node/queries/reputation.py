@@ -20,7 +20,7 @@ from bflnode.consensus.economy.reputation import (
     standing,
 )
 from bflnode.consensus.economy.scheduling import requester_of
-from bflnode.consensus.store.task_tables import BOOK, BookEntry
+from bflnode.consensus.store.task_tables import BOOK, MAX_GOOD, BookEntry
 from bflnode.node.api import learning_types
 from bflnode.node.state._task_reputation import bar_of, replayed_tasks, score_of
 
@@ -53,6 +53,7 @@ def reputation(inspector: Inspector, account: str = "", requester: str = "") -> 
         "ended_tasks": requester_of(state, owner).ended,
         "new": score_of(NEW),
         "bad_cost": BAD_WEIGHT,
+        "max_good": MAX_GOOD,
         "bar": BAR / POINT,
         "accounts": [
             {

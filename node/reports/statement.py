@@ -16,7 +16,7 @@ _NOISY_COUNTS = "Sample counts include privacy noise, and count a person with se
 _MICRO = 10**6
 
 _LOSSES = {
-    "late": "before joining",
+    "late": "before joining this task",
     "no_commit": "missed",
     "no_reveal": "not revealed",
     "copy": "copied",

@@ -56,6 +56,10 @@ LIVE_BLOCK_INTERVAL_MS = 400
 LIVE_REGISTRATION_S = 15
 """How long a new task waits for a node that has stopped at the end of the previous one."""
 
+PAA_REGISTRATION_S_PER_NODE = 4
+"""Under PAA, a node that misses round 1 can stay in the wrong cluster, and many nodes start slowly on one machine. A
+task starts as soon as all nodes have registered, so only a missing node makes it wait this long."""
+
 FUNDED_TASKS = 10_000_000
 """Repetitions that the admission pool can pay for: more than ten years."""
 
@@ -73,6 +77,7 @@ def live_options(
     The chain cannot repeat a task with Shapley pay, so a node publishes those: see `task_series`.
     """
     samples = min(NODE_SAMPLES, LIVE_SAMPLES // validators)
+    registration_s = max(LIVE_REGISTRATION_S, PAA_REGISTRATION_S_PER_NODE * validators if rule == "paa" else 0)
     return TestnetOptions(
         validators=validators,
         faulty=faulty,
@@ -83,7 +88,7 @@ def live_options(
         rule=rule,
         consensus=election,
         epochs=DEFAULTS.training.epochs if rule == DEFAULTS.rule else EPOCHS.get(rule, DEFAULTS.training.epochs),
-        agreed={"times": {"registration": LIVE_REGISTRATION_S}},
+        agreed={"times": {"registration": registration_s}},
         is_live=True,
         repeats=pay != "shapley",
         has_planted_groups=True,

@@ -42,7 +42,7 @@ def release_link(path: Path) -> Path:
         with disk_errors(path, "removing the link to the testnet's guest"):
             path.unlink(missing_ok=True)
         if guest.exists():
-            notify(f"Commands for the testnet's guest now need `--home {shlex.quote(str(guest))}`.")
+            notify(f"Commands for the previous testnet's guest now need `--home {shlex.quote(str(guest))}`.")
             if (context := click.get_current_context(silent=True)) is not None:
                 context.call_on_close(partial(_restore_link, path, guest))
     return path

@@ -83,6 +83,11 @@ def _render_book(answer: "learning_types.Reputation", label: Labels) -> None:
         f"credit starts at {answer['new']:g}, the score of unlisted accounts, and halves with each task. An account "
         f"whose score without the credit is below {answer['bar']:g} is barred."
     )
+    if (cap := answer.get("max_good")) and any(entry["good"] >= cap for entry in accounts):
+        paragraph(
+            f"At most {cap} good tasks count. After that, each good task only halves the credit, so the score falls "
+            f"towards {cap} for an account without bad tasks."
+        )
     for entry in accounts:
         if numbers := entry.get("barred_from"):
             paragraph(f"{label(entry['account'])} was barred from task{'s' * (len(numbers) > 1)} {listed(numbers)}.")

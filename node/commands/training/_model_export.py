@@ -289,8 +289,10 @@ def model_export(
     emit(answer, as_json, lambda _: _print_written(output, found, predictor, is_personal=is_personal))
     if not as_json:
         paragraph(f"Differential privacy: {answer['differential_privacy']}.")
-        if site is not None and (comparison := site_model_text.previous_text(site)):
-            paragraph(comparison)
+        if site is not None:
+            score = site_model_text.written_score_text(site, found.get("applied"))
+            for text in filter(None, (score, site_model_text.previous_text(site))):
+                paragraph(text)
     if answer["unfinished"] and home.is_in_testnet():
         warn(f"`bflnode testnet resume {shlex.quote(str(home.root.parent))}` finishes an interrupted trial.")
     if not is_personal:

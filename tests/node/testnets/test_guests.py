@@ -164,7 +164,8 @@ def test_the_default_guest_follows_successive_tasks_and_ends_with_its_testnet(mo
             read("reward", "explain")
             read("task", "result", "digits", "--force")
 
-    assert "now need `--home" in run("found", "--name", "north", "--address", "127.0.0.1").stderr
+    founded = run("found", "--name", "north", "--address", "127.0.0.1")
+    assert "previous testnet's guest now need `--home" in " ".join(founded.stderr.split())
     assert read("status")["name"] == "north"
     assert read("status", "--home", "testnet/default-guest")["name"] == "guest1"
 

@@ -37,6 +37,7 @@ class Event(StrEnum):
     NON_FINITE = "non-finite-outputs"
     NEGATIVE_VARIANCE = "negative-variance"
     NO_BATCH_NORM = "no-batch-norm"
+    REESTIMATED_STATISTICS = "reestimated-statistics"
     BFLN_CLUSTERS = "bfln-clusters"
     AUTOMATIC_CLUSTERS = "automatic-clusters"
 

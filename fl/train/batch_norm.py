@@ -17,6 +17,7 @@ from torch.nn.modules.batchnorm import _BatchNorm
 
 from bflnode.fl.models.batches import Tree, load_batches, mixed_precision
 from bflnode.fl.models.inference import batch_limit
+from bflnode.fl.support._usage import Event, Used, record
 
 MAX_SAMPLES = 1024
 """Samples from which the statistics are estimated: the error of a mean is then 3 % of a standard deviation."""
@@ -78,6 +79,7 @@ def estimate_statistics(
     layers = [layer for layer in _layers(module) if layer.training and layer.track_running_stats]
     if not layers:
         return
+    record(Used.EVENT, Event.REESTIMATED_STATISTICS)
     settings = [(layer.momentum, layer.num_batches_tracked) for layer in layers]
     module.eval()  # dropout would inflate the variances, which are for prediction
     for layer in layers:

@@ -5,7 +5,7 @@ import textwrap
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
-from math import ceil
+from math import ceil, nan
 from pathlib import Path
 from typing import Any
 
@@ -107,18 +107,35 @@ def _share_series(comparison: Comparison) -> Iterator[tuple[str, list[Condition]
 
 
 def _by_share(methods: Sequence[str], conditions: Sequence[Condition], measure: Measure, attack: str) -> Any:
-    """The mean over seeds against the true share of attackers, with bars of one standard deviation."""
+    """The mean over seeds against the true share of attackers, with bars of one standard deviation.
+
+    A line has a gap at a share without a mean. The legend names missing and diverged seeds.
+    """
     figure = _figure()
     axes, clients = figure.subplots(), conditions[0].scenario.experiment.clients
     shares = [100 * condition.attackers / clients for condition in conditions]
+    seeds, without_points = len(conditions[0].scenario.experiment.seeds), []
     for index, method in enumerate(methods):
-        summaries = (condition.summary(method, measure.key) for condition in conditions)
+        summaries = [condition.summary(method, measure.key) for condition in conditions]
+        marks = [
+            f"n = {one.count} at {x:.3g} %"
+            for x, one in zip(shares, summaries, strict=True)
+            if one and one.count < seeds
+        ]
+        if diverged := [f"{x:.3g}" for x, one in zip(shares, conditions, strict=True) if one.diverged(method)]:
+            marks.append(f"diverged at {', '.join(diverged)} %")
+        label = textwrap.fill(f"{method} ({'; '.join(marks)})", MAX_LEGEND_WIDTH - 6) if marks else method
         shift = (index - (len(methods) - 1) / 2) * max(shares) * BAR_SPREAD / len(methods)
         pairs = zip(shares, summaries, strict=True)
-        points = [(share + shift, one.mean, one.deviation or 0.0) for share, one in pairs if one]
-        if points:
-            axes.errorbar(*zip(*points, strict=True), label=method, capsize=3, **_line_style(index))
+        points = [(share + shift, one.mean, one.deviation or 0.0) if one else (share, nan, 0.0) for share, one in pairs]
+        if drawn := [place for place, one in enumerate(summaries) if one]:
+            points = points[drawn[0] : drawn[-1] + 1]
+            axes.errorbar(*zip(*points, strict=True), label=label, capsize=3, **_line_style(index))
+        elif diverged:
+            without_points.append(label)
     if axes.has_data():
+        for label in without_points:
+            axes.plot([], [], " ", label=label)
         if measure == ATTACKER_PAY:
             axes.axhline(1, color="grey", linewidth=0.8, zorder=0)
             axes.set_ylim(bottom=0)
@@ -135,7 +152,7 @@ def _by_round(methods: Sequence[str], condition: Condition, metric: Measure) -> 
     A curve ends when the first of its seeds diverges.
     """
     figure = _figure()
-    axes = figure.subplots()
+    axes, without_points = figure.subplots(), []
     for index, method in enumerate(methods):
         runs = [outcome for outcome in condition.outcomes if outcome.plan.entry.title == method]
         finished = [outcome.plan.seed for outcome in runs if outcome.is_finished]
@@ -146,6 +163,8 @@ def _by_round(methods: Sequence[str], condition: Condition, metric: Measure) -> 
             seeds, label = [*finished, *diverged], f"{method} ({len(diverged)} of {len(runs)} diverged)"
             played = Counter(result.seed for result in condition.rounds if result.method == method)
             last = min(played[seed] for seed in diverged)
+        if (finished or diverged) and len(seeds) < len(condition.scenario.experiment.seeds):
+            label += f" (n = {len(seeds)})"
         by_round: dict[int, list[float]] = defaultdict(list)
         for result in condition.rounds:
             if (
@@ -161,7 +180,11 @@ def _by_round(methods: Sequence[str], condition: Condition, metric: Measure) -> 
             axes.plot(rounds, [one.mean for one in spreads], label=label, **style)
             low, high = ([one.mean + sign * (one.deviation or 0.0) for one in spreads] for sign in (-1, 1))
             axes.fill_between(rounds, low, high, alpha=0.15, color=style["color"], linewidth=0)
+        elif diverged:
+            without_points.append(label)
     if axes.has_data():
+        for label in without_points:
+            axes.plot([], [], " ", label=label)
         axes.xaxis.get_major_locator().set_params(integer=True, min_n_ticks=1)
         axes.set(xlabel="Round", ylabel=_axis_label(metric), title=condition.label)
         if metric.key in METRICS:
@@ -191,7 +214,9 @@ def _rewards(outcome: RunOutcome, condition: Condition) -> Any:
         sums.set(xlabel="Client", ylabel="Sum of cluster sizes")
     for axes in (trend, *bars):
         axes.xaxis.get_major_locator().set_params(integer=True, min_n_ticks=1)
-    figure.suptitle(f"{outcome.plan.entry.title}, {condition.label}, seed {outcome.plan.seed}", fontsize="medium")
+    ending = "" if outcome.is_finished else " (diverged)" if outcome.has_diverged else " (unfinished)"
+    title = f"{outcome.plan.entry.title}, {condition.label}, seed {outcome.plan.seed}{ending}"
+    figure.suptitle(title, fontsize="medium")
     return figure
 
 

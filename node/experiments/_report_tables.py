@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator, Sequence
+from itertools import product
 from statistics import fmean
 
 from bflnode.consensus.codec.types import TOKEN
@@ -14,6 +15,7 @@ from ._report_text import (
     absence_cautions,
     attack_cautions,
     baseline_cautions,
+    batch_norm_notes,
     clustering_cautions,
     incentive_notes,
     method_facts,
@@ -119,28 +121,34 @@ def method_table(comparison: Comparison) -> ResultTable:
         ["A ledger leaves out copied models even without screening."] if any(row[1] == "yes" for row in rows) else []
     )
     headings = ["method", "ledger", "screening", "pay", "aggregation", "client weights", "own hooks called"]
-    return ResultTable("What each method used", headings, rows, notes=[*notes, *run_cautions(comparison)])
+    notes += [*batch_norm_notes(comparison), *run_cautions(comparison)]
+    return ResultTable("What each method used", headings, rows, notes=notes)
 
 
 def further_metrics_table(comparison: Comparison) -> ResultTable:
     """The metrics that distinguish a good model from one that predicts the most frequent class."""
     rows = []
-    for scenario in comparison.folder.scenarios:
-        conditions = {f"{one.alpha:g}": one for one in comparison.conditions if one.scenario == scenario}
-        for (method, alpha), found in last_measures(scenario).items():
-            condition = conditions.get(f"{alpha:g}")
-            diverged = condition and _divergence_cell(comparison, condition, method)
-            cells = (diverged or _mean_text(found.get(name), ".3f") for name in BESIDE_ACCURACY)
-            rows.append([method, condition.label if condition else NO_VALUE, *cells])
+    measured = [(scenario, last_measures(scenario)) for scenario in comparison.folder.scenarios]
+    for scenario, measures in measured if any(measures for _, measures in measured) else ():
+        conditions = [one for one in comparison.conditions if one.scenario == scenario]
+        for condition, method in product(conditions, comparison.methods):
+            found = measures.get((method, float(f"{condition.alpha:g}")), {})
+            if (diverged := _divergence_cell(comparison, condition, method)) or found:
+                cells = (diverged or _counted_text(comparison, found.get(name), ".3f") for name in BESIDE_ACCURACY)
+                rows.append([method, condition.label, *cells])
     headings = ["AUC before", "after training", "log loss before", "after training", "most frequent class"]
-    return ResultTable("Further metrics on the local test sets", ["method", "data", *headings], rows)
+    title = "Further metrics on the local test sets"
+    return ResultTable(title, ["method", "data", *headings], rows, notes=_seed_notes(rows))
 
 
 def cost_table(comparison: Comparison) -> ResultTable:
     """Traffic and time per round, as means over all finished runs of a method."""
     columns = (("bytes_up", MEBIBYTE, 3), ("bytes_down", MEBIBYTE, 3), ("seconds", 1, 2), ("training_seconds", 1, 2))
-    rows = []
+    rows, partial = [], []
+    planned = len(comparison.conditions) * len(comparison.folder.experiment.seeds)
     for method in comparison.methods:
+        if (runs := sum(len(one.values.get((method, "seconds"), ())) for one in comparison.conditions)) < planned:
+            partial.append(f"{runs} of {planned} runs of {method}")
         rounds = [
             result.values
             for condition in comparison.conditions
@@ -152,6 +160,8 @@ def cost_table(comparison: Comparison) -> ResultTable:
             rows.append([method, *means])
     headings = ["method", "MiB uploaded per round", "MiB downloaded per round", "seconds per round", "training seconds"]
     notes = ["Training is summed over clients; with several workers it may exceed the round."]
+    if partial:
+        notes.append(f"The means cover only {', '.join(partial)}: the others are unfinished, or have a diverged seed.")
     return ResultTable("Communication and computation cost", headings, rows, notes=notes)
 
 
@@ -197,15 +207,16 @@ def _cell(comparison: Comparison, condition: Condition, method: str, measure: Me
         return NO_VALUE
     error = standard_error(found) if is_paired else found.deviation
     scaled = Spread(found.mean * measure.scale, None if error is None else error * measure.scale, found.count)
-    text = _mean_text(scaled, measure.style, sign="+" if is_paired else "")
-    return text if found.count == len(comparison.folder.experiment.seeds) else f"{text} (n = {found.count})"
+    return _counted_text(comparison, scaled, measure.style, sign="+" if is_paired else "")
 
 
-def _mean_text(found: Spread | None, style: str, sign: str = "") -> str:
+def _counted_text(comparison: Comparison, found: Spread | None, style: str, sign: str = "") -> str:
+    """A mean over seeds, with their number if some are missing."""
     if found is None:
         return NO_VALUE
     mean = re.sub("^-", "\N{MINUS SIGN}", f"{found.mean:{sign}z{style}}")
-    return mean if found.deviation is None else f"{mean} ± {found.deviation:{style}}"
+    text = mean if found.deviation is None else f"{mean} ± {found.deviation:{style}}"
+    return text if found.count == len(comparison.folder.experiment.seeds) else f"{text} (n = {found.count})"
 
 
 def _seed_notes(rows: Sequence[Sequence[str]]) -> list[str]:

@@ -94,6 +94,17 @@ def clustering_cautions(comparison: Comparison) -> Iterator[str]:
         yield f"Caution: linear models all have equal prototypes, so the clusters of {', '.join(titles)} mean nothing."
 
 
+def batch_norm_notes(comparison: Comparison) -> Iterator[str]:
+    """A note on the methods whose clients have re-estimated BatchNorm's statistics."""
+    records = (one for one in comparison.records if Event.REESTIMATED_STATISTICS in one.counts(Used.EVENT))
+    if titles := dict.fromkeys(record.plan.entry.title for record in records):
+        yield (
+            f"In {', '.join(titles)}, clients re-estimated BatchNorm's running statistics on their training data after "
+            "local training. A plain PyTorch loop keeps the moving averages instead, and its accuracy can differ "
+            "greatly, above all with few steps per round."
+        )
+
+
 def sampling_notes(comparison: Comparison) -> list[str]:
     """The clients that the last round's means cover."""
     experiment = comparison.folder.experiment
@@ -207,6 +218,8 @@ def description(comparison: Comparison, described: dict[str, Any]) -> str:
     ]
     if architecture := metadata.get("architecture", experiment.architecture):
         parts.append(f"The model is {architecture}.")
+    if samples := metadata.get("train_samples"):
+        parts.append(f"The clients' training sets come from {samples} samples.")
     if tests := metadata.get("test_samples"):
         parts.append(f"The local test sets come from {tests['local']} samples; the global one has {tests['global']}.")
     if experiment.data.top_up and any(experiment.spreads):
@@ -238,9 +251,14 @@ def description(comparison: Comparison, described: dict[str, Any]) -> str:
             f"The method task uses DP-SGD ({task.training.epochs} full-batch steps per round, learning rate "
             f"{task.training.learning_rate:g}) with epsilon {task.epsilon:g} at delta 1e-5 or less."
         )
+    parts.append(
+        f"The received model is scored at the start of round {experiment.rounds}, before that round's aggregation."
+    )
     diverged = sum("divergence" in run for run in described["runs"])
     ending = f", and {diverged} of them diverged" * bool(diverged)
     parts.append(f"{described['finished']} of {len(described['runs'])} runs are done{ending}. Made with {used}.")
+    if described["state"] == "running":
+        parts.insert(0, "**The experiment is still running:** this report is a snapshot of its runs.")
     return " ".join(parts)
 
 

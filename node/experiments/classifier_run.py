@@ -70,6 +70,13 @@ def _account(client: int) -> AccountId:
     return AccountId(client.to_bytes(32, "big"))
 
 
+def sample_counts(population: Population) -> dict[str, object]:
+    """The sizes of the data, as keys of `experiment.json`."""
+    held = population.held
+    tests = {"local": len(held.rest.test), "global": len(held.global_test)}
+    return {"train_samples": len(held.rest.train), "test_samples": tests}
+
+
 class Run(Simulation):
     """One run of a built-in classifier, on pixels, table rows or embeddings: a method on one population."""
 
@@ -87,9 +94,8 @@ class Run(Simulation):
         manifest = TaskManifest(class_names=classes, preprocessing=preprocessing).to_bytes() if preprocessing else b""
         is_table = folder.experiment.data.kind == "table" and not folder.experiment.encoder
         is_tabular = is_table or bool(population.held.rest.schema)
-        tests = {"local": len(population.held.rest.test), "global": len(population.held.global_test)}
         # For the report, which reads no data.
-        folder.save_metadata(is_tabular=is_tabular, architecture=self._architecture.id, test_samples=tests)
+        folder.save_metadata(is_tabular=is_tabular, architecture=self._architecture.id, **sample_counts(population))
         if is_tabular:
             folder = replace(folder, experiment=with_table_defaults(folder.experiment))
         method = with_task_defaults(method, folder.experiment, plan.entry, is_tabular=is_tabular)

@@ -41,7 +41,7 @@ from bflnode.node.workers.worker_protocol import MatrixJob, MatrixResult, Public
 
 from .aggregation import Aggregator
 from .chain import ChainSetup, FinalPayout, VirtualChain
-from .classifier_run import Run
+from .classifier_run import Run, sample_counts
 from .file import ExperimentError, RunPlan
 from .pool import Pool
 from .recipe_run import site_datasets
@@ -215,6 +215,7 @@ class ModuleRun(Run):
         assert spec.module is not None, "bflnode trains this recipe"
         self._population, self._architecture = population, module.network
         self._code = folder.source / expanded(folder.experiment.recipe)
+        folder.save_metadata(**sample_counts(population))
         is_classifier = module.network.head is not None or module.network.scores is not None
         self._has_fedavg_defaults = module.has_second_training_version and not is_classifier
         if self._has_fedavg_defaults:

@@ -33,6 +33,7 @@ from bflnode.node.tasks.recipe_task import for_edition
 
 from ._weighting import weighs_samples
 from .chain import Registration
+from .classifier_run import sample_counts
 from .file import ExperimentError, RunPlan
 from .pool import Pool
 from .round import Simulation, cluster_exactly
@@ -71,6 +72,7 @@ def recipe_cohort(
         installations, clients = client_installations(installation, options.clients), range(options.clients)
         try:
             if data is not None:
+                folder.save_metadata(**sample_counts(data))
                 datasets = tuple(_saved(Path(scratch, f"{client}.npz"), data.shard((client,))) for client in clients)
                 samples = tuple(map(data.sample_count, clients))
                 global_test = _saved(Path(scratch, "global.npz"), Shard(data.held.global_test, data.held.global_test))

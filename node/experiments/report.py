@@ -67,7 +67,7 @@ def write_report(
     for name in names:
         if names.count(name) > 1:
             raise ExperimentError(f"two experiments are called {name}: report them into folders of their own with -o")
-    comparisons = [compare(folder, against) for folder in folders]
+    comparisons = [compare(folder.snapshot(), against) for folder in folders]
     sections, plots, latex, numbers = [], [], [], []
     try:
         for name, comparison in zip(names, comparisons, strict=True):

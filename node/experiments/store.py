@@ -327,6 +327,18 @@ class RunFolder:
         return self._kept / f"{client}-{learning_round}.safetensors"
 
 
+class _RunSnapshot(RunFolder):
+    """A run at an earlier checkpoint. Its tables only grow, so that checkpoint's rows stay readable."""
+
+    def __init__(self, path: Path, state: RunState | None) -> None:
+        super().__init__(path)
+        self._checkpoint = state
+
+    def state(self) -> RunState | None:
+        """The checkpoint at the time of the snapshot."""
+        return self._checkpoint
+
+
 @dataclass(frozen=True, slots=True)
 class ExperimentFolder:
     """An experiment on disk.
@@ -335,11 +347,13 @@ class ExperimentFolder:
         path: the folder.
         experiment: what its file says.
         source: the folder that paths in the file are relative to.
+        checkpoints: in a `snapshot`, each run's checkpoint by its name.
     """
 
     path: Path
     experiment: Experiment
     source: Path
+    checkpoints: Mapping[str, RunState | None] | None = field(default=None, compare=False, repr=False, kw_only=True)
 
     @property
     def plans(self) -> tuple[RunPlan, ...]:
@@ -353,7 +367,12 @@ class ExperimentFolder:
 
     def run(self, plan: RunPlan) -> RunFolder:
         """The folder of a run."""
-        return RunFolder(self.path / "runs" / plan.name)
+        path = self.path / "runs" / plan.name
+        return RunFolder(path) if self.checkpoints is None else _RunSnapshot(path, self.checkpoints[plan.name])
+
+    def snapshot(self) -> "ExperimentFolder":
+        """A view for reading, whose checkpoints and tables stay as they are now while the experiment goes on."""
+        return replace(self, checkpoints={plan.name: self.run(plan).state() for plan in self.plans})
 
     def metadata(self) -> dict[str, Any]:
         """What `experiment.json` says."""

@@ -178,6 +178,7 @@ def _play(
     from bflnode.node.experiments.store import describe
 
     runs = {plan.name: RunReader(folder, plan) for plan in folder.plans}
+    reused = describe(folder)["finished"]
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)  # batch systems send it
     try:
         with reading_bar() as reading, event_files(tensorboard) as update:
@@ -204,6 +205,8 @@ def _play(
         signal.signal(signal.SIGTERM, before)
     emit(describe(folder), as_json, _show_runs)
     if not as_json:
+        if reused:
+            click.echo(f"reused {reused} of {len(runs)} runs, which were already done")
         quoted = shlex.quote(str(folder.path))
         option = "" if find_spec("matplotlib") else " --no-plots"
         click.echo(f"tables are in {folder.path}; `bflnode experiment report {quoted}{option}` writes a report")

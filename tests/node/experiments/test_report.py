@@ -141,7 +141,9 @@ def test_a_damaged_experiment_doesnt_hide_the_others(tmp_path: Path) -> None:
 def test_an_experiment_that_is_done_is_not_run_again(tmp_path: Path) -> None:
     made(tmp_path)
 
-    assert "made: 4 of 4 runs done, done" in invoke("resume", str(tmp_path / "made")).output
+    output = invoke("resume", str(tmp_path / "made")).output
+    assert "made: 4 of 4 runs done, done" in output
+    assert "reused 4 of 4 runs" in output
     assert (tmp_path / "made" / "rounds.csv").read_text().count("\n") == 1 + 2 * 4
 
 

@@ -6,7 +6,7 @@ from tests.e2e.manual import missing_samples, run_page, until
 
 
 def test_a_newcomer_joins_a_testnet_earns_spends_and_outlives_a_validator(tmp_path: Path) -> None:
-    aggregated = until("round latest", "guest1: its model was aggregated") + until("journal", "(% .*){4}")
+    aggregated = until("round latest", "guest1: its model is an input") + until("journal", "(% .*){4}")
     output = run_page(
         "docs/tutorials/testnet.md",
         tmp_path,

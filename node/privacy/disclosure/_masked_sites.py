@@ -38,12 +38,12 @@ class _Gap:
     is_possible: bool
 
 
-def absence_warning(home: Home, tasks: Sequence[TaskView], task: TaskView, site: str = "") -> str:
+def absence_warning(home: Home, tasks: Sequence[TaskView], task: TaskView, *, is_own: bool = False) -> str:
     """The warning that a task leaves out a site of a masked task, or may do so; otherwise empty.
 
-    With `site`, only the masked tasks of that account count.
+    With `is_own`, only the masked tasks that have this site in their cohort count.
     """
-    gaps = [(other, _gap(home, task, other)) for other in _masked_tasks(home, tasks[::-1], task, site)]
+    gaps = [(other, _gap(home, task, other)) for other in _masked_tasks(home, tasks[::-1], task, is_own=is_own)]
     for other, gap in sorted(gaps, key=lambda pair: (not pair[1].excluded, not pair[1].unawaited)):
         if gap.excluded:
             cause = f"this task leaves out {names_text(home, gap.excluded)}"
@@ -62,9 +62,9 @@ def absence_warning(home: Home, tasks: Sequence[TaskView], task: TaskView, site:
 
 def site_warnings(home: Home, context: Context, task: TaskView) -> list[str]:
     """The warnings for a site's owner: about the other sites, and about joining their masked sums as a newcomer."""
-    if not task.is_open or not any(_comparable(context.tasks, task)):
+    if task.is_private or not task.is_open:
         return []
-    found = [absence_warning(home, context.tasks, task, account_text(home.load_account()))]
+    found = [absence_warning(home, context.tasks, task, is_own=True)]
     missed = [one for one in _comparable(context.tasks, task) if one.participant is None and _has_output(one)]
     if task.profile.hides_updates and missed and not (task.takes_part or task.refusal):
         found.append(
@@ -85,7 +85,7 @@ def needs_owner(store: DatasetStore, context: Context, task: TaskView) -> bool:
     if task.is_private or task.is_founding or task.requester in context.series_requesters:
         return False
     home = store.home
-    for other in _masked_tasks(home, context.tasks, task, account_text(home.load_account())):
+    for other in _masked_tasks(home, context.tasks, task, is_own=True):
         gap = _gap(home, task, other)
         if not (gap.excluded or gap.unawaited):
             continue
@@ -104,13 +104,13 @@ def _comparable(tasks: Sequence[TaskView], task: TaskView) -> Iterator[TaskView]
             yield other
 
 
-def _masked_tasks(home: Home, tasks: Sequence[TaskView], task: TaskView, site: str) -> Iterator[TaskView]:
+def _masked_tasks(home: Home, tasks: Sequence[TaskView], task: TaskView, *, is_own: bool) -> Iterator[TaskView]:
     """Those that have released a sum with one of the sites that the task admits."""
     masked = [other for other in _comparable(tasks, task) if other.pinned]
     named = site_accounts(home, task.terms) if masked else set()
     for other in masked:
         cohort = set(map(account_text, other.pinned))
-        if (not site or site in cohort) and (not named or named & cohort):
+        if (not is_own or account_text(home.load_account()) in cohort) and (not named or named & cohort):
             yield other
 
 

@@ -151,7 +151,7 @@ class Training(task_file.Training):
 
 
 class Robust(Section):
-    """What makes one model out of several; see `fl.aggregate.robust`."""
+    """The robust aggregation function; see `fl.aggregate.robust`."""
 
     name: CombinationName = DEFAULTS.combination
     hostile: Annotated[float, Field(ge=0, lt=0.5)] = DEFAULTS.hostile

@@ -1,7 +1,5 @@
 """Reads an export for a new privacy budget: like the site's earlier exports, and with its persons' identifiers."""
 
-from dataclasses import replace
-
 from bflnode.fl.dp.people import People
 from bflnode.node.data._replacement import Replacement
 from bflnode.node.data.datasets import TABLE
@@ -9,6 +7,7 @@ from bflnode.node.data.ingest import Source
 from bflnode.node.formatting import listed
 from bflnode.node.privacy.datasets.people import file_people
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.owner.importing import has_unit, with_unit
 from bflnode.node.privacy.owner.inheritance import Relatives
 
 from .errors import OperationError
@@ -34,14 +33,11 @@ def with_likely_unit(source: Source, people: People) -> tuple[Source, list[str]]
     Raises:
         OperationError: several columns seem to.
     """
-    has_unit = source.table.unit or source.labels.unit or (people.table and people.table.unit)
-    if has_unit or not (columns := list(people.likely_identifiers(()))):
+    if has_unit(source, people) or not (columns := list(people.likely_identifiers(()))):
         return source, []
     if columns[1:]:
         raise OperationError(
             f"a separate budget needs each person's identifier, which may be any of {listed(columns)}: give --unit"
         )
     warning = f"{columns[0]} is taken as the privacy unit, so that no person gets two budgets: --unit names another"
-    if source.labels.table is not None:
-        return replace(source, labels=replace(source.labels, unit=columns[0])), [warning]
-    return replace(source, table=replace(source.table, unit=columns[0])), [warning]
+    return with_unit(source, columns[0]), [warning]

@@ -12,7 +12,7 @@ from .folder import SPARE_SHARDS, TestnetOptions
 from .task import task_settings
 
 TRAINING_SAMPLES = 240
-"""Of five nodes: thirty per shard, spares included. With all digits, a site alone is as accurate as the federation."""
+"""Thirty digits for each of five nodes and three spare shards. With all digits, training alone is as accurate."""
 
 MIN_DEMO_NODES, MAX_DEMO_NODES = 2, 20
 """One node per group, and the size of BFLN's evaluation. More nodes would leave too few of the digits for testing."""

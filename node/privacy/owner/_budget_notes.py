@@ -46,7 +46,7 @@ def budget_warnings(store: DatasetStore, context: Context, name: str) -> Iterato
 
 
 def separate_budget_note(store: DatasetStore, name: str) -> str:
-    """What the node cannot check about a dataset with a separate budget; empty for other datasets."""
+    """The limits of the overlap check for a dataset with a separate budget; empty for other datasets."""
     if not store.policy(name).budget:
         return ""
     if not (unit := summary(store.path(name)).unit):

@@ -182,13 +182,22 @@ def with_inherited_unit(
     relatives: Relatives, name: str, source: Source, people: People
 ) -> tuple[Source, dict[str, list[str]]]:
     """A source that has no privacy unit, with that of a dataset whose identifier column it has, and its origin."""
-    has_unit = source.table.unit or source.labels.unit or (people.table and people.table.unit)
-    if has_unit or (found := relatives.unit_for(name, people)) is None:
+    if has_unit(source, people) or (found := relatives.unit_for(name, people)) is None:
         return source, {}
     other, unit = found
+    return with_unit(source, unit), {other: ["unit"]}
+
+
+def has_unit(source: Source, people: People) -> bool:
+    """Whether an option or the column mapping names the privacy unit of a source."""
+    return bool(source.table.unit or source.labels.unit or (people.table and people.table.unit))
+
+
+def with_unit(source: Source, unit: str) -> Source:
+    """A source with this column of its table, or of its labels table, as the privacy unit."""
     if source.labels.table is not None:
-        return replace(source, labels=replace(source.labels, unit=unit)), {other: ["unit"]}
-    return replace(source, table=replace(source.table, unit=unit)), {other: ["unit"]}
+        return replace(source, labels=replace(source.labels, unit=unit))
+    return replace(source, table=replace(source.table, unit=unit))
 
 
 def pinned_table(store: DatasetStore, context: Context, name: str) -> Shard | None:

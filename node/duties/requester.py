@@ -5,6 +5,7 @@
 What belongs here: these keys. How a task is ordered is in `orders`.
 """
 
+from contextlib import suppress
 from pathlib import Path
 
 from bflnode.consensus.chain.terms import seal_of
@@ -30,7 +31,8 @@ class SealKeys:
             OSError: the disk is at fault.
         """
         make_private_folder(self._folder)
-        write_seed(self._file(seal_of(key)), key)
+        with suppress(FileExistsError):  # a publication that is signed again has the same key
+            write_seed(self._file(seal_of(key)), key)
 
     def unseal(self, duty: UnsealData) -> TaskUnseal:
         """Publish the key of the own task.

@@ -156,9 +156,10 @@ def is_resumed(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt |
 def earlier_attempt_text(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt | None = None) -> str:
     """The fate of this request's unconfirmed attempt, for a refusal whose advice would lead to a second payment."""
     matches = is_attempt or partial(publishes_draft, order)
-    sent = [one.id.hex() for one in unconfirmed_payments(home, reader.status()["chain_id"]) if matches(one)]
+    sent = {one.id.hex(): one.nonce for one in unconfirmed_payments(home, reader.status()["chain_id"]) if matches(one)}
     if not sent:
         return ""
+    next_nonce = reader.account()["nonce"]  # before the tasks, so that a block in between hides no attempt
     second = "A changed request pays for a second task"
     for line in reader.tasks():
         if line["id"] in sent:
@@ -166,9 +167,11 @@ def earlier_attempt_text(reader: Reader, home: Home, order: Draft, is_attempt: I
             end = f"; `bflnode task cancel {number}` ends the first" if line["status"] in OPEN else ""
             published = f"Your earlier attempt has already published task {number} ({line['name']}) with this file"
             return f"{published}. {second}{end}"
+    if not (pending := [identifier for identifier, nonce in sent.items() if nonce >= next_nonce]):
+        return ""
     return (
         f"Your earlier attempt with this file is in no block yet, but may still be included: check `bflnode tx "
-        f"{sent[-1]}` first. {second}"
+        f"{pending[-1]}` first. {second}"
     )
 
 

@@ -66,6 +66,15 @@ def unconfirmed():
         yield
 
 
+@contextmanager
+def first_nonce_used():
+    """Makes a command sign twice, as when its node's own transaction takes the nonce first."""
+    send = sending.with_unused_nonce
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sending, "with_unused_nonce", lambda reader, nonce, *rest: send(reader, nonce - 1, *rest))
+        yield
+
+
 def other_defaults():
     """Another value for each setting that is a number, a flag or a choice, including those of later versions."""
     for key, schema in task_file.setting_schemas().items():

@@ -12,7 +12,7 @@ from bflnode.node.operations import publishing
 from tests.e2e.withdrawal.search import search
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import by_command, running
-from tests.node.paying import unconfirmed
+from tests.node.paying import first_nonce_used, unconfirmed
 
 from .sites import SCHEMA, founded
 from .test_supplied_samples import INCLUDES, TABLE_TASK, visits
@@ -46,7 +46,7 @@ async def test_a_withdrawal_and_a_refused_repetition_name_the_task_with_the_pers
     visits(STRANGERS)
     async with running([home]) as (north,):
         assert (await by_command(north, *publication("open", f'probe = "visits.csv"\n{TABLE_TASK}'))).exit_code == 0
-        with unconfirmed():
+        with unconfirmed(), first_nonce_used():
             await by_command(north, *publication("sealed", VALUED))
         withdrawal = await by_command(north, "data", "withdraw", "stranger3", "--allow-unknown", "--yes")
         refusal = (await by_command(north, *publication("sealed", VALUED))).stderr

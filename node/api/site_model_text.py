@@ -111,7 +111,7 @@ def choice_text(site: SiteModels) -> str:
     rival_kind = site["default"] if found is None else found["model"]
     leads = f"The {model_name(site['best'])} scores higher than the {model_name(rival_kind)}"
     if found is not None and found["margin"] is not None:
-        return f"{leads} in a paired test at the 20 % level, which is enough to serve it."
+        return f"{leads} in the deciding paired test, at the 20 % level."
     if site.get("prefers_boosting") and site["best"] == LOCAL_ONLY:  # the choice of release 0.7
         return "It uses gradient boosting, which led a linear model in this site's cross-validation."
     best, rival = (next(one for one in site["scores"] if one["kind"] == kind) for kind in (site["best"], rival_kind))

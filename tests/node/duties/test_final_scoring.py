@@ -150,7 +150,7 @@ def test_the_best_model_is_served_and_named_but_exported_only_by_name(home):
     with visitor(home) as browser:
         pages = [browser.get(address).text for address in ("/me", "/tasks/0")]
     for text in told, run("model", "list").output, *pages:
-        assert "in a paired test at the 20 % level" in " ".join(text.split())
+        assert "paired test, at the 20 % level" in " ".join(text.split())
         assert "no better than a constant prediction" in text
         assert "may be wrong" not in text
         assert "own model does better" in " ".join(text.split())

@@ -46,9 +46,9 @@ def setup_text(report: Json, samples: int) -> str:
     constructed = f"The two groups are constructed: {rotated} see the digits rotated."
     if faulty:
         constructed += f" So is the fault: the updates of {listed(faulty)} are multiplied by {UPDATE_SCALE:g}."
-    clusters = (
-        "clusters chosen by the data" if report["chain"]["adapts_clusters"] else f"{options['clusters']} clusters"
-    )
+    clusters = "clusters chosen by the data"
+    if not report["chain"]["adapts_clusters"]:
+        clusters = f"{options['clusters']} cluster" + "s" * (options["clusters"] != 1)
     tasks = f"{options['tasks']} tasks of " * (options["tasks"] > 1)
     screen = flatten(options["agreed"]).get("screen")
     strategy = options["rule"] + f" (BFLN's method; the default is {DEFAULTS.rule})" * (options["rule"] == "paa")

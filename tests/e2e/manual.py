@@ -78,8 +78,9 @@ def run_page(page, folder: Path, *changes: tuple[str, str], before: str = "", pr
 
 
 def until(command, pattern):
-    """Shell code that waits for a command's output to match."""
-    return f"until bflnode {command} > seen && grep -qE '{pattern}' seen; do sleep 1; done; "
+    """Shell code that waits for a command's output to match, and fails with that output after ten minutes."""
+    matches = f"bflnode {command} > seen && grep -qE '{pattern}' seen"
+    return f"end=$((SECONDS + 600)); until {matches}; do ((SECONDS < end)) || {{ cat seen; exit 1; }}; sleep 1; done; "
 
 
 def request_code(name):

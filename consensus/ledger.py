@@ -96,7 +96,7 @@ def genesis_state(genesis: Genesis) -> StateTree:
         GenesisError: fields of the genesis contradict each other.
     """
     validate_genesis(genesis)
-    view = StateView(StateTree())
+    view, rules = StateView(StateTree()), rules_of(genesis.edition)
     balances = {entry.account: entry.balance for entry in genesis.accounts}
     members = (*(validator.account for validator in genesis.validators), *(task.requester for task in genesis.tasks))
     for account in (*balances, *members):
@@ -116,18 +116,17 @@ def genesis_state(genesis: Genesis) -> StateTree:
             task_id(number, entry),
             number,
             entry.specification,
-            terms_in_force(entry.terms, rules_of(genesis.edition)),
+            terms_in_force(entry.terms, rules),
             requester=entry.requester,
             status=TaskStatus.REGISTRATION,
             escrow=entry.escrow,
             time_ms=genesis.time_ms,
-            approval_ms=approval_time_ms(entry.specification, entry.terms, rules_of(genesis.edition)),
-            rotates_queue=rules_of(genesis.edition).rotates_queue,
-            keeps_clusters=rules_of(genesis.edition).keeps_clusters,
+            approval_ms=approval_time_ms(entry.specification, entry.terms, rules),
+            rules=rules,
         )
         task = replace(task, proposes_blocks=entry.proposes_blocks, alternates_proposers=entry.alternates_proposers)
         TASKS.put(view, task.id, replace(task, repeats=entry.repeats))
-    if rules_of(genesis.edition).has_contracts:
+    if rules.has_contracts:
         index_tasks(view)
     tree = StateTree((key, value) for key, value in view.changes.items() if value is not None)
     assert_supply(genesis, tree)

@@ -20,6 +20,7 @@ from bflnode.consensus.chain.terms import (
     Pay,
     RecipeTraining,
     Terms,
+    cancels_on_disagreement,
     compresses,
     has_group_models,
     is_compared_by_recipe,
@@ -248,7 +249,7 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         chooses_group=has_group_models(terms) and not (is_private or is_masked),
         scales_sums=sums is not None and can_scale_sums(method, is_private=is_private, shares_noise=sums.shares_noise),
         compared_round={Method.GAM: 2, Method.NEWTON: 1}.get(method, 0),
-        is_cancelled_early=method is Method.GAM and terms is not None and terms.bounds_updates,
+        is_cancelled_early=terms is not None and cancels_on_disagreement(terms),
     )
 
 

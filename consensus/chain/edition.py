@@ -2,7 +2,7 @@
 
 What a chain has decided stays as it is: it is executed again by whoever joins. So a rule that gave a wrong result isn't
 replaced but corrected from an edition on, and the released behaviour stays beside it. Code asks a field of `Rules`
-where the rule stands, never the number.
+where the rule stands, never the number. Each flag has one meaning, so two changes in one edition get two flags.
 
 What belongs here: names of corrections, and which edition has them. Where a chain's edition is kept is in `tables`.
 What decides nothing about a block's validity or result needs no field: what a proposer puts in, when one votes nil.
@@ -284,17 +284,32 @@ class Rules:
     """A task on a table may train a differentially private additive model with pairwise interactions."""
 
     bounds_updates: bool = _since(12)
-    """New tasks leave out impossible private sums, and clip updates near the median norm. Else one broken site can
-    spoil the model, and is paid. Private models of a numeric target also get wider bounds for their calibration. Else
-    they understate a skewed outcome."""
+    """New tasks without noise clip updates near the median norm. Else one site's scaled update can spoil the model."""
 
     handles_bad_exports: bool = _since(12)
-    """A task may name its sites. Nodes may also use the checks for a bad export that version 0.10 does not know: new
-    dictionary hints, the note on a site that contradicts an analysis, and cancellation when a site disagrees."""
+    """A schema may have the dictionary hint `rare`. Else nodes omit the hint, because version 0.10 refuses it."""
 
     keeps_clusters: bool = _since(12)
     """In new tasks with a model per cluster, an absent site follows its cluster. Else it gets the largest cluster's
     model, unless the task has group models."""
+
+    screens_sums: bool = _since(12)
+    """New tasks leave out impossible private sums. Else one broken site can spoil the model, and is paid."""
+
+    has_wide_calibration: bool = _since(12)
+    """New private models of a numeric target have wider calibration bounds. Else they understate a skewed outcome."""
+
+    cancels_on_disagreement: bool = _since(12)
+    """The requester's node may cancel a new `gam` task when a site disagrees with the others. Else it only warns."""
+
+    reports_left_out_sites: bool = _since(12)
+    """A model comes with a caution if its training left out a site. Else only the task's report says so."""
+
+    has_named_sites: bool = _since(12)
+    """A task may name its sites. Else any member may register."""
+
+    has_fourth_analysis_version: bool = _since(12)
+    """A logistic regression counts the sites that contradict it. Else a site's reversed outcome can go unnoticed."""
 
 
 _RULES = {

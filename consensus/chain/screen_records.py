@@ -121,6 +121,11 @@ class ScreenContext(Record):
     """Only the total of the sums can be measured."""
 
     @property
+    def is_on_sums(self) -> bool:
+        """Whether the clients send vectors of sums instead of models. Only sums with an epsilon are screened."""
+        return self.sums_epsilon_milli > 0
+
+    @property
     def uses_sketches(self) -> bool:
         """Whether the round is tested for opposed updates, if its model has `min_sketched_weights`."""
         return self.screens_mistakes and not self.is_noisy

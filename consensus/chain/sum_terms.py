@@ -90,7 +90,7 @@ class MethodRules:
 
 def analysis_version(rules: Rules) -> int:
     """The latest version of the statistics that a chain with these rules accepts."""
-    if rules.handles_bad_exports:
+    if rules.has_fourth_analysis_version:
         return LATEST_VERSION
     if rules.has_third_analysis_version:
         return THIRD_VERSION

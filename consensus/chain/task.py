@@ -28,6 +28,7 @@ from bflnode.consensus.codec.types import (
 )
 
 from .block import Validator
+from .edition import Rules
 from .screen_records import RECENT_ROUNDS, AgreementSum, Norm, ScreenContext, ScreenedUpdate, Sketch
 from .selection_terms import MetricSeries, PooledMetric, ReportBytes
 from .specification import STRATEGY_RULES, TaskSpecification
@@ -177,8 +178,13 @@ class Task(Record):
         approval_ms: int = 0,
         rotates_queue: bool = False,
         keeps_clusters: bool = False,
+        rules: Rules | None = None,
     ) -> Self:
-        """A task that nobody takes part in yet, and that waits from now on."""
+        """A task that nobody takes part in yet, and that waits from now on.
+
+        The task keeps some flags of the chain's `rules` to its end. Released programs pass those flags instead.
+        """
+        rules = rules or Rules(rotates_queue=rotates_queue, keeps_clusters=keeps_clusters)
         return cls(
             id=task,
             number=number,
@@ -195,8 +201,8 @@ class Task(Record):
             attempt=0,
             terms=terms,
             approval_ms=approval_ms,
-            rotates_queue=rotates_queue,
-            keeps_clusters=keeps_clusters and takes_kept_clusters(specification, terms),
+            rotates_queue=rules.rotates_queue,
+            keeps_clusters=rules.keeps_clusters and takes_kept_clusters(specification, terms),
         )
 
     @property

@@ -252,7 +252,8 @@ class Terms(Record):
     """If the manifest has an input record: its id without that record, or `NO_BLOB` if the task would have none. Sites
     match datasets against it before they have the manifest. Consensus never reads it."""
     bounds_updates: bool = False
-    """Whether screening bounds private sums, or clips updates without noise near the median. The chain sets it."""
+    """Stores several rules of edition 12. Read it through `clips_near_median` and the four predicates after that one.
+    The chain sets it."""
     sites: Annotated[tuple[AccountId, ...], AtMost(MAX_CLIENTS)] = ()
     """The only accounts that may register, ascending; empty for any member. See `membership.named_sites` for heirs."""
 
@@ -306,18 +307,47 @@ def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
         has_stable_groups=rules.has_stable_groups and terms.has_group_models,
         has_size_allowance=rules.has_size_allowance and takes_size_allowance(terms),
         screens_mistakes=rules.screens_mistakes and terms.sums is None,
-        bounds_updates=rules.bounds_updates and _takes_bounds(terms),
+        bounds_updates=_takes_bounds(terms, rules),
         serves_best_model=rules.serves_best_model and not is_analysis(terms),
         has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0,
         input_version=CORRECTED_INPUT_VERSION if rules.has_input_versions and terms.schema == NO_BLOB else 0,
     )
 
 
-def _takes_bounds(terms: Terms) -> bool:
-    """Whether `Rules.bounds_updates` changes a task's screening. Private gradient training keeps its clip."""
+def _takes_bounds(terms: Terms, rules: Rules) -> bool:
+    """Whether a new task gets the term `bounds_updates`, which needs every rule that it stores. DP-SGD never does."""
     if terms.sums is None:
-        return not terms.epsilon_milli
-    return terms.epsilon_milli > 0 and METHOD_RULES[terms.sums.method].is_bounded
+        return rules.bounds_updates and not terms.epsilon_milli
+    has_rules = rules.screens_sums and rules.has_wide_calibration and rules.cancels_on_disagreement
+    return has_rules and terms.epsilon_milli > 0 and METHOD_RULES[terms.sums.method].is_bounded
+
+
+def clips_near_median(terms: Terms) -> bool:
+    """Whether a task whose terms are in force has the lower clipping limit of `Rules.bounds_updates`."""
+    return terms.bounds_updates and terms.sums is None
+
+
+def screens_sums(terms: Terms) -> bool:
+    """Whether a task whose terms are in force leaves out impossible sums; see `rounds._sum_bounds`."""
+    return terms.bounds_updates and terms.sums is not None and terms.screen is not Screen.OFF
+
+
+def has_wide_calibration(terms: Terms) -> bool:
+    """Whether a task whose terms are in force calibrates a numeric target within the wider bounds."""
+    return terms.bounds_updates and terms.sums is not None and terms.sums.method in (Method.NEWTON, Method.GAM)
+
+
+def cancels_on_disagreement(terms: Terms) -> bool:
+    """Whether the requester's node may cancel a task, whose terms are in force, because a site disagrees."""
+    return terms.bounds_updates and terms.sums is not None and terms.sums.method is Method.GAM
+
+
+def reports_left_out_sites(terms: Terms, rules: Rules) -> bool:
+    """Whether a task's model gets a caution on left-out sites; programs read the cautions of earlier tasks.
+
+    The terms of DP-SGD do not show their edition, so the chain's present `rules` alone decide for such a task.
+    """
+    return rules.reports_left_out_sites and (terms.bounds_updates or terms.epsilon_milli > 0)
 
 
 def approval_time_ms(specification: TaskSpecification, terms: Terms | None, rules: Rules) -> int:
@@ -352,7 +382,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "has_size_allowance": rules.has_size_allowance,
         "plain_manifest": rules.has_input_records,
         "bounds_updates": rules.bounds_updates,
-        "sites": rules.handles_bad_exports,
+        "sites": rules.has_named_sites,
         "screen": rules.screens_updates,
         "local_training": rules.has_regularised_training,
         "min_steps": rules.has_regularised_training,
@@ -459,7 +489,7 @@ def scores_initial_model(terms: Terms | None) -> bool:
 def screen_of(specification: TaskSpecification, terms: Terms | None) -> Screen:
     """`OFF`, `ON` or `STRICT`, for a task whose terms are in force."""
     if terms is not None and terms.sums is not None:
-        return Screen.ON if terms.bounds_updates and terms.screen is not Screen.OFF else Screen.OFF
+        return Screen.ON if screens_sums(terms) else Screen.OFF
     if terms is None or terms.screen is Screen.UNSET:
         return Screen.OFF
     if terms.screen is not Screen.AUTO:

@@ -34,8 +34,7 @@ def repeat_task(work: Workspace, ended: Task) -> None:
         escrow=escrow,
         time_ms=work.context.time_ms,
         approval_ms=ended.approval_ms,
-        rotates_queue=work.rules.rotates_queue,
-        keeps_clusters=work.rules.keeps_clusters,
+        rules=work.rules,
     )
     task = replace(
         task, repeats=True, proposes_blocks=ended.proposes_blocks, alternates_proposers=ended.alternates_proposers

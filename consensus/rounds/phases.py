@@ -131,7 +131,7 @@ def apply(work: Workspace, transaction: Transaction, body: RoundBody) -> None:
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
     if isinstance(body, ChoiceCommit) and not work.rules.has_group_models:
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
-    if isinstance(body, ScreenedSum) and not work.rules.bounds_updates:
+    if isinstance(body, ScreenedSum) and not work.rules.screens_sums:
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
     match body:
         case Probe():

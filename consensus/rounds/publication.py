@@ -103,8 +103,7 @@ def publish(work: Workspace, sender: AccountId, body: TaskPublish, transaction: 
         escrow=body.specification.rounds * body.specification.reward,
         time_ms=work.context.time_ms,
         approval_ms=approval_time_ms(body.specification, body.terms, work.rules),
-        rotates_queue=work.rules.rotates_queue,
-        keeps_clusters=work.rules.keeps_clusters,
+        rules=work.rules,
     )
     enter_task(work, task)
     work.put_task(task)

@@ -27,6 +27,7 @@ from bflnode.consensus.chain.terms import (
     SECOND_TRAINING_VERSION,
     Screen,
     checks_labels,
+    clips_near_median,
     has_own_loop,
     screen_of,
     training_version,
@@ -237,7 +238,7 @@ def opening_context(
         checks_labels=checks_labels(specification, task.terms) and task.round > 1 and not task.only_evaluates,
         uses_median_statistics=task.terms.screens_mistakes and is_averaged,
         is_second_version=training_version(task.terms) >= SECOND_TRAINING_VERSION,
-        clips_near_median=task.terms.bounds_updates and not _joins_groups(task),
+        clips_near_median=clips_near_median(task.terms) and not _joins_groups(task),
     )
 
 
@@ -256,7 +257,7 @@ def measured_positions(found: LearningRound | SettledRound) -> tuple[int, ...]:
 
 def context_for(found: LearningRound | SettledRound, positions: Collection[int]) -> ScreenContext | None:
     """A round's context for the clients at these positions; None if they are not screened."""
-    if found.screen is None or len(positions) < (1 if found.screen.sums_epsilon_milli else MIN_SITES):
+    if found.screen is None or len(positions) < (1 if found.screen.is_on_sums else MIN_SITES):
         return None
     sites = []
     for position in positions:
@@ -278,7 +279,7 @@ def claimed_verdicts(current: LearningRound, body: AggregateBody) -> tuple[Scree
     if not isinstance(body, (ScreenedAggregate, ScreenedSum)):
         return ()
     context = context_for(current, current.included)
-    if context is None or isinstance(body, ScreenedSum) != (context.sums_epsilon_milli > 0):
+    if context is None or isinstance(body, ScreenedSum) != context.is_on_sums:
         raise Rejection(Reason.UNSUPPORTED, fault="this round is not screened")
     expected = 1 if context.is_masked else len(context.sites)
     if isinstance(body, ScreenedSum):
@@ -359,7 +360,7 @@ def record_history(work: Workspace, current: LearningRound, task: Task) -> Task:
     """Store the agreement sums of a round that is being settled, and return the task with its median norm."""
     updates = verdicts_of(current)
     context = context_for(current, updates)
-    if context is None or context.sums_epsilon_milli:  # the bound on sums needs no history
+    if context is None or context.is_on_sums:  # the bound on sums needs no history
         return task
     tested = _tested(context, updates.values())
     for position, update in updates.items():

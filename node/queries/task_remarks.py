@@ -16,7 +16,7 @@ from bflnode.consensus.chain.task import (
     Task,
     TaskStatus,
 )
-from bflnode.consensus.chain.terms import Pay, Screen, screen_of
+from bflnode.consensus.chain.terms import Pay, Screen, reports_left_out_sites, screen_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.division import earning_positions, pay_of
@@ -90,11 +90,8 @@ def screening_sentences(found: LearningRound | SettledRound, position: int, stat
 
 
 def left_out_cautions(state: StateReader, task: Task, names: Mapping[str, str]) -> list[str]:
-    """A sentence for the users of a task's model if sites were left out of its rounds.
-
-    Programs read the cautions of tasks before edition 12, which therefore stay as they were.
-    """
-    if task.terms is None or not task.terms.bounds_updates:
+    """A sentence for the users of a task's model if sites were left out of its rounds."""
+    if task.terms is None or not reports_left_out_sites(task.terms, current_rules(state)):
         return []
     sites = by_site(one for one in task_warnings(state, task) if one.is_left_out)
     name = partial(account_label, accounts=names)

@@ -112,7 +112,7 @@ def update_findings(state: StateReader, found: Round, update: ScreenedUpdate) ->
     finding = partial(SiteFinding, site=site, round=number, is_left_out=not update.is_accepted)
     norm = update.norm / update.norm_scale
     norm_text = "over " * (update.norm == MAX_NORM) + f"{norm:.4g}"
-    if update.is_oversized and found.screen is not None and found.screen.sums_epsilon_milli:
+    if update.is_oversized and found.screen is not None and found.screen.is_on_sums:
         persons = f"{_registered(found, [update.position]):,} persons, the site's registered count"
         impossible = _impossible_sums(update, site, number, persons)
         return [replace(impossible, consequence=_rejection_cost(state, found, update), is_left_out=True)]

@@ -883,7 +883,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_regularised_training": (*used("local_training", "min_steps"), changed("image_shifts")),
     "screens_updates": tuple(used("screen")),
     "screens_mistakes": (Condition("<label_check>", lambda s: s.label_check is not None),),
-    "handles_bad_exports": (_SITES,),
+    "has_named_sites": (_SITES,),
     "has_contracts": (_TERMS,),
 }
 """The settings that need a consensus rule, by the rule's flag in `edition.Rules`."""

@@ -134,7 +134,7 @@ class RoundInputs:
     def screened(self, measured: ScreenResult) -> "RoundInputs":
         """The inputs of clustering and aggregation, given the result of the `screen_job`."""
         assert self.screen is not None, "only screened rounds are measured"
-        if self.screen.sums_epsilon_milli:
+        if self.screen.is_on_sums:
             sums = [SumMeasurement(*fields) for fields in measured.sums]
             return self.with_verdicts(judge_sums(self.screen, sums)) if sums else self
         verdicts = judge(
@@ -151,7 +151,7 @@ class RoundInputs:
             self,
             clients=tuple(compress(self.clients, kept)),
             updates=tuple(compress(self.updates, kept)),
-            bases=self.bases if self.screen.sums_epsilon_milli else tuple(compress(self.bases, kept)),
+            bases=self.bases if self.screen.is_on_sums else tuple(compress(self.bases, kept)),
             screen=replace(self.screen, sites=tuple(compress(self.screen.sites, kept))),
             verdicts=verdicts,
             triangle=None if self.triangle is None or is_clipped else triangle_among(self.triangle, kept),

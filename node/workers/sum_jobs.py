@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, cast
 
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.chain.sum_terms import MAX_COHORT, Method, SumTerms
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, plan_id
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, has_wide_calibration, plan_id
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import load_shard
@@ -54,7 +54,6 @@ def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[Blo
     assert sums is not None, "the task sums vectors"
     if sums.plan != NO_BLOB and not contents[sums.plan]:
         raise ValueError("the task's plan is empty: publish the task again")
-    keeps_mean = terms.bounds_updates and sums.method in (Method.NEWTON, Method.GAM)
     return SumTask(
         method=sums.method.name.lower(),
         architecture_id=specification.architecture,
@@ -66,7 +65,7 @@ def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[Blo
         columns=sums.columns,
         server_step=specification.step_permille / PERMILLE,
         min_sites=sums.min_cohort,
-        version=MEAN_KEEPING_VERSION if keeps_mean else sums.version,
+        version=MEAN_KEEPING_VERSION if has_wide_calibration(terms) else sums.version,
         report_times=tuple(time / PERMILLE for time in sums.report_times_milli),
         plan=contents.get(sums.plan, b""),
         learning_rate=specification.learning_rate_micro / 10**6,

@@ -86,7 +86,7 @@ def _sum_task(
     sums = SumTerms(Method.MEAN, summed.model_bytes, is_masked=True)
     epsilon_milli = random.choice([0, 2_000])
     terms = replace(TERMS, election=Election.STAKE, sums=sums, selection=selection, epsilon_milli=epsilon_milli)
-    if rules.bounds_updates and epsilon_milli:
+    if rules.screens_sums and epsilon_milli:
         sums = replace(sums, method=Method.NEWTON, is_masked=summed.rounds == 2)
         terms = replace(terms, sums=sums, schema=blob("schema"))
     return summed, terms

@@ -1,6 +1,6 @@
 """The chain sets a task's delta and training version by its edition, and an upgrade leaves existing tasks alone."""
 
-from dataclasses import replace
+from dataclasses import astuple, replace
 
 import pytest
 
@@ -19,6 +19,18 @@ from tests.consensus.harness import Harness
 
 PRIVATE = replace(TERMS, epsilon_milli=2_000)
 FIXED = replace(PRIVATE, has_fixed_delta=True)
+
+RELEASED_EDITIONS = (
+    "2 2 2 2 2 2 2 2 2 2 2 2 3 4 4 4 4 4 4 4 4 4 4 5 5 5 4 4 4 4 4 5 5 5 5 5 5 5 5 5 5 5 5 5 5 6 6 6 6 6 6 6 6 6 6 "
+    "6 7 7 7 7 7 7 7 7 7 7 7 7 8 8 8 8 8 8 9 9 10 10 11 11 12 12 12 "
+)
+"""The first edition of each flag of version 0.11.0, in the order of the fields."""
+
+
+@pytest.mark.parametrize("edition", range(1, 13))
+def test_a_released_edition_keeps_its_flags(edition):
+    released = tuple(int(first) <= edition for first in RELEASED_EDITIONS.split())
+    assert astuple(rules_of(edition))[: len(released)] == released
 
 
 def genesis_with(terms: Terms, edition: int) -> Genesis:

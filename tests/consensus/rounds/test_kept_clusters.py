@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.privacy.outputs.final_scores import site_task
 from bflnode.node.state.results import received_model, result_models
@@ -15,6 +16,7 @@ from tests.consensus.harness import opened
 from tests.consensus.setups import SPECIFICATION
 
 from .test_group_bases import GROUPED, METHOD, Sites
+from .test_queue_rotation import chain
 
 PAA = {"rule": Rule.PAA, "shared_permille": 1000, "momentum_permille": 0}
 SHRINKAGE = {"shared_permille": 300}
@@ -117,3 +119,22 @@ def test_only_new_tasks_with_several_models_and_no_groups_have_the_rule():
     publish(harness, actor=1, clusters=2, **METHOD | {"shared_permille": 1000})
     publish(harness, GROUPED, actor=2, clusters=2, **METHOD)
     assert [task.keeps_clusters for task in all_tasks(harness.tree)] == [False, False, True, False, False, False]
+
+
+@pytest.mark.parametrize(
+    ("edition", "is_upgraded", "expected"),
+    [(11, False, [False, False]), (11, True, [False, True]), (12, False, [True] * 2)],
+)
+def test_a_repetition_has_the_rule_of_the_edition_in_which_it_begins(edition, is_upgraded, expected):
+    harness = chain("00111", 4, edition=edition, rounds=1, repeats=True, rule=Rule.PAA)
+    if is_upgraded:
+        harness.block(signed(harness, (0, 1, 2, 3), 12))
+    harness.play_round()
+    assert [task.keeps_clusters for task in all_tasks(harness.tree)] == expected
+
+
+@pytest.mark.parametrize("flag", ["rotates_queue", "keeps_clusters"])
+def test_a_released_program_begins_a_task_with_single_flags(flag):
+    start = {"requester": bytes(32), "status": TaskStatus.REGISTRATION, "escrow": 0, "time_ms": 0, flag: True}
+    task = Task.begin(bytes(32), 0, replace(SPECIFICATION, clusters=2), None, **start)
+    assert [name for name in ("rotates_queue", "keeps_clusters") if getattr(task, name)] == [flag]

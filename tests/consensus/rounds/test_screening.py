@@ -11,7 +11,8 @@ from bflnode.consensus.chain.screen_records import MAX_NORM, ScreenContext, Scre
 from bflnode.consensus.chain.specification import Combination
 from bflnode.consensus.chain.task import Exclusion, Phase, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB, Screen, screen_of, terms_in_force, unsupported_term
-from bflnode.consensus.chain.transaction import Fault, ScreenedAggregate
+from bflnode.consensus.chain.transaction import Fault, ScreenedAggregate, Upgrade
+from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.economy.audit import due_round, first_wrong, stated_round
 from bflnode.consensus.economy.reputation import present_entry
@@ -19,6 +20,7 @@ from bflnode.consensus.rounds.screening import MEDIAN_CLIP_MULTIPLE, context_for
 from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.consensus.store.task_tables import WORTH
 from bflnode.node.queries.rounds import clusters_json, round_json
+from bflnode.node.queries.task_remarks import left_out_cautions
 from bflnode.node.runtime.duty_health import task_findings
 from bflnode.node.runtime.screening_health import ScreeningLog
 from bflnode.node.state.participation import task_notes
@@ -34,6 +36,7 @@ from tests.consensus.economy.contract_harness import (
     publish,
     value_answers,
 )
+from tests.consensus.governance.test_upgrade import LAST_HEIGHT, approvals
 from tests.consensus.harness import opened
 from tests.consensus.old_tasks import archive_all, push_out
 from tests.node.stored_homes import store_chain
@@ -225,6 +228,27 @@ def test_private_gradient_training_keeps_its_clip():
     private = replace(TERMS, epsilon_milli=2_000)
 
     assert [ordered(terms).round.screen.clips_near_median for terms in (TERMS, private)] == [True, False]
+
+
+@pytest.mark.parametrize("epsilon_milli", [0, 2_000], ids=["no noise", "DP-SGD"])
+@pytest.mark.parametrize("edition", [11, 12])
+def test_a_model_has_a_caution_on_a_left_out_site_from_edition_12(edition, epsilon_milli):
+    harness = ordered(replace(TERMS, epsilon_milli=epsilon_milli), edition=edition)
+    assert letters(play(harness, (10_000, 100, 100)).aggregation.screened) == "R.."
+
+    cautions = left_out_cautions(harness.tree, harness.task, {"north": account_text(harness.account(0))})
+
+    assert ["Training left out" in text and "north" in text for text in cautions] == [True] * (edition == 12)
+    assert harness.task.terms.bounds_updates == (edition == 12 and not epsilon_milli)
+
+
+@pytest.mark.parametrize(("epsilon_milli", "count"), [(0, 0), (2_000, 1)])
+def test_an_upgrade_adds_that_caution_to_an_earlier_task_only_under_dp_sgd(epsilon_milli, count):
+    harness = ordered(replace(TERMS, epsilon_milli=epsilon_milli), edition=11)
+    play(harness, (10_000, 100, 100))
+    harness.block(harness.sign(0, Upgrade(12, LAST_HEIGHT, approvals(harness, FOUR, 12, LAST_HEIGHT))))
+
+    assert len(left_out_cautions(harness.tree, harness.task, {})) == count
 
 
 @pytest.mark.parametrize(("clusters", "skips", "expected"), [(1, True, "..."), (1, False, "..C"), (2, True, "..C")])

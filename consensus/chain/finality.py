@@ -4,7 +4,7 @@
 
 Everybody who takes a block from somebody else asks `verify_final`. What belongs here: what one header, its validators
 and a commit say together. Whether the block is valid on its parent's state is `ledger`'s; which later header to believe
-without the blocks between is `light`'s.
+without the blocks between is `lightclient`'s.
 """
 
 from itertools import pairwise

@@ -1,7 +1,7 @@
 """What a requester asks for: a task's model, data, rule, training, deadlines and reward.
 
 What belongs here: the record, its choices, and the rules that span its fields. How a task then goes is in `task` and
-`registration`; what is agreed about pay and election beside it in `economy.terms`.
+`registration`; what is agreed about pay and election beside it in `terms`.
 """
 
 from collections.abc import Callable, Iterator, Mapping

@@ -120,7 +120,7 @@ class Task(Record):
     attempt: Annotated[int, Between(0, MAX_ATTEMPTS)]
     """Attempts at that learning round that were VOID."""
     terms: Terms | None = None
-    """What makes it a contract; see `economy.terms`."""
+    """What makes it a contract; see `terms`."""
     accepted: Annotated[tuple[AccountId, ...], AtMost(MAX_VALIDATORS)] = ()
     """Validators that accepted it, ascending: those that were validators at the last of these transactions."""
     reserved: Amount = 0
@@ -474,7 +474,7 @@ class LearningRound(Record):
     opened_height: Unsigned
     opened_header_ms: Milliseconds
     further: Annotated[tuple[AccountId, ...], AtMost(MAX_PLACES - LINE_LENGTH)] = ()
-    """A contract's aggregators after those in `line`; see `economy.aggregators`."""
+    """A contract's aggregators after those in `line`; see `rounds.aggregators`."""
     state: BlobId = NO_BLOB
     """The solver state that a round on sums starts from."""
     scored: BlobId = NO_BLOB

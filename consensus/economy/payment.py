@@ -53,7 +53,7 @@ def round_payment(terms: Terms, reward: Amount, standings: Sequence[int]) -> Rou
     Args:
         terms: with `Pay.SHAPLEY`.
         reward: of the round.
-        standings: of the included clients in their requester's book (`book.standing`), at least one.
+        standings: of the included clients in their requester's book (`reputation.standing`), at least one.
     """
     assert terms.pay is Pay.SHAPLEY, terms.pay
     assert standings

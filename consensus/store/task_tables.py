@@ -76,7 +76,7 @@ class Requester(Record):
 
 @dataclass(frozen=True, slots=True)
 class BookEntry(Record):
-    """What one requester's tasks have shown of an account; see `book`."""
+    """What one requester's tasks have shown of an account; see `economy.reputation`."""
 
     good: Annotated[int, Between(0, MAX_GOOD)]
     bad: Unsigned

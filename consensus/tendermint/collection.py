@@ -83,7 +83,7 @@ def first_receivers(
         peers: connected ones, with their accounts.
         validators: of the vote's height.
         own: the account that voted; it may be the collector.
-        collector: as in `agreement.SignVote`.
+        collector: as in `messages.SignVote`.
     """
     if collector is None or collector not in (own, *peers.values()):
         return tuple(peers)

@@ -1,7 +1,7 @@
 """Tendermint (Buchman, Kwon, Milosevic 2018, arXiv 1807.04938, algorithm 1) as a pure machine for one height.
 
 `Machine.step(input) -> effects`: no clock, key, file or network. Each rule carries the paper's line numbers. Inputs,
-effects and what a driver owes the machine are in `agreement`. Whether a block is valid is decided in `ledger`; who
+effects and what a driver owes the machine are in `messages`. Whether a block is valid is decided in `ledger`; who
 leads in `leaders`; signatures are checked before a message becomes an input.
 
 Where it differs from the paper, and why:
@@ -18,7 +18,7 @@ Where it differs from the paper, and why:
 - 2f+1 precommits for nil end a round at once: nothing can be decided in it, and line 47 waits for that.
 - Where leaders collect votes, those for the block of round 0 travel otherwise: see `collection`. The rules count votes,
   not how they came.
-- Memory is bounded: see the limits in `agreement` and `votes`.
+- Memory is bounded: see the limits in `messages` and `votes`.
 """
 
 from collections.abc import Callable, Iterable

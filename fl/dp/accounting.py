@@ -6,7 +6,7 @@ Gaussian differential privacy (Dong, Roth and Su 2022), called *exposure* in old
 and adds up over releases. Epsilon at a given delta follows exactly (Balle and Wang 2018, "Improving the Gaussian
 mechanism for differential privacy", theorem 8).
 
-Training is in `private_training`. This module avoids torch, and hence Opacus, because a node prices tasks without it.
+Training is in `dp_sgd`. This module avoids torch, and hence Opacus, because a node prices tasks without it.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,7 @@
 """Reading data sets from where users have them.
 
 Here belong the kinds of data a user can name in a configuration, and the reading of arrays in files. Images in folders
-and archives are in `image_folder`, the types everything comes in are in `samples`, spreading over clients is in
+and archives are in `images.folder`, the types everything comes in are in `samples`, spreading over clients is in
 `partition`. Nothing is ever downloaded unless it is asked for, and no file is unpickled but those that torchvision
 checks against the checksum of the published original.
 """

@@ -56,7 +56,7 @@ class FromImages(nn.Module):
 
     def forward(self, images: torch.Tensor) -> torch.Tensor:
         """Scale them as training does."""
-        if self.intensity is not None:  # as `image_intensity.to_uint8`
+        if self.intensity is not None:  # as `images.intensity.to_uint8`
             low, high = self.intensity
             levels = (images.double() - low) / (high - low) * 256
             images = torch.where(images.isnan(), 0, levels.floor().float().clamp(0, 255))

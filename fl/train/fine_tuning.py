@@ -1,6 +1,6 @@
 """What a client makes of a shared model for itself: one near it, which fits the client's own data and never leaves it.
 
-Such a model was trained without a prior (see `private_training`), so how frequent classes are here must be added. And
+Such a model was trained without a prior (see `dp.dp_sgd`), so how frequent classes are here must be added. And
 clients differ: what speaks for a class at one says less at another. A client with many samples goes further from the
 shared model than one with few. Importing this imports torch.
 """

@@ -4,8 +4,8 @@ One task takes inputs one by one and executes the machine's effects in order, so
 before anything that depends on it is sent. Network handlers only put messages into its inbox; an overfull inbox drops
 them, since peers answer a status with what is missing.
 
-    inbox -> machine.step -> effects -> signer WAL -> pushes to peers
-                                     -> Decide -> chain.append -> next height
+    inbox -> MessageFilter (signatures, chain.validate) -> machine.step -> effects -> signer WAL -> pushes to peers
+                                                                                   -> Decide -> chain.append
 """
 
 import logging
@@ -75,7 +75,7 @@ from .batching import COMPANY_S, LONGEST_COMPANY, collect_batch  # noqa: F401 - 
 from .callbacks import Outlets
 from .late_precommits import PATIENCE_MS, DecidedVotes
 from .mempool import Mempool, by_priority
-from .message_filter import Judge, LatePrecommit, Reception
+from .message_filter import LatePrecommit, MessageFilter, ProposalChecks
 from .quorum_wait import SHARE_FOR_GONE, Gathering, is_in_vain
 from .status_exchange import (  # noqa: F401 - the constants are as released, importable from here
     ANSWER_PAUSE_S,
@@ -203,10 +203,10 @@ class AgreementDriver:
         self.heard_s: dict[AccountId, float] = {}
         self._relayed_at_height: dict[AccountId, int] = {}
         self.clock_distances_ms: dict[AccountId, int] = {}
-        self._reception = Reception[PeerId](
+        self._filter = MessageFilter[PeerId](
             chain.genesis.chain_id,
             DecidedVotes(previous_validators(chain.tree), chain.tip_commit),
-            Judge(self._is_valid, self._is_timely),
+            ProposalChecks(self._is_valid, self._is_timely),
         )
         self._machine = self._new_machine()
         self._tasks: trio.Nursery
@@ -283,7 +283,7 @@ class AgreementDriver:
         height, tree = self._chain.height + 1, self._chain.tree
         validators = current_validators(tree)
         was_silent, self.silence = self.silence is not None, None
-        self._last_signed = self._reception.decided.precommit_of(self._account) or self._last_signed
+        self._last_signed = self._filter.decided.precommit_of(self._account) or self._last_signed
         if self._lost_history is not None:
             self._lost_history.note(self._chain.height, self._last_signed)
         if self._account in validators:
@@ -319,7 +319,7 @@ class AgreementDriver:
         self._unsigned.clear()
         self._statuses.begin()
         self._machine = self._new_machine()
-        early = deque(self._reception.begin(self._machine, current_validators(self._chain.tree)))
+        early = deque(self._filter.begin(self._machine, current_validators(self._chain.tree)))
         async with trio.open_nursery() as tasks:
             self._tasks = tasks
             self.poke()
@@ -371,7 +371,7 @@ class AgreementDriver:
             await self._execute(self._machine.step(self._inputs.popleft()))
 
     def _take_message(self, message: ProposalMessage | Vote, sender: PeerId) -> None:
-        received = self._reception.receive(message, sender)
+        received = self._filter.receive(message, sender)
         if received is None:
             return
         round_ = message.round if isinstance(message, Vote) else message.proposal.round
@@ -387,7 +387,7 @@ class AgreementDriver:
                 self._relayed_at_height[signer] = self._machine.height
         if isinstance(received, LatePrecommit):
             self._accuse(*received.evidence)
-            self._chain.extend_commit(self._reception.decided.commit)
+            self._chain.extend_commit(self._filter.decided.commit)
             self._late_precommit.set()
             self._late_precommit = trio.Event()
         else:
@@ -494,7 +494,7 @@ class AgreementDriver:
 
     def _show_presence(self) -> None:
         """Give the own precommit for the last block to who makes the next one: certificates have just enough."""
-        precommit = self._reception.decided.precommit_of(self._account)
+        precommit = self._filter.decided.precommit_of(self._account)
         if precommit is not None and self._collects():
             leader = self._machine.leader
             for peer in [peer for peer, account in self._outlets.peers().items() if account == leader]:
@@ -527,7 +527,7 @@ class AgreementDriver:
         await self._wait_for_interval()
         attendance, time_ms = current_attendance(self._chain.tree), self.moment.proposed_ms(round_)
         with trio.move_on_after(min(PATIENCE_MS, parameters.vote_timeout_ms) / 1000):
-            while self._reception.decided.should_wait(attendance, parameters, time_ms):
+            while self._filter.decided.should_wait(attendance, parameters, time_ms):
                 await self._late_precommit.wait()
         if self._is_over() or self._machine.round != round_:
             return
@@ -550,13 +550,13 @@ class AgreementDriver:
         interval_ms = self._chain.genesis.parameters.block_interval_ms
         with trio.move_on_at(self.decided_s + interval_ms / 1000):
             await trio.sleep(max(0, self._chain.tip_time_ms + interval_ms - self._outlets.now_ms()) / 1000)
-            while not self._reception.decided.is_complete:
+            while not self._filter.decided.is_complete:
                 await self._late_precommit.wait()
 
     async def _append(self, block: Block, commit: BlockCommit) -> None:
         await self._chain.append(block, commit)
-        self._accuse(*self._reception.end(block, commit))
-        self._chain.extend_commit(self._reception.decided.commit)
+        self._accuse(*self._filter.end(block, commit))
+        self._chain.extend_commit(self._filter.decided.commit)
         self._chain_then_ms = self.moment.chain_after_ms(block.header.time_ms)
         self.decided_s = trio.current_time()
         self._mempool.settle(block.transactions)

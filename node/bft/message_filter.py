@@ -37,7 +37,7 @@ Sender = TypeVar("Sender")
 class LatePrecommit:
     """A precommit of the last block, which is final without it: it shows that its validator is there.
 
-    `Reception.decided` has it.
+    `MessageFilter.decided` has it.
 
     Attributes:
         evidence: that its validator had precommitted something else, if it had.
@@ -47,11 +47,12 @@ class LatePrecommit:
 
 
 @dataclass(frozen=True, slots=True)
-class Judge:
-    """What only a chain and a clock can say of a first proposal.
+class ProposalChecks:
+    """The checks of a new proposal that need the chain or a clock.
 
     Attributes:
-        is_valid: the ledger's verdict on a block on top of the chain. It costs; asked only where it counts.
+        is_valid: whether `ledger.validate_block` accepts a block on top of the chain. It executes the block, so the
+            filter asks only about proposals that the machine keeps.
         is_timely: whether the time in the header is right by the own clock.
     """
 
@@ -59,17 +60,17 @@ class Judge:
     is_timely: Callable[[ProposalMessage], bool]
 
 
-class Reception(Generic[Sender]):
-    """Judges what is received, one height after the other.
+class MessageFilter(Generic[Sender]):
+    """Verifies received proposals and votes, and turns them into the machine's inputs, one height after the other.
 
     Attributes:
         decided: who precommitted the last block, as far as is known.
     """
 
-    def __init__(self, chain_id: ChainId, decided: DecidedVotes, judge: Judge) -> None:
+    def __init__(self, chain_id: ChainId, decided: DecidedVotes, judge: ProposalChecks) -> None:
         self.decided = decided
         self._chain_id = chain_id
-        self._judge = judge
+        self._checks = judge
         self._machine: Machine
         self._validators: ValidatorSet
         self._early_votes: dict[Vote | Proposal, tuple[Message, Sender]] = {}
@@ -122,8 +123,8 @@ class Reception(Generic[Sender]):
     def _input_of(self, message: Message) -> VoteReceived | ProposalReceived:
         if isinstance(message, Vote):
             return VoteReceived(message)
-        is_valid = self._machine.keeps(message) and self._judge.is_valid(message.block)
-        return ProposalReceived(message, is_valid, self._judge.is_timely(message))
+        is_valid = self._machine.keeps(message) and self._checks.is_valid(message.block)
+        return ProposalReceived(message, is_valid, self._checks.is_timely(message))
 
     def _wait(self, slot: Vote | Proposal, message: Message, sender: Sender) -> None:
         """Keep a message that is early, the latest ones of each kind."""

@@ -7,7 +7,7 @@
     masked vector   site's sums -> masking (charge, hold, later add noise and masks) -> gate
 
 A model gets its noise in training, by DP-SGD. Masks need the keys of the whole cohort, so the masking step spans three
-duties: `masking` before COMMIT, `mask` before REVEAL, and `release` once all have revealed (see `privacy.masking`).
+duties: `masking` before COMMIT, `mask` before REVEAL, and `release` once all have revealed (see `outputs.masking`).
 """
 
 import shutil

@@ -2,7 +2,7 @@
 
     HOME/data/seals/<seal>.key    the key whose hash a task's terms have; see `sealing`
 
-What belongs here: these keys. How a task is ordered is in `orders`.
+What belongs here: these keys. How a task is ordered is in `tasks.publish`.
 """
 
 from contextlib import suppress

@@ -1,8 +1,8 @@
 """The node's view of the network: peers, gossip, pushes and requests. Bytes in, bytes out.
 
 Nothing here knows blocks or transactions, and nothing but this module and those named below knows libp2p. Framing is
-in `streams`, who is connected in `sessions`, serving in `inbound`, what misdeeds cost in `misdeeds`, last
-words in `notices`, dialling again in `redialling`, who has a place in `places`, the library's faults in `libp2p_…`.
+in `streams`, who is connected in `sessions`, serving in `inbound`, what misdeeds cost in `penalties`, last
+words in `notices`, dialling again in `redialling`, who has a place in `peer_slots`, the library's faults in `libp2p_…`.
 """
 
 import logging

@@ -1,7 +1,7 @@
 """An account's privacy loss as anybody can compute it from the chain, and the texts that state the guarantee.
 
 The chain says who revealed a model in which round, and a task's terms say what each model costs (see
-`fl.dp.accounting`). The node's own accounting, which enforces the limit, is in `privacy.budget`.
+`fl.dp.accounting`). The node's own accounting, which enforces the limit, is in `accounting.budget`.
 """
 
 from collections import Counter, defaultdict

@@ -469,42 +469,59 @@ class Node:
                 raise HomeError(f"peer address {address!r}: {error} (--peer or p2p.persistent_peers)") from error
 
     async def run(self) -> None:
-        """Keep everything going until cancelled."""
+        """Run BFT consensus, which decides and stores blocks, and all other background tasks until cancelled."""
         self._review()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._agree)
-            nursery.start_soon(self.key_watch.run, self.agreement.sign_again)
-            nursery.start_soon(self.accusations.run)
-            nursery.start_soon(self._follow_chain, nursery)
-            nursery.start_soon(self.decisions.run)
-            nursery.start_soon(accept_stake_offers, self.chain, self.key.account, self.participant.send, self._is_ready)
-            nursery.start_soon(self.relay.run)
-            nursery.start_soon(self.participant.run)
-            nursery.start_soon(self._comparison.run)
-            nursery.start_soon(self.scorer.run)
-            nursery.start_soon(self.final_scorer.run)
-            nursery.start_soon(keep_manifests, self.chain, self.exchange, self.key.account)
-            nursery.start_soon(keep_names, self.home, self.chain)
-            nursery.start_soon(fetch_archives, self.chain, self.network, self.peers)
-            nursery.start_soon(fetch_queries, self.chain, self.exchange, self.key.account)
-            is_private = bool(self.configuration.p2p.private_key_file)
-            nursery.start_soon(keep_member_addresses, self.home, self.chain, self.peers, is_private)
-            nursery.start_soon(self.peers.run)
-            nursery.start_soon(self.relays.run)
-            nursery.start_soon(self.access.run)
-            nursery.start_soon(self.snapshots.run)
-            nursery.start_soon(self.final_blocks.run)
-            nursery.start_soon(self._follow_edition)
+            nursery.start_soon(self._run_consensus)
+            self._start_validator_services(nursery)
+            self._start_networking(nursery)
+            self._start_sync(nursery)
+            self._start_learning(nursery)
             nursery.start_soon(self.watch.run)
-            nursery.start_soon(self.trainer.stop_idle_workers)
-            nursery.start_soon(rest_between_tasks, self.chain, self.trainer, self._background, self.pending.is_empty)
-            nursery.start_soon(self.trainer.gpus.free_when_idle)
-            nursery.start_soon(self.unjailer.run, self.watch.can_vote, lambda: self.agreement.moment.chain_ms)
-            if self.configuration.p2p.mdns:
-                nursery.start_soon(
-                    announce_locally, self.network, self.chain.genesis.chain_id, self.peers.discovery.suggest
-                )
             nursery.start_soon(self.pruner.run, self.chain)
+
+    async def _run_consensus(self) -> None:
+        """Run consensus. A validator that is a quorum by itself first asks its peers: its home may be an old copy."""
+        validators, p2p = current_validators(self.chain.tree), self.configuration.p2p
+        knows_peers = bool(p2p.persistent_peers or p2p.bootstrap or len(self.peers.discovery.book))
+        if knows_peers and validators.is_quorum(validators.stake_of(self.key.account)):
+            await self.agreement.gathering.ask_peers(
+                lambda: bool(self.peers.all()), lambda: self.synchroniser.knows_of_more
+            )
+        await self.agreement.run()
+
+    def _start_validator_services(self, nursery: trio.Nursery) -> None:
+        nursery.start_soon(self.key_watch.run, self.agreement.sign_again)
+        nursery.start_soon(self.accusations.run)
+        nursery.start_soon(accept_stake_offers, self.chain, self.key.account, self.participant.send, self._is_ready)
+        nursery.start_soon(self.unjailer.run, self.watch.can_vote, lambda: self.agreement.moment.chain_ms)
+
+    def _start_networking(self, nursery: trio.Nursery) -> None:
+        p2p = self.configuration.p2p
+        for part in (self.peers, self.relays, self.access, self.relay, self.decisions):
+            nursery.start_soon(part.run)
+        nursery.start_soon(keep_member_addresses, self.home, self.chain, self.peers, bool(p2p.private_key_file))
+        nursery.start_soon(keep_names, self.home, self.chain)
+        nursery.start_soon(self._follow_edition)
+        if p2p.mdns:
+            nursery.start_soon(
+                announce_locally, self.network, self.chain.genesis.chain_id, self.peers.discovery.suggest
+            )
+
+    def _start_sync(self, nursery: trio.Nursery) -> None:
+        nursery.start_soon(self._follow_chain, nursery)
+        nursery.start_soon(self.final_blocks.run)
+        nursery.start_soon(self.snapshots.run)
+        nursery.start_soon(keep_manifests, self.chain, self.exchange, self.key.account)
+        nursery.start_soon(fetch_archives, self.chain, self.network, self.peers)
+        nursery.start_soon(fetch_queries, self.chain, self.exchange, self.key.account)
+
+    def _start_learning(self, nursery: trio.Nursery) -> None:
+        for part in (self.participant, self._comparison, self.scorer, self.final_scorer):
+            nursery.start_soon(part.run)
+        nursery.start_soon(self.trainer.stop_idle_workers)
+        nursery.start_soon(self.trainer.gpus.free_when_idle)
+        nursery.start_soon(rest_between_tasks, self.chain, self.trainer, self._background, self.pending.is_empty)
 
     async def _follow_chain(self, nursery: trio.Nursery) -> None:
         """Request blocks only once admitted: block sync backs off from peers that refuse it."""
@@ -516,16 +533,6 @@ class Node:
     def _is_ready(self) -> bool:
         """Whether this node could validate the next block."""
         return self.is_synchronised and self.watch.can_vote()
-
-    async def _agree(self) -> None:
-        """Run consensus. A validator that is a quorum by itself first asks its peers: its home may be an old copy."""
-        validators, p2p = current_validators(self.chain.tree), self.configuration.p2p
-        knows_peers = bool(p2p.persistent_peers or p2p.bootstrap or len(self.peers.discovery.book))
-        if knows_peers and validators.is_quorum(validators.stake_of(self.key.account)):
-            await self.agreement.gathering.ask_peers(
-                lambda: bool(self.peers.all()), lambda: self.synchroniser.knows_of_more
-            )
-        await self.agreement.run()
 
     def _decided(self, block: Block, commit: BlockCommit) -> None:
         """A block is final here."""

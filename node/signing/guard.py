@@ -71,7 +71,7 @@ class _Admission(Record):
 
 @dataclass(frozen=True, slots=True)
 class _Report(Record):
-    """See `privacy.report`."""
+    """See `privacy.owner.report`."""
 
     digest: Hash
 

@@ -54,7 +54,7 @@ class Event(StrEnum):
     LABEL_CHECK = "label_check"
     """A report of the label check. The note has its value; 0 for a pass that the chain shows by no report."""
     ROW_SETS = "row_sets"
-    """A step of the leverage rule of an exact analysis; see `privacy.differencing`."""
+    """A step of the leverage rule of an exact analysis; see `privacy.disclosure.differencing`."""
     PUBLISHED = "published"
     """A model or samples of this site were among the files of a task that it published or founded. The note has their
     kind. This is not among `RELEASES`, which are a participant's."""
@@ -88,7 +88,7 @@ ACTIONS = frozenset(
 """Events that a person causes, and that are recorded with an actor."""
 
 PIN = "pin"
-"""The key in `Entry.footprint` of the id of a pin; see `privacy.pin_files`."""
+"""The key in `Entry.footprint` of the id of a pin; see `privacy.disclosure.pin_files`."""
 
 
 class Approval(StrEnum):

@@ -231,6 +231,10 @@ RETIRED = {
         "MAX_EARLY_PROPOSALS": "node.bft.message_filter",
         "MAX_EARLY_VOTES": "node.bft.message_filter",
     },
+    "node.bft.message_filter": {
+        "Judge": "node.bft.message_filter:ProposalChecks",
+        "Reception": "node.bft.message_filter:MessageFilter",
+    },
     "node.commands.console.analysis_text": {
         "FETCH_WAIT_S": "node.operations.results:RESULT_WAIT_S",
         "POLL_S": "node.operations.waiting",

@@ -94,7 +94,7 @@ async def test_strangers_certificates_cost_no_signature_check(
         await trio.testing.wait_all_tasks_blocked()
         assert checked == []
         assert len(site.punished) == (0 if ahead else 2)
-        assert site.driver._reception.begin(site.driver.machine, ValidatorSet(())) == ()
+        assert site.driver._filter.begin(site.driver.machine, ValidatorSet(())) == ()
 
 
 async def test_a_proposal_relayed_with_a_certificate_of_strangers_costs_no_check_of_it(

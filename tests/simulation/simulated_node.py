@@ -42,7 +42,7 @@ from bflnode.consensus.tendermint.messages import (
 )
 from bflnode.node.bft.late_precommits import PATIENCE_MS, DecidedVotes
 from bflnode.node.bft.mempool import Mempool, by_priority
-from bflnode.node.bft.message_filter import Judge, LatePrecommit, Reception, verify_message
+from bflnode.node.bft.message_filter import LatePrecommit, MessageFilter, ProposalChecks, verify_message
 from bflnode.node.bft.quorum_wait import SHARE_FOR_GONE, is_in_vain
 from bflnode.node.state.recovery import why_silent
 from bflnode.storage.errors import StorageError
@@ -105,7 +105,7 @@ class SimulatedNode:
         self._wal: SignerWal
         self._learner: Learner
         self._mempool: Mempool
-        self._reception: Reception[int]
+        self._filter: MessageFilter[int]
         self._inputs: deque[Input] = deque()
         self._decided_ms = 0
         self._chain_then_ms = 0
@@ -130,10 +130,10 @@ class SimulatedNode:
 
     def _start(self) -> None:
         self._wal = self._open_wal()
-        self._reception = Reception(
+        self._filter = MessageFilter(
             self.chain.chain_id,
             DecidedVotes(previous_validators(self.chain.tree), self.chain.last_commit),
-            Judge(self.chain.is_valid, self._is_timely),
+            ProposalChecks(self.chain.is_valid, self._is_timely),
         )
         start = Moment.at_start(self.chain.genesis.parameters, self.local_ms, self.chain.time_ms)
         self._decided_ms = self._steady_ms - start.passed_ms
@@ -252,14 +252,14 @@ class SimulatedNode:
         if isinstance(message, ProposalMessage):
             self.around.oracle.blocks.setdefault(message.block.id, message.block)
         try:
-            received = self._reception.receive(message, sender)
+            received = self._filter.receive(message, sender)
         except Rejection as rejection:
             if self._is_from_honest(message):
                 raise HonestRefusedError(f"node {self.number}: {rejection}") from rejection
             raise
         if isinstance(received, LatePrecommit):
             self._accuse(*received.evidence)
-            self.chain.extend_commit(self._reception.decided.commit)
+            self.chain.extend_commit(self._filter.decided.commit)
         elif isinstance(received, VoteReceived):
             self._feed(replace(received, sender=self.around.accounts[sender]))
         elif received is not None:
@@ -488,7 +488,7 @@ class SimulatedNode:
             if (height, round_) != (self.machine.height, self.machine.round):
                 return
             is_late = self._moment().passed_ms >= latest_ms
-            if is_late or not self._reception.decided.should_wait(attendance, parameters, time_ms):
+            if is_late or not self._filter.decided.should_wait(attendance, parameters, time_ms):
                 self._feed(BlockBuilt(self._new_block(round_)))
             else:
                 self.later(LOOK_AGAIN_MS, look)
@@ -515,8 +515,8 @@ class SimulatedNode:
         if self.is_honest:
             self.around.trace(f"{self.number} decides {block.height} {block.id.hex()[:8]} in round {commit.round}")
             self.around.decided(self.chain)
-        self._accuse(*self._reception.end(block, commit))
-        self.chain.extend_commit(self._reception.decided.commit)
+        self._accuse(*self._filter.end(block, commit))
+        self.chain.extend_commit(self._filter.decided.commit)
         self._chain_then_ms = self._moment().chain_after_ms(block.header.time_ms)
         self._decided_ms = self._steady_ms
         self._mempool.settle(block.transactions)
@@ -537,7 +537,7 @@ class SimulatedNode:
             collects=self.around.collects,
         )
         self._show_presence()
-        early = self._reception.begin(self.machine, self.chain.validators)
+        early = self._filter.begin(self.machine, self.chain.validators)
         self._execute_all(self.machine.start(self._wal.records(height)))
         for message, sender in early:
             self._take(sender, message)
@@ -548,13 +548,13 @@ class SimulatedNode:
 
     def _show_presence(self) -> None:
         """As `AgreementDriver._show_presence`."""
-        precommit = self._reception.decided.precommit_of(self.account)
+        precommit = self._filter.decided.precommit_of(self.account)
         if precommit is not None and self.around.collects:
             for number in [number for number, account in self._peers.items() if account == self.machine.leader]:
                 self._send(number, precommit)
 
     def _may_sign(self, height: int) -> bool:
-        return why_silent(self._wal, height, self._reception.decided.precommit_of(self.account)) is None
+        return why_silent(self._wal, height, self._filter.decided.precommit_of(self.account)) is None
 
     # Sending
 

@@ -1,6 +1,6 @@
 """Which inbound connections a node takes, by the address that they come from. No network here.
 
-It is asked before the handshake, which costs CPU; who has a place once he has said who he is, is `places`' business.
+It is asked before the handshake, which costs CPU; who has a place once he has said who he is, is in `peer_slots`.
 """
 
 import sys

@@ -605,7 +605,7 @@ async def test_the_block_interval_includes_consensus_unless_a_precommit_is_missi
     async with sites(tmp_path, genesis_of(4), present) as (_, made):
         await include(made)
         driver, chain = made[0].driver, made[0].chain
-        await eventually(lambda: len(driver._reception.decided.commit.signatures) == present)
+        await eventually(lambda: len(driver._filter.decided.commit.signatures) == present)
     chain.genesis = replace(chain.genesis, parameters=replace(PARAMETERS, block_interval_ms=100_000))
     driver._outlets = replace(driver._outlets, now_ms=lambda: chain.tip_time_ms + 90_000)
 

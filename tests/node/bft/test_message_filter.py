@@ -20,7 +20,13 @@ from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.tendermint.messages import Contradiction, ProposalReceived, VoteReceived
 from bflnode.node.bft.late_precommits import DecidedVotes
-from bflnode.node.bft.message_filter import MAX_EARLY_PROPOSALS, MAX_EARLY_VOTES, Judge, LatePrecommit, Reception
+from bflnode.node.bft.message_filter import (
+    MAX_EARLY_PROPOSALS,
+    MAX_EARLY_VOTES,
+    LatePrecommit,
+    MessageFilter,
+    ProposalChecks,
+)
 from tests.consensus.machines import CHAIN, KEYS, PRECOMMIT, PREVOTE, VALIDATORS, block_of, machine_of, vote_of
 
 HEIGHT = 1
@@ -28,15 +34,15 @@ BLOCK = block_of(0)
 SENDER = "somebody"
 
 
-def reception_of(*, is_valid: bool = True, is_timely: bool = True) -> Reception[str]:
+def reception_of(*, is_valid: bool = True, is_timely: bool = True) -> MessageFilter[str]:
     """At height 1, where validator 0 leads the first round."""
-    judge = Judge(lambda _: is_valid, lambda _: is_timely)
-    reception = Reception[str](CHAIN, DecidedVotes(ValidatorSet(()), genesis_commit(CHAIN)), judge)
+    judge = ProposalChecks(lambda _: is_valid, lambda _: is_timely)
+    reception = MessageFilter[str](CHAIN, DecidedVotes(ValidatorSet(()), genesis_commit(CHAIN)), judge)
     assert reception.begin(machine_of(1), VALIDATORS) == ()
     return reception
 
 
-def after_a_block(*voters: int) -> Reception[str]:
+def after_a_block(*voters: int) -> MessageFilter[str]:
     """At height 2, after a block that these have precommitted."""
     reception = reception_of()
     votes = [vote_of(number, PRECOMMIT, 0, BLOCK.id) for number in voters]
@@ -60,7 +66,7 @@ def with_another_body(message: ProposalMessage) -> ProposalMessage:
     return replace(message, block=Block(message.block.header, (), replace(message.block.last_commit, round=1)))
 
 
-def refusal(reception: Reception[str], message: ProposalMessage | Vote) -> Reason:
+def refusal(reception: MessageFilter[str], message: ProposalMessage | Vote) -> Reason:
     with pytest.raises(Rejection) as found:
         reception.receive(message, SENDER)
     return found.value.reason

@@ -80,7 +80,7 @@ async def test_a_relay_bounds_the_messages_of_one_validator(tmp_path: Path, monk
         pushed, chain_id = [], hub.chain.genesis.chain_id
         monkeypatch.setattr(hub.relays, "subscribers_of", lambda _: ["subscriber"])
         monkeypatch.setattr(hub.network, "push", lambda *message: pushed.append(message))
-        hub.agreement._reception.begin(hub.agreement.machine, current_validators(hub.chain.tree))
+        hub.agreement._filter.begin(hub.agreement.machine, current_validators(hub.chain.tree))
         for round_ in range(20):
             vote = sign_vote(key_of(1), chain_id, VoteKind.PREVOTE, height=1, round_=round_, block_id=NIL)
             hub.agreement._take_message(vote, "sender")

@@ -28,14 +28,10 @@ from bflnode.node.workers.coalition_jobs import UnusableError, coalitions_job, o
 from bflnode.node.workers.round_schemes import Paths, RoundInputs, RoundScheme, round_scheme, wrong_measurement
 from bflnode.node.workers.worker_protocol import (
     CoalitionsJob,
-    CoalitionsResult,
-    Job,
+    JobWith,
     MatrixJob,
     MatrixResult,
     RecipeRun,
-    Result,
-    ScreenResult,
-    UnsettledResult,
 )
 from bflnode.storage.blob_files import StagedBlob
 from bflnode.storage.blob_store import BlobStore
@@ -44,6 +40,7 @@ from bflnode.storage.errors import CorruptBlobError, MissingError, from_os_error
 from .recipes import NotRecomputedError
 
 _ModelJob = TypeVar("_ModelJob", MatrixJob, CoalitionsJob)
+_Result = TypeVar("_Result")
 
 
 class Check(StrEnum):
@@ -161,7 +158,7 @@ class _Audit:
                 missing.append(blob)
         return paths, tuple(missing)
 
-    def _run(self, job: Job, place: Path) -> Result:
+    def _run(self, job: JobWith[_Result], place: Path) -> _Result:
         from bflnode.node.workers.worker_jobs import run_job
 
         try:
@@ -238,7 +235,6 @@ class AggregationAudit(_Audit):
         if (job := self.scheme.screen_job(inputs, paths)) is None:
             return inputs
         measured = self._run(job, Path(job.model_paths[0]))
-        assert isinstance(measured, ScreenResult), measured
         screened = inputs.screened(measured)
         if wrong := wrong_measurement(screened, self.aggregation):
             raise self._found(Check.OUTPUT, "screen", f"{self._name()}, {wrong.subject}", wrong.computed, wrong.claimed)
@@ -268,10 +264,8 @@ class AggregationAudit(_Audit):
         job = self._with_code(job) if isinstance(job, MatrixJob) else job
         result = self._run(job, place) if inputs.triangle is None else MatrixResult(inputs.triangle)
         exempt = b""
-        assert isinstance(result, MatrixResult), result
         if exemption := scheme.exemption_job(job, result.triangle, claim):
             unsettled = self._run(exemption, place)
-            assert isinstance(unsettled, UnsettledResult), unsettled
             exempt = unsettled.entries
         if wrong := next(scheme.wrong_similarities(result.triangle, claim, exempt), None):
             names = " and ".join(account_text(self._clients()[at].account) for at in (wrong.first, wrong.second))
@@ -354,7 +348,6 @@ class ValueAudit(_Audit):
             self.specification, self.rounds, wanted, paths, data, time_s=inf, sums=sums, terms=self.terms
         )
         result = self._run(self._with_code(job), data)
-        assert isinstance(result, CoalitionsResult), result
         for (coalition, loss), computed in zip(claimed, result.losses, strict=True):
             if not agree(packed([loss]), packed([computed])):
                 expected = f"{computed} micro-nats, within {TOLERANCE}{self._caveat}"

@@ -5,6 +5,7 @@ Framing is in `process_messages`, the launcher in `launcher`, asking in `launche
 
 import socket
 from dataclasses import dataclass
+from typing import get_args
 
 from .process_messages import RECEIVE_BYTES, FrameReader, ProcessMessageError, ProcessMessages
 
@@ -75,9 +76,7 @@ class LauncherRefused:
 
 LauncherMessage = StartProcess | Stop | Started | Stopped | LauncherRefused | PreloadBoosting
 
-LAUNCHER_MESSAGES: ProcessMessages[LauncherMessage] = ProcessMessages(
-    StartProcess, Stop, Started, Stopped, LauncherRefused, PreloadBoosting
-)
+LAUNCHER_MESSAGES: ProcessMessages[LauncherMessage] = ProcessMessages(*get_args(LauncherMessage))
 
 
 def receive_message(connection: socket.socket) -> LauncherMessage:

@@ -13,9 +13,9 @@ process must not take another with it. Bulk data never travels here; messages na
 """
 
 from collections.abc import Iterator
-from dataclasses import fields
+from dataclasses import fields, is_dataclass
 from struct import Struct
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, get_args, get_type_hints
 
 import msgpack
 
@@ -44,11 +44,21 @@ class ProcessMessages(Generic[Message]):
     """The codec of one socket: turns messages of a closed set of dataclasses into frames, and back.
 
     Args:
-        types: every dataclass that may travel, those inside other messages included.
+        types: the messages. The dataclasses in their fields' annotations may travel too.
     """
 
     def __init__(self, *types: type[Any]) -> None:
-        self._types = {message_type.__name__: message_type for message_type in types}
+        self._types: dict[str, type[Any]] = {}
+        pending: list[Any] = list(types)
+        while pending:
+            kind = pending.pop()
+            if not (isinstance(kind, type) and is_dataclass(kind)):
+                pending += get_args(kind)
+            elif kind.__name__ not in self._types:
+                self._types[kind.__name__] = kind
+                pending += get_type_hints(kind).values()
+            else:
+                assert self._types[kind.__name__] is kind, f"two messages are named {kind.__name__}"
 
     def encode(self, message: Message) -> bytes:
         """One frame.

@@ -17,12 +17,10 @@ from contextlib import AsyncExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol, TypeVar, overload
+from typing import Protocol, TypeVar, cast
 
 import trio
 
-from bflnode.fl.scoring.label_check import LabelCheck
-from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY, cpu_fallback
 
 from ._causes import Cause
@@ -32,54 +30,25 @@ from .learners import has_external_learner, may_use_gpu
 from .process_messages import MAX_SOCKET_PATH_BYTES, RECEIVE_BYTES, FrameReader, ProcessMessageError
 from .worker_protocol import (
     WORKER_MESSAGES,
-    AggregateJob,
-    AggregateResult,
-    AgreementJob,
-    AgreementResult,
-    CoalitionsJob,
-    CoalitionsResult,
-    CompareJob,
-    CompareResult,
-    CompressJob,
-    CompressResult,
-    EvaluateJob,
-    EvaluateResult,
     Hello,
-    InitialModelJob,
-    InitialModelResult,
     Job,
     JobDone,
     JobRefused,
+    JobWith,
     LabelJob,
-    MatrixJob,
-    MatrixResult,
-    OwnProbeJob,
-    OwnProbeResult,
     PersonalJob,
-    PredictJob,
-    PredictResult,
     Progress,
     RecipeRun,
     RefusalReason,
     Result,
     RunJob,
     ScoreJob,
-    ScoreResult,
-    ScreenJob,
-    ScreenResult,
     SiteScoreJob,
-    StatisticJob,
-    StatisticResult,
     StopRecipe,
-    SumJob,
-    SumResult,
     TrainJob,
     TrainResult,
     UnsettledJob,
-    UnsettledResult,
-    UpdateMatrixJob,
     WarmUpJob,
-    WarmUpResult,
     WorkerMessage,
 )
 
@@ -201,57 +170,14 @@ class _LiveWorker:
 class JobRunner(ABC):
     """Runs jobs outside the node's process: one trainer, or a pool of them."""
 
-    @overload
-    async def run(self, job: ScoreJob, on_progress: OnProgress | None = None) -> ScoreResult: ...
-    @overload
-    async def run(self, job: TrainJob, on_progress: OnProgress | None = None) -> TrainResult: ...
-    @overload
-    async def run(self, job: PersonalJob, on_progress: OnProgress | None = None) -> EvaluateResult: ...
-    @overload
-    async def run(self, job: CompressJob, on_progress: OnProgress | None = None) -> CompressResult: ...
-    @overload
-    async def run(self, job: StatisticJob, on_progress: OnProgress | None = None) -> StatisticResult: ...
-    @overload
-    async def run(self, job: AggregateJob, on_progress: OnProgress | None = None) -> AggregateResult: ...
-    @overload
-    async def run(self, job: AgreementJob, on_progress: OnProgress | None = None) -> AgreementResult: ...
-    @overload
-    async def run(self, job: SumJob, on_progress: OnProgress | None = None) -> SumResult: ...
-    @overload
-    async def run(self, job: MatrixJob, on_progress: OnProgress | None = None) -> MatrixResult: ...
-    @overload
-    async def run(self, job: ScreenJob, on_progress: OnProgress | None = None) -> ScreenResult: ...
-    @overload
-    async def run(self, job: UpdateMatrixJob, on_progress: OnProgress | None = None) -> MatrixResult: ...
-    @overload
-    async def run(self, job: UnsettledJob, on_progress: OnProgress | None = None) -> UnsettledResult: ...
-    @overload
-    async def run(self, job: OwnProbeJob, on_progress: OnProgress | None = None) -> OwnProbeResult: ...
-    @overload
-    async def run(self, job: EvaluateJob, on_progress: OnProgress | None = None) -> EvaluateResult: ...
-    @overload
-    async def run(self, job: CompareJob, on_progress: OnProgress | None = None) -> CompareResult: ...
-    @overload
-    async def run(self, job: LabelJob, on_progress: OnProgress | None = None) -> LabelCheck: ...
-    @overload
-    async def run(self, job: SiteScoreJob, on_progress: OnProgress | None = None) -> SiteScores: ...
-    @overload
-    async def run(self, job: PredictJob, on_progress: OnProgress | None = None) -> PredictResult: ...
-    @overload
-    async def run(self, job: InitialModelJob, on_progress: OnProgress | None = None) -> InitialModelResult: ...
-    @overload
-    async def run(self, job: WarmUpJob, on_progress: OnProgress | None = None) -> WarmUpResult: ...
-    @overload
-    async def run(self, job: CoalitionsJob, on_progress: OnProgress | None = None) -> CoalitionsResult: ...
-
-    async def run(self, job: Job, on_progress: OnProgress | None = None) -> Result:
+    async def run(self, job: JobWith[Answer], on_progress: OnProgress | None = None) -> Answer:
         """Run a job when its turn comes. Cancelling it kills the process and leaves no half-written file behind.
 
         Raises:
             JobError: the job's input is at fault, or too large.
             TrainerError: the process couldn't be started, or crashed during the job.
         """
-        return await self._execute(job, on_progress)
+        return cast(Answer, await self._execute(job, on_progress))
 
     async def run_baseline(self, job: TrainJob, background: "JobRunner", deadline_s: float) -> TrainResult:  # noqa: ARG002 - for the pool
         """Train a local-only baseline, normally in the background. Its task gives a round's training `deadline_s`."""

@@ -8,8 +8,10 @@ import secrets
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
+from inspect import signature
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, assert_never
+from pkgutil import resolve_name
+from typing import TYPE_CHECKING, Any, TypeVar, assert_never
 
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.task import held_classes
@@ -38,42 +40,35 @@ from .job_files import (
     write_result,
     write_trained,
 )
-from .learners import Report, learner_for, run_personalisation, run_score
+from .learners import Report, learner_for
 from .optimiser_jobs import take_step
-from .scoring_jobs import run_comparison, run_label_check, run_site_scores
-from .sum_jobs import run_agreement, run_statistic, run_sum, run_sum_coalitions, run_sum_screen
+from .sum_jobs import run_sum_coalitions, run_sum_screen
 from .valuation_jobs import run_coalitions
 from .worker_protocol import (
+    JOB_RESULTS,
     MAX_PREDICTIONS,
     AggregateJob,
     AggregateResult,
-    AgreementJob,
     CoalitionsJob,
-    CompareJob,
+    CoalitionsResult,
     CompressJob,
     CompressResult,
     EvaluateJob,
+    EvaluateResult,
     InitialModelJob,
     InitialModelResult,
-    Job,
-    LabelJob,
+    JobWith,
     MatrixJob,
     MatrixResult,
     OwnProbeJob,
     OwnProbeResult,
-    PersonalJob,
     PredictJob,
     PredictResult,
     ProbeSamples,
     PublicProbe,
-    Result,
     RuleSettings,
-    ScoreJob,
     ScreenJob,
     ScreenResult,
-    SiteScoreJob,
-    StatisticJob,
-    SumJob,
     SumRound,
     TrainJob,
     TrainResult,
@@ -90,10 +85,11 @@ if TYPE_CHECKING:
     from bflnode.fl.scoring.decision_rule import Prediction
 
 _Piece = tuple[Part, list[dict[str, Tensor]]]
+_Result = TypeVar("_Result")
 
 
-def run_job(job: Job, report: Report, threads: int) -> Result:
-    """Do a job.
+def run_job(job: JobWith[_Result], report: Report, threads: int) -> _Result:
+    """Do a job, by calling its `handler`.
 
     Args:
         job: what to do.
@@ -105,58 +101,9 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
         OSError: a file that can't be read.
         StorageError: the result can't be written.
     """
-    match job:
-        case TrainJob():
-            return _train(job, report, threads)
-        case PersonalJob():
-            return run_personalisation(job, threads)
-        case CompressJob():
-            return _compress(job)
-        case StatisticJob():
-            return run_statistic(job)
-        case ScreenJob(sums=SumRound() as current):
-            return run_sum_screen(job, current)
-        case ScreenJob():
-            return _screen(job, report)
-        case AggregateJob():
-            return _aggregate(job, report)
-        case AgreementJob():
-            return run_agreement(job)
-        case SumJob():
-            return run_sum(job)
-        case MatrixJob():
-            return _matrix(job)
-        case UpdateMatrixJob():
-            return _update_matrix(job)
-        case UnsettledJob():
-            return _unsettled(job)
-        case OwnProbeJob():
-            return _own_probe(job)
-        case EvaluateJob():
-            return learner_for(job).evaluate(job)
-        case ScoreJob():
-            return run_score(job, threads)
-        case LabelJob():
-            return run_label_check(job, threads)
-        case CompareJob():
-            return run_comparison(job)
-        case SiteScoreJob():
-            return run_site_scores(job, threads)
-        case PredictJob():
-            return _predict(job)
-        case InitialModelJob():
-            model = task_model(job.architecture_id).network.initial_weights(job.seed)
-            return InitialModelResult(write_result(Path(job.output_path), model))
-        case WarmUpJob():
-            runtime.preload()
-            runtime.set_threads(threads)
-            return WarmUpResult()
-        case CoalitionsJob(sums=SumRound() as current):
-            return run_sum_coalitions(job, current)
-        case CoalitionsJob():
-            return run_coalitions(job, report)
-        case unknown:
-            assert_never(unknown)
+    handler: Callable[..., _Result] = _HANDLERS[job.handler]
+    offered, wanted = {"report": report, "threads": threads}, signature(handler).parameters
+    return handler(job, **{name: value for name, value in offered.items() if name in wanted})
 
 
 def rule_of(settings: RuleSettings) -> AggregationRule:
@@ -182,6 +129,9 @@ def _screen(job: ScreenJob, report: Report) -> ScreenResult:
     from bflnode.fl.aggregate.prototypes import upper_triangle
     from bflnode.fl.aggregate.updates import UpdateSums
 
+    match job:
+        case ScreenJob(sums=SumRound() as current):
+            return run_sum_screen(job, current)
     if not 2 <= len(job.model_paths) == len(job.starts):
         raise ValueError(f"{len(job.model_paths)} models with {len(job.starts)} starts: give one each, for two or more")
     chosen = task_model(job.architecture_id, job.manifest)
@@ -248,6 +198,28 @@ def _train(job: TrainJob, report: Report, threads: int) -> TrainResult:
         (trained,), (base,) = read_models([job.output_path], model, [job.base_path])
         write_trained(job, model, moved(base, trained, job.update_scale))
     return result
+
+
+def _evaluate(job: EvaluateJob) -> EvaluateResult:
+    return learner_for(job).evaluate(job)
+
+
+def _initial_model(job: InitialModelJob) -> InitialModelResult:
+    model = task_model(job.architecture_id).network.initial_weights(job.seed)
+    return InitialModelResult(write_result(Path(job.output_path), model))
+
+
+def _warm_up(_job: WarmUpJob, threads: int) -> WarmUpResult:
+    runtime.preload()
+    runtime.set_threads(threads)
+    return WarmUpResult()
+
+
+def _coalitions(job: CoalitionsJob, report: Report) -> CoalitionsResult:
+    match job:
+        case CoalitionsJob(sums=SumRound() as current):
+            return run_sum_coalitions(job, current)
+    return run_coalitions(job, report)
 
 
 def _compress(job: CompressJob) -> CompressResult:
@@ -396,3 +368,7 @@ def _predict(job: PredictJob) -> PredictResult:
     prediction = predict_inputs(job, inputs)
     probabilities = tuple(tuple(row) for row in prediction.probabilities.tolist())
     return PredictResult(tuple(prediction.labels.tolist()), probabilities)
+
+
+_HANDLERS = {kind.handler: resolve_name(f"{__package__}.{kind.handler}") for kind in JOB_RESULTS}
+"""Imported with this module, which the launcher preloads, so that no job with a deadline waits for an import."""

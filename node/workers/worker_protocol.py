@@ -17,16 +17,17 @@ Here are the messages alone; `worker` runs jobs, `trainer` is the node's side.
 
 from dataclasses import dataclass, field
 from enum import StrEnum
+from functools import reduce
+from operator import or_
+from typing import TYPE_CHECKING, ClassVar, Generic, TypeVar, get_args
 
 from bflnode.fl.aggregate.leave_one_out import Influence
 from bflnode.fl.aggregate.registry import ServerOptimiser
-from bflnode.fl.recipes.installation import Installation, RecipeConfig, Sandbox
-from bflnode.fl.scoring._mean_check import MeanCheck
-from bflnode.fl.scoring.comparison import BestAlone, CalibrationBin, Comparison, Score
+from bflnode.fl.recipes.installation import Installation, RecipeConfig
+from bflnode.fl.scoring.comparison import Comparison
 from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.fl.scoring.label_check import LabelCheck
-from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
-from bflnode.fl.scoring.verdict import Verdict
+from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.support.devices import DeviceUse
@@ -39,6 +40,18 @@ MAX_PREDICTIONS = 4096
 
 MetricPairs = tuple[tuple[str, float], ...]
 """Named metrics in a message, which cannot hold a dict."""
+
+_Result_co = TypeVar("_Result_co", covariant=True)
+
+
+class JobWith(Generic[_Result_co]):
+    """The base of every job, with the type of its result. A subclass in this module needs no other registration."""
+
+    __slots__ = ()
+
+    handler: ClassVar[str]
+    """The function that does the job, as `module:name` in this package. It takes the job, and may also have the
+    parameters `report` and `threads` of `run_job`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +157,39 @@ class SumRound:
 
 
 @dataclass(frozen=True, slots=True)
-class TrainJob:
+class TrainResult:
+    """Accuracies in [0, 1] on the shard's local test data: before (RECEIVED) and after (POST) training.
+
+    With the prior, before training with the memory, and after it at the job's `share`. A recipe reports named metrics
+    instead: its accuracies and loss are NaN unless they are among them, and `samples` is 0.
+
+    Attributes:
+        needs_personal_job: the job has deferred its personalisation, and has no scores after training.
+        generators: the states of a recipe's global random generators after such a training. Empty unless the job
+            `is_repeatable`: a secret state must not leave the recipe's process.
+        steps: the optimiser steps of the training; 0 with noise, and for a recipe's own loop.
+        input_record: the text of the site's `InputRecord`, if the recipe's run has asked for it and found one.
+    """
+
+    received_accuracy: float
+    post_accuracy: float
+    loss: float
+    samples: int
+    seconds: float
+    received: Evaluation | None = None
+    post: Evaluation | None = None
+    received_metrics: MetricPairs = ()
+    post_metrics: MetricPairs = ()
+    training_metrics: MetricPairs = ()
+    warnings: tuple[str, ...] = ()
+    needs_personal_job: bool = False
+    generators: str = field(default="", repr=False)
+    steps: int = 0
+    input_record: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class TrainJob(JobWith[TrainResult]):
     """Train a received model on the node's own shard.
 
     Attributes:
@@ -166,6 +211,8 @@ class TrainJob:
             gets the uncompressed trained model, which for any other model is the personalised one. No average is
             read or written.
     """
+
+    handler = "worker_jobs:_train"
 
     architecture_id: str
     base_path: str
@@ -207,48 +254,27 @@ class TrainJob:
 
 
 @dataclass(frozen=True, slots=True)
-class TrainResult:
-    """Accuracies in [0, 1] on the shard's local test data: before (RECEIVED) and after (POST) training.
+class EvaluateResult:
+    """Accuracy in [0, 1], mean cross-entropy in nats; and all that was measured. For recipes see `TrainResult`."""
 
-    With the prior, before training with the memory, and after it at the job's `share`. A recipe reports named metrics
-    instead: its accuracies and loss are NaN unless they are among them, and `samples` is 0.
-
-    Attributes:
-        needs_personal_job: the job has deferred its personalisation, and has no scores after training.
-        generators: the states of a recipe's global random generators after such a training. Empty unless the job
-            `is_repeatable`: a secret state must not leave the recipe's process.
-        steps: the optimiser steps of the training; 0 with noise, and for a recipe's own loop.
-        input_record: the text of the site's `InputRecord`, if the recipe's run has asked for it and found one.
-    """
-
-    received_accuracy: float
-    post_accuracy: float
+    accuracy: float
     loss: float
     samples: int
-    seconds: float
-    received: Evaluation | None = None
-    post: Evaluation | None = None
-    received_metrics: MetricPairs = ()
-    post_metrics: MetricPairs = ()
-    training_metrics: MetricPairs = ()
-    warnings: tuple[str, ...] = ()
-    needs_personal_job: bool = False
-    generators: str = field(default="", repr=False)
-    steps: int = 0
-    input_record: str = ""
+    evaluation: Evaluation | None = None
+    metrics: MetricPairs = ()
 
 
 @dataclass(frozen=True, slots=True)
-class PersonalJob:
+class PersonalJob(JobWith[EvaluateResult]):
     """Make and test a classifier's personalised model after a deferring `TrainJob`, whose settings it repeats.
-
-    The result is an `EvaluateResult`.
 
     Attributes:
         trained_path: the uncompressed trained model.
         personal: the results' files, and the moving average so far.
         generators: see `TrainResult.generators`. Without them, a recipe gets a fresh secret seed.
     """
+
+    handler = "learners:run_personalisation"
 
     architecture_id: str
     base_path: str
@@ -269,12 +295,21 @@ class PersonalJob:
 
 
 @dataclass(frozen=True, slots=True)
-class CompressJob:
+class CompressResult:
+    """Size of the update."""
+
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class CompressJob(JobWith[CompressResult]):
     """Write a trained model as a compressed update, and its rounding error, for a task with error feedback.
 
     Attributes:
         residual_path: the rounding error of the previous update; it may be missing.
     """
+
+    handler = "worker_jobs:_compress"
 
     architecture_id: str
     trained_path: str
@@ -286,35 +321,11 @@ class CompressJob:
 
 
 @dataclass(frozen=True, slots=True)
-class CompressResult:
-    """Size of the update."""
-
-    size_bytes: int
-
-
-@dataclass(frozen=True, slots=True)
 class Start:
     """The model that a client trained from: its base model, moved on by momentum."""
 
     base_path: str
     ahead: LookAhead | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class ScreenJob:
-    """Measure updates for screening; see `bflnode.fl.aggregate.screen`. With `compares`, also their similarities.
-
-    With `sums`, the files are that round's vectors, and need no `starts`. Masked vectors are measured as one total.
-    """
-
-    architecture_id: str
-    model_paths: tuple[str, ...]
-    starts: tuple[Start, ...]
-    manifest: bytes = field(default=b"", repr=False)
-    min_sketched_weights: int = 0
-    compares: bool = False
-    sums: SumRound | None = None
-    is_masked: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -330,6 +341,25 @@ class ScreenResult:
     sketches: tuple[bytes, ...] = ()
     triangle: bytes | None = None
     sums: tuple[tuple[int, ...], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ScreenJob(JobWith[ScreenResult]):
+    """Measure updates for screening; see `bflnode.fl.aggregate.screen`. With `compares`, also their similarities.
+
+    With `sums`, the files are that round's vectors, and need no `starts`. Masked vectors are measured as one total.
+    """
+
+    handler = "worker_jobs:_screen"
+
+    architecture_id: str
+    model_paths: tuple[str, ...]
+    starts: tuple[Start, ...]
+    manifest: bytes = field(default=b"", repr=False)
+    min_sketched_weights: int = 0
+    compares: bool = False
+    sums: SumRound | None = None
+    is_masked: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -365,7 +395,14 @@ class OptimiserStep:
 
 
 @dataclass(frozen=True, slots=True)
-class AggregateJob:
+class AggregateResult:
+    """Sizes of the files written, in the order of `output_paths`."""
+
+    sizes_bytes: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class AggregateJob(JobWith[AggregateResult]):
     """Make an output of models for each cluster.
 
     Attributes:
@@ -379,6 +416,8 @@ class AggregateJob:
         step: follows the aggregation, which then has one output.
         result_clusters: the clusters that are averaged into the global model, if the chain specifies them.
     """
+
+    handler = "worker_jobs:_aggregate"
 
     architecture_id: str
     input_paths: tuple[str, ...]
@@ -402,29 +441,6 @@ def has_common_model(job: AggregateJob) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class AggregateResult:
-    """Sizes of the files written, in the order of `output_paths`."""
-
-    sizes_bytes: tuple[int, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class StatisticJob:
-    """Write a site's vector without noise or masks. The input is the dataset, or for FedAvg the trained model.
-
-    `rules` are only for an analysis that is released in stages. `update_scale` multiplies a vector that will get noise,
-    to imitate a faulty site. With `noise`, the job also measures the noisy vector, as validators will.
-    """
-
-    round: SumRound
-    input_path: str
-    output_path: str
-    rules: SiteRules | None = None
-    update_scale: float = 1.0
-    noise: Noise | None = None
-
-
-@dataclass(frozen=True, slots=True)
 class StatisticResult:
     """How long the computation took, any fields of its `SumMeasurement`, and the `Statistic`'s notes for the owner."""
 
@@ -435,14 +451,21 @@ class StatisticResult:
 
 
 @dataclass(frozen=True, slots=True)
-class SumJob:
-    """Sum the clients' vectors, and write the next model and solver state; nothing if the sum is spoilt or empty."""
+class StatisticJob(JobWith[StatisticResult]):
+    """Write a site's vector without noise or masks. The input is the dataset, or for FedAvg the trained model.
+
+    `rules` are only for an analysis that is released in stages. `update_scale` multiplies a vector that will get noise,
+    to imitate a faulty site. With `noise`, the job also measures the noisy vector, as validators will.
+    """
+
+    handler = "sum_jobs:run_statistic"
 
     round: SumRound
-    input_paths: tuple[str, ...]
-    model_path: str
-    state_path: str
-    step: OptimiserStep | None = None
+    input_path: str
+    output_path: str
+    rules: SiteRules | None = None
+    update_scale: float = 1.0
+    noise: Noise | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -454,14 +477,16 @@ class SumResult:
 
 
 @dataclass(frozen=True, slots=True)
-class AgreementJob:
-    """Compare the sites' vectors of round `number`, given their registered counts. With none, only load the method."""
+class SumJob(JobWith[SumResult]):
+    """Sum the clients' vectors, and write the next model and solver state; nothing if the sum is spoilt or empty."""
 
-    task: SumTask
-    number: int = 0
-    state_path: str = ""
-    input_paths: tuple[str, ...] = ()
-    counts: tuple[int, ...] = ()
+    handler = "sum_jobs:run_sum"
+
+    round: SumRound
+    input_paths: tuple[str, ...]
+    model_path: str
+    state_path: str
+    step: OptimiserStep | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -470,6 +495,19 @@ class AgreementResult:
 
     agreements: tuple[float, ...]
     noise_variances: tuple[float, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class AgreementJob(JobWith[AgreementResult]):
+    """Compare the sites' vectors of round `number`, given their registered counts. With none, only load the method."""
+
+    handler = "sum_jobs:run_agreement"
+
+    task: SumTask
+    number: int = 0
+    state_path: str = ""
+    input_paths: tuple[str, ...] = ()
+    counts: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -490,8 +528,17 @@ class ProbeSamples:
 
 
 @dataclass(frozen=True, slots=True)
-class MatrixJob:
+class MatrixResult:
+    """The strict upper triangle of the similarity matrix: big-endian int16, row by row, in units of 10^-4."""
+
+    triangle: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class MatrixJob(JobWith[MatrixResult]):
     """Compare models by their prototypes on a probe; compressed updates need their `base_paths`."""
+
+    handler = "worker_jobs:_matrix"
 
     architecture_id: str
     model_paths: tuple[str, ...]
@@ -503,36 +550,16 @@ class MatrixJob:
 
 
 @dataclass(frozen=True, slots=True)
-class UpdateMatrixJob:
+class UpdateMatrixJob(JobWith[MatrixResult]):
     """Compare models by how they differ from what each was trained from, `base_paths`."""
+
+    handler = "worker_jobs:_update_matrix"
 
     architecture_id: str
     model_paths: tuple[str, ...]
     base_paths: tuple[str, ...]
     manifest: bytes = field(default=b"", repr=False)
     clips: tuple[Clip, ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class MatrixResult:
-    """The strict upper triangle of the similarity matrix: big-endian int16, row by row, in units of 10^-4."""
-
-    triangle: bytes
-
-
-@dataclass(frozen=True, slots=True)
-class UnsettledJob:
-    """Find the pairs whose similarity rounding decides.
-
-    Attributes:
-        matrix: the job whose similarities are in question.
-        triangle: of its result on this machine.
-        tolerance: in units of 10^-4.
-    """
-
-    matrix: MatrixJob
-    triangle: bytes
-    tolerance: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -543,13 +570,20 @@ class UnsettledResult:
 
 
 @dataclass(frozen=True, slots=True)
-class OwnProbeJob:
-    """Draw the aggregator's own probe from its shard."""
+class UnsettledJob(JobWith[UnsettledResult]):
+    """Find the pairs whose similarity rounding decides.
 
-    shard_path: str
-    seed: bytes
-    psi: int
-    output_path: str
+    Attributes:
+        matrix: the job whose similarities are in question.
+        triangle: of its result on this machine.
+        tolerance: in units of 10^-4.
+    """
+
+    handler = "worker_jobs:_unsettled"
+
+    matrix: MatrixJob
+    triangle: bytes
+    tolerance: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -560,7 +594,19 @@ class OwnProbeResult:
 
 
 @dataclass(frozen=True, slots=True)
-class EvaluateJob:
+class OwnProbeJob(JobWith[OwnProbeResult]):
+    """Draw the aggregator's own probe from its shard."""
+
+    handler = "worker_jobs:_own_probe"
+
+    shard_path: str
+    seed: bytes
+    psi: int
+    output_path: str
+
+
+@dataclass(frozen=True, slots=True)
+class EvaluateJob(JobWith[EvaluateResult]):
     """Measure a model on the test data of a shard, or on a sample file such as a validation set.
 
     Attributes:
@@ -568,6 +614,8 @@ class EvaluateJob:
         memory: which predicts with the model.
         is_fitted: whether the model is fitted to that shard, as where clients train privately.
     """
+
+    handler = "worker_jobs:_evaluate"
 
     architecture_id: str
     model_path: str
@@ -580,23 +628,23 @@ class EvaluateJob:
 
 
 @dataclass(frozen=True, slots=True)
-class EvaluateResult:
-    """Accuracy in [0, 1], mean cross-entropy in nats; and all that was measured. For recipes see `TrainResult`."""
+class ScoreResult:
+    """The number of test samples, or of privacy units, and the metric's mean over them; or else why there is none."""
 
-    accuracy: float
-    loss: float
-    samples: int
-    evaluation: Evaluation | None = None
-    metrics: MetricPairs = ()
+    samples: int = 0
+    value: float = 0.0
+    obstacle: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class ScoreJob:
+class ScoreJob(JobWith[ScoreResult]):
     """Measure one metric of a global model on the site's test data, without personalisation.
 
     Attributes:
         is_private: noise will be added, so the job bounds each privacy unit's contribution.
     """
+
+    handler = "learners:run_score"
 
     architecture_id: str
     model_path: str
@@ -607,15 +655,6 @@ class ScoreJob:
     device: str = "cpu"
     manifest: bytes = field(default=b"", repr=False)
     recipe: RecipeRun | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class ScoreResult:
-    """The number of test samples, or of privacy units, and the metric's mean over them; or else why there is none."""
-
-    samples: int = 0
-    value: float = 0.0
-    obstacle: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -638,8 +677,10 @@ class JointModel:
 
 
 @dataclass(frozen=True, slots=True)
-class LabelJob:
+class LabelJob(JobWith[LabelCheck]):
     """Check a site's training labels; see `bflnode.fl.scoring.label_check`."""
+
+    handler = "scoring_jobs:run_label_check"
 
     architecture_id: str
     joint: JointModel
@@ -653,8 +694,20 @@ class LabelJob:
 
 
 @dataclass(frozen=True, slots=True)
-class CompareJob:
+class CompareResult:
+    """The comparison. A classifier also has full evaluations, and the global model's accuracy on the test set."""
+
+    comparison: Comparison
+    fine_tuned: Evaluation | None = None
+    local_only: Evaluation | None = None
+    global_accuracy: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class CompareJob(JobWith[CompareResult]):
     """Evaluate a tabular model, its personalised form and the local-only baseline; see `fl.serving.site_model`."""
+
+    handler = "scoring_jobs:run_comparison"
 
     architecture_id: str
     model_path: str
@@ -668,16 +721,6 @@ class CompareJob:
     is_blended: bool = False
     smooths_rates: bool = False
     boosts_small_sites: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class CompareResult:
-    """The comparison. A classifier also has full evaluations, and the global model's accuracy on the test set."""
-
-    comparison: Comparison
-    fine_tuned: Evaluation | None = None
-    local_only: Evaluation | None = None
-    global_accuracy: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -696,7 +739,7 @@ class Candidate:
 
 
 @dataclass(frozen=True, slots=True)
-class SiteScoreJob:
+class SiteScoreJob(JobWith[SiteScores]):
     """Score a site's models on its test data, and choose one.
 
     Attributes:
@@ -707,6 +750,8 @@ class SiteScoreJob:
         is_table: the data is a table, whose models are compared by their loss instead of their accuracy.
         previous: has the global model of an earlier task as its one candidate, and that task's view of the data.
     """
+
+    handler = "scoring_jobs:run_site_scores"
 
     architecture_id: str
     data_path: str
@@ -723,7 +768,15 @@ class SiteScoreJob:
 
 
 @dataclass(frozen=True, slots=True)
-class PredictJob:
+class PredictResult:
+    """The most probable class of each sample, and the probability of every class."""
+
+    labels: tuple[int, ...]
+    probabilities: tuple[tuple[float, ...], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class PredictJob(JobWith[PredictResult]):
     """Classify a person's samples: an .npz whose `inputs` are (samples, channels, height, width), or one image.
 
     Attributes:
@@ -731,6 +784,8 @@ class PredictJob:
         memory: which predicts with the model.
         is_fitted: whether the model is fitted to that shard, as where clients train privately.
     """
+
+    handler = "worker_jobs:_predict"
 
     architecture_id: str
     model_path: str
@@ -741,27 +796,21 @@ class PredictJob:
 
 
 @dataclass(frozen=True, slots=True)
-class PredictResult:
-    """The most probable class of each sample, and the probability of every class."""
-
-    labels: tuple[int, ...]
-    probabilities: tuple[tuple[float, ...], ...]
-
-
-@dataclass(frozen=True, slots=True)
-class InitialModelJob:
-    """Write the weights that a task starts from."""
-
-    architecture_id: str
-    seed: int
-    output_path: str
-
-
-@dataclass(frozen=True, slots=True)
 class InitialModelResult:
     """Size of the file written."""
 
     size_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class InitialModelJob(JobWith[InitialModelResult]):
+    """Write the weights that a task starts from."""
+
+    handler = "worker_jobs:_initial_model"
+
+    architecture_id: str
+    seed: int
+    output_path: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -781,7 +830,14 @@ class ValuedClient:
 
 
 @dataclass(frozen=True, slots=True)
-class CoalitionsJob:
+class CoalitionsResult:
+    """Losses in micro-nats of the first coalitions, of one at least; the rest takes another job."""
+
+    losses: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class CoalitionsJob(JobWith[CoalitionsResult]):
     """Find losses of coalitions of a learning round's clients; see `bflnode.fl.aggregate.coalitions`.
 
     Attributes:
@@ -790,6 +846,8 @@ class CoalitionsJob:
         time_s: no further loss is begun after so long, so that the trainer is soon free for what has a deadline.
         sums: set where the clients sent vectors instead of models.
     """
+
+    handler = "worker_jobs:_coalitions"
 
     architecture_id: str
     clients: tuple[ValuedClient, ...]
@@ -803,66 +861,30 @@ class CoalitionsJob:
 
 
 @dataclass(frozen=True, slots=True)
-class CoalitionsResult:
-    """Losses in micro-nats of the first coalitions, of one at least; the rest takes another job."""
-
-    losses: tuple[int, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class WarmUpJob:
-    """Import torch now: the first job with a deadline would lose the race against the seconds that takes."""
-
-
-@dataclass(frozen=True, slots=True)
 class WarmUpResult:
     """Everything is imported."""
 
 
-Job = (
-    TrainJob
-    | ScoreJob
-    | LabelJob
-    | AggregateJob
-    | MatrixJob
-    | UpdateMatrixJob
-    | UnsettledJob
-    | OwnProbeJob
-    | EvaluateJob
-    | CompareJob
-    | SiteScoreJob
-    | PredictJob
-    | InitialModelJob
-    | StatisticJob
-    | WarmUpJob
-    | CoalitionsJob
-    | SumJob
-    | CompressJob
-    | PersonalJob
-    | ScreenJob
-    | AgreementJob
-)
-Result = (
-    TrainResult
-    | ScoreResult
-    | LabelCheck
-    | AggregateResult
-    | MatrixResult
-    | UnsettledResult
-    | OwnProbeResult
-    | EvaluateResult
-    | CompareResult
-    | SiteScores
-    | PredictResult
-    | InitialModelResult
-    | StatisticResult
-    | WarmUpResult
-    | CoalitionsResult
-    | SumResult
-    | CompressResult
-    | ScreenResult
-    | AgreementResult
-)
+@dataclass(frozen=True, slots=True)
+class WarmUpJob(JobWith[WarmUpResult]):
+    """Import torch now: the first job with a deadline would lose the race against the seconds that takes."""
+
+    handler = "worker_jobs:_warm_up"
+
+
+JOB_RESULTS: dict[type[JobWith[object]], type] = {
+    kind: get_args(vars(kind)["__orig_bases__"][0])[0]
+    for kind in list(globals().values())
+    if JobWith in getattr(kind, "__bases__", ())
+}
+"""Each job that is defined above, with the type of its result."""
+
+if TYPE_CHECKING:
+    Job = JobWith[object]
+    Result = object
+else:
+    Job = reduce(or_, JOB_RESULTS)
+    Result = reduce(or_, JOB_RESULTS.values())
 
 
 class RefusalReason(StrEnum):
@@ -941,18 +963,4 @@ class JobRefused:
 
 WorkerMessage = Hello | RunJob | Progress | JobDone | JobRefused | StopRecipe
 
-WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
-    *(OptimiserStep, ServerOptimiser, ScoreJob, ScoreResult),
-    SiteTraining,
-    *(LookAhead, Memory, TrainJob, RuleSettings, AggregateJob, PublicProbe, ProbeSamples, MatrixJob, UpdateMatrixJob),
-    *(Noise, UnsettledJob, UnsettledResult, OwnProbeJob, EvaluateJob, PredictJob),
-    *(InitialModelJob, TrainResult, AggregateResult, MatrixResult, OwnProbeResult, EvaluateResult, PredictResult),
-    *(Candidate, SiteScoreJob, SiteScores, ModelMetrics, Verdict, MeanCheck),
-    *(CompareJob, CompareResult, Comparison, Score, CalibrationBin, BestAlone),
-    *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
-    *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation, Sandbox),
-    *(SiteRules, DeviceUse, PersonalFiles, PersonalJob, StopRecipe),
-    *(LabelJob, JointModel, OwnContribution, Influence, LabelCheck),
-    *(Start, ScreenJob, ScreenResult, Clip, AgreementJob, AgreementResult),
-    *(SumTask, SumRound, SumJob, SumResult, StatisticJob, StatisticResult, CompressJob, CompressResult),
-)
+WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(*get_args(WorkerMessage))

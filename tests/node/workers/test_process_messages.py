@@ -1,6 +1,8 @@
 """Messages between our own processes: whatever the cuts of the stream, and what isn't a message."""
 
+from inspect import signature
 from itertools import pairwise
+from pkgutil import resolve_name
 
 import pytest
 from hypothesis import given
@@ -8,15 +10,19 @@ from hypothesis import strategies as st
 
 from bflnode.node.workers.process_messages import MAX_MESSAGE_BYTES, FrameReader, ProcessMessageError, ProcessMessages
 from bflnode.node.workers.worker_protocol import (
+    JOB_RESULTS,
     WORKER_MESSAGES,
     Hello,
+    Job,
     JobDone,
+    JobWith,
     MatrixJob,
     Noise,
     PredictResult,
     ProbeSamples,
     Progress,
     PublicProbe,
+    Result,
     RunJob,
     TrainJob,
     UnsettledJob,
@@ -79,3 +85,24 @@ def test_message_of_another_socket_is_refused() -> None:
     only_hello: ProcessMessages[Hello] = ProcessMessages(Hello)
     with pytest.raises(ProcessMessageError):
         only_hello.decode(WORKER_MESSAGES.encode(Progress(1, 0.5, ""))[4:])
+
+
+@pytest.mark.parametrize("kind", JOB_RESULTS)
+def test_a_handler_takes_its_job_and_returns_the_declared_result(kind: type[Job]) -> None:
+    """The handler is named by a string, which mypy cannot follow."""
+    declared = signature(resolve_name(f"bflnode.node.workers.{kind.handler}"))
+    job, *others = declared.parameters.values()
+
+    assert (job.annotation, declared.return_annotation) == (kind, JOB_RESULTS[kind])
+    assert {one.name for one in others} <= {"report", "threads"}
+
+
+def test_every_job_is_defined_where_the_codec_finds_it() -> None:
+    assert {kind.__name__ for kind in JobWith.__subclasses__()} == {kind.__name__ for kind in JOB_RESULTS}
+
+
+def test_job_and_result_are_unions_as_released() -> None:
+    job, result = TrainJob("mlp/1x8x8/10", "/a", "/b", "/c"), UnsettledResult(b"")
+
+    assert [isinstance(one, Job) for one in (job, result, Hello(1))] == [True, False, False]
+    assert [isinstance(one, Result) for one in (job, result, Hello(1))] == [False, True, False]

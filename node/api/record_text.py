@@ -6,6 +6,7 @@ from decimal import Decimal
 from typing import Any
 
 from bflnode.consensus.chain.screen_records import COSINE_SCALE, NORM_SCALE
+from bflnode.node._setting_fields import fields_in
 from bflnode.node.formatting import class_list, duration, moment, printable, short, size_text
 
 from .learning_types import Disclosure
@@ -13,17 +14,7 @@ from .learning_types import Disclosure
 Facts = list[tuple[str, object]]
 
 SETTING_KEYS: Mapping[str, tuple[str, int]] = {
-    "clients_start": ("participants", 1),
-    "clients_min": ("min_participants", 1),
-    "clients_max": ("max_participants", 1),
-    "hostile_permille": ("hostile", 1000),
-    "clip_permille": ("clip", 1000),
-    "step_permille": ("server_step", 1000),
-    "momentum_permille": ("momentum", 1000),
-    "shared_permille": ("shared", 1000),
-    "epochs": ("training.epochs", 1),
-    "batch_size": ("training.batch_size", 1),
-    "learning_rate_micro": ("training.learning_rate", 10**6),
+    field: (key, scale) for key, (field, scale) in fields_in("specification").items() if field != key
 }
 """The fields of a specification that a task file spells differently: the key, and the field's units per unit."""
 
@@ -32,8 +23,7 @@ _RENAMED = {
     "probe_set": "probe",
     "validation_set": "validation",
     "model_bytes": "model size",
-    "valued_rounds": "valued",
-    "waits_for_all": "wait_for_all",
+    **{field: key for key, (field, _) in fields_in("terms").items()},
     "is_masked": "secure_aggregation",
     "shares_noise": "shared_noise",
     "has_site_effects": "site_effects",

@@ -12,7 +12,7 @@ from typing import Any
 
 from bflnode.consensus.chain.edition import Rules, rules_of
 from bflnode.consensus.chain.optimiser_terms import NANO, PICO, OptimiserTerms
-from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
+from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import (
     BFLN_TERMS,
     NO_BLOB,
@@ -25,7 +25,7 @@ from bflnode.consensus.chain.terms import (
 )
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.codec.types import TOKEN, BlobId, Hash
+from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.formulas.plan import Analysis, Plan
@@ -34,6 +34,7 @@ from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.node._setting_fields import SETTING_FIELDS
 from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.duties._auto_cancel import published_choice, settings_obstacle
@@ -51,7 +52,7 @@ from bflnode.node.tasks.evaluation import model_settings
 from bflnode.node.tasks.plans import plan_of
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.recipe_task import with_recipe
-from bflnode.node.tasks.task_file import MICRO, MILLI, PERCENT, nest, parse_settings
+from bflnode.node.tasks.task_file import MILLI, PERCENT, nest, parse_settings, setting_schemas
 from bflnode.node.tasks.venues import PUBLISHED
 from bflnode.node.testnets._trial_task import FILE_KEYS
 from bflnode.node.workers.aggregation_jobs import choice_name
@@ -68,14 +69,6 @@ _METHOD_KEYS = ("solver", "secure_aggregation", "server_optimiser", "combination
 
 _COMPANIONS = {"rule": "similarity", "select": "direction"}
 """A task file may be refused if it has the first setting without the second."""
-
-_UNITS: Mapping[str, int] = {
-    "reward": TOKEN,
-    "epsilon": MILLI,
-    "training.learning_rate": MICRO,
-    **dict.fromkeys(("hostile", "clip", "server_step", "momentum", "shared"), PERMILLE),
-}
-"""The chain's units per unit of a task file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -374,10 +367,12 @@ def _written(key: str, value: Any) -> Iterator[tuple[str, object]]:
         yield key, "max" if value else "min"
     elif key == "depth":
         yield key, int(value)
-    elif key.startswith("times."):
+    elif key == "times.valuation":
         yield key, -(-value // MILLI)
+    elif key in SETTING_FIELDS and (scale := SETTING_FIELDS[key][1]) != 1:
+        yield key, -(-value // scale) if setting_schemas()[key]["type"] == "integer" else value / scale
     else:
-        yield key, value / _UNITS[key] if key in _UNITS else value
+        yield key, value
 
 
 def _analysis_table(analysis: Analysis) -> dict[str, Any]:

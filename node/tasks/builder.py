@@ -7,6 +7,7 @@ together for an entry point. Nothing here reads a disk.
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from enum import IntEnum
 from operator import attrgetter
 from typing import Any
 
@@ -16,9 +17,7 @@ from bflnode.consensus.chain.optimiser_terms import NANO, PICO, Optimiser, Optim
 from bflnode.consensus.chain.specification import (
     MAX_ADAPTIVE_CLUSTERS,
     PERMILLE,
-    Combination,
     Deadlines,
-    ProbeMode,
     Rule,
     Similarity,
     TaskSpecification,
@@ -30,11 +29,6 @@ from bflnode.consensus.chain.terms import (
     MAX_CLASS_NAME,
     MAX_NAMED_CLASSES,
     NO_BLOB,
-    Compression,
-    Election,
-    ImageShifts,
-    LocalTraining,
-    Pay,
     RecipeTraining,
     Screen,
     Terms,
@@ -43,15 +37,16 @@ from bflnode.consensus.chain.terms import (
     unsupported_term,
 )
 from bflnode.consensus.codec.keys import parse_account
-from bflnode.consensus.codec.types import MAX_CLIENTS, TOKEN, AccountId, BlobId, Hash
+from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, BlobId, Hash
 from bflnode.fl.models.architectures import ALL_NAMES
+from bflnode.node._setting_fields import fields_in
 from bflnode.node.api.attendance_types import SiteCounts
 from bflnode.node.config.home import HomeError
 from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.aggregation_jobs import choice_value
 
 from .selection_settings import selection_terms
-from .task_file import MICRO, MILLI, PERCENT, STANDARD_TASK, TERM_FIELDS, TaskSettings
+from .task_file import MILLI, PERCENT, STANDARD_TASK, TaskSettings
 
 MOST_PARTICIPANTS = STANDARD_TASK.clients_max
 """Default of `max_participants`, unless more participants are expected."""
@@ -165,8 +160,8 @@ def unsupported_setting(terms: Terms | None, rules: Rules) -> str:
         return method if profile.has_model else "analysis"
     if term == "sums.method" and (profile := task_profile(STANDARD_TASK, terms)).has_model:
         return toml_spelling("architecture" if profile.method in ALL_NAMES else "solver", profile.method)
-    keys = {name: key for key, (name, _) in TERM_FIELDS.items()}
-    keys |= {"waits_for_all": "wait_for_all", "sums.method": "analysis", "optimiser": "server_optimiser"}
+    keys = {name: key for key, (name, _) in fields_in("terms").items()}
+    keys |= {"sums.method": "analysis", "optimiser": "server_optimiser"}
     keys |= {"sums.epsilon": "an analysis with an epsilon", "selection": "select"}
     keys |= {"recipe_training": "a recipe without `train`, or with a baseline,"}
     return (keys | {"sums.plan": PLAN_SETTINGS}).get(term, term)
@@ -238,27 +233,23 @@ def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:
         fields |= AS_ONE_MODEL
     if settings.combination != "mean":  # robust aggregation needs many clients, and cannot trust their sample counts
         fields |= {"shared_permille": PERMILLE, "weighting": Weighting.UNIFORM}
-    given = {
-        "rule": rule,
-        "clusters": MAX_ADAPTIVE_CLUSTERS if adapts_clusters(settings) else settings.clusters,
-        "weighting": None if settings.weighting is None else Weighting[choice_value(settings.weighting)],
-        "combination": Combination[choice_value(settings.combination)],
-        "hostile_permille": _permille(settings.hostile),
-        "clip_permille": _permille(settings.clip),
-        "step_permille": _permille(settings.server_step),
-        "momentum_permille": _permille(settings.momentum),
-        "shared_permille": 0 if has_group_models(settings) else _permille(settings.shared),
-        "similarity": Similarity.PROTOTYPES if uses_prototypes(settings) else Similarity.UPDATES,
-    }
-    return fields | {name: value for name, value in given.items() if value is not None}
+    given = _field_values(settings, "specification", STANDARD_TASK)
+    names = (*fields, "rule", "combination", "hostile_permille", "clip_permille")
+    fields |= {name: given[name] for name in names if name in given}
+    if adapts_clusters(settings):
+        fields["clusters"] = MAX_ADAPTIVE_CLUSTERS
+    if has_group_models(settings):
+        fields["shared_permille"] = 0
+    return fields | {"similarity": Similarity.PROTOTYPES if uses_prototypes(settings) else Similarity.UPDATES}
 
 
 def build_specification(
     settings: TaskSettings, inputs: TaskInputs, deadlines: Deadlines = STANDARD_TASK.deadlines, validators: int = 0
 ) -> TaskSpecification:
     """The specification of a task; `deadlines` apply where neither the settings nor the model's size need others."""
+    fields = _field_values(settings, "specification", STANDARD_TASK) | aggregation_fields(settings)
     return replace(
-        STANDARD_TASK,
+        replace(STANDARD_TASK, **fields),
         name=settings.name,
         architecture=inputs.architecture,
         classes=inputs.classes,
@@ -266,19 +257,9 @@ def build_specification(
         initial_model=inputs.initial_model,
         probe_set=inputs.probe_set,
         validation_set=inputs.validation_set,
-        rounds=settings.rounds,
-        reward=round(settings.reward * TOKEN),
-        clients_start=settings.participants,
         clients_min=settings.min_participants or default_minimum(settings.participants),
         clients_max=_most_participants(settings),
-        rho=settings.rho,
-        psi=settings.psi,
-        probe_mode=ProbeMode[choice_value(settings.probe_mode)],
         deadlines=task_deadlines(settings, inputs.model_bytes, deadlines, validators),
-        epochs=settings.training.epochs,
-        batch_size=settings.training.batch_size,
-        learning_rate_micro=round(settings.training.learning_rate * MICRO),
-        **aggregation_fields(settings),
     )
 
 
@@ -325,39 +306,28 @@ def build_terms(
     # Without noise, the first masked round fixes the cohort, so a site that is late once would be out for good. An
     # analysis with noise has too few rounds to make up for it.
     needs_all = settings.needs_all_updates and not (settings.epsilon and settings.has_model)
-    numbers: dict[str, Any] = {
-        name: round((attrgetter(key)(settings) or 0) * scale) for key, (name, scale) in TERM_FIELDS.items()
-    }
+    fields = _field_values(settings, "terms", BFLN_TERMS)
+    if needs_all and not settings.is_given("wait_for_all"):
+        fields["waits_for_all"] = True
     terms = replace(
-        BFLN_TERMS,
-        waits_for_all=settings.wait_for_all
-        if settings.is_given("wait_for_all")
-        else needs_all or settings.wait_for_all,
-        election=Election[choice_value(settings.election)],
-        pay=Pay[choice_value(settings.pay)],
-        compression=Compression[choice_value(settings.compression)],
+        replace(BFLN_TERMS, **fields),
         class_names=settings.classes if fit_on_chain(settings.classes) else (),
         manifest=manifest,
         schema=schema,
         optimiser=_optimiser_terms(settings),
         selection=selection_terms(settings),
-        local_training=LocalTraining[choice_value(settings.local_training or "unset")],
-        image_shifts=ImageShifts[choice_value(settings.image_shifts)],
-        screen=Screen[choice_value(settings.screen or "unset")],
         skips_label_check=settings.label_check is False,
         adapts_clusters=adapts_clusters(settings),
         has_group_models=has_group_models(settings),
         sites=_site_accounts(settings),
-        **numbers,
     )
     if settings.pay != "shapley":
-        return terms
+        return replace(terms, valued_rounds=0)
     if settings.needs_code_approval:
         phase_ms = max(RECIPE_PHASE_MS, MILLI * settings.times.training)
         terms = replace(terms, value_ms=phase_ms, judge_ms=phase_ms)
     return replace(
         terms,
-        valued_rounds=settings.valued,
         seal=terms.seal if key is None else seal_of(key),
         centres=tuple(map(parse_account, settings.centres)),
         **{part: round(percent * PERCENT) for part, percent in settings.split},
@@ -395,5 +365,13 @@ def check_task(specification: TaskSpecification, terms: Terms | None) -> None:
         raise OrderError(f"{fault.field.partition('.')[2]} {fault.text}; {fault.remedy}")
 
 
-def _permille(value: float | None) -> int | None:
-    return None if value is None else round(value * PERMILLE)
+def _field_values(settings: TaskSettings, record: str, defaults: TaskSpecification | Terms) -> dict[str, Any]:
+    """The settings that are not None as fields of a record, in the chain's units. `defaults` has the enums."""
+    values = {}
+    for key, (name, scale) in fields_in(record).items():
+        value, kind = attrgetter(key)(settings), type(getattr(defaults, name))
+        if value is not None and issubclass(kind, IntEnum):
+            values[name] = kind[choice_value(value)]
+        elif value is not None:
+            values[name] = value if scale == 1 else round(value * scale)
+    return values

@@ -1,7 +1,8 @@
 """The settings of a task: one model for task files, `network.toml`, testnets and experiments.
 
-Each setting's type, range and plain default is declared here. `builder` resolves the defaults that are None, and turns
-the settings into a task. There is no `TaskProfile` before that, so the settings have some of its fields themselves.
+Each setting's type, range and plain default is declared here, and its place on the chain in `node._setting_fields`.
+`builder` resolves the defaults that are None, and turns the settings into a task. There is no `TaskProfile` before
+that, so the settings have some of its fields themselves.
 """
 
 from collections import Counter
@@ -675,14 +676,6 @@ class TaskSettings(Section):
         if self.epsilon and not round(self.epsilon * MILLI):
             raise ValueError("epsilon would be rounded to 0, which means no noise at all: use 0.001 or more")
         return self
-
-
-TERM_FIELDS: Mapping[str, tuple[str, int]] = {
-    "epsilon": ("epsilon_milli", MILLI),
-    "times.approval": ("approval_ms", MILLI),
-    "min_steps": ("min_steps", 1),
-}
-"""The numbers that a task's terms only store: for each dotted key, the field of `Terms` and its units per unit."""
 
 
 class Order(TaskSettings):

@@ -5,26 +5,28 @@ from dataclasses import replace
 from typing import Any
 
 from bflnode.consensus.chain.edition import rules_of
-from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS
-from bflnode.node.tasks.task_file import MICRO, TaskSettings, flatten, merge_settings, nest, parse_settings
+from bflnode.node._setting_fields import fields_in
+from bflnode.node.tasks.task_file import TaskSettings, flatten, merge_settings, nest, parse_settings
 from bflnode.node.tasks.venues import TESTNET
 from bflnode.node.workers.aggregation_jobs import choice_name
 
 from .folder import TestnetOptions
 
+_STORED = fields_in("specification")
+"""`TestnetOptions` has the units of a specification, and mostly its field names."""
+
 OPTION_FIELDS: Mapping[str, str] = {
     **{key: key for key in ("rounds", "architecture", "initial", "seed", "rule", "clusters", "combination")},
     **{key: key for key in ("weighting", "similarity", "probe_mode", "psi", "pay")},
-    **{key: f"{key}_permille" for key in ("hostile", "clip", "momentum", "shared")},
-    "server_step": "step_permille",
+    **{key: _STORED[key][0] for key in ("hostile", "clip", "momentum", "shared", "server_step")},
     "min_participants": "min_clients",
     "election": "consensus",
-    "training.epochs": "epochs",
-    "training.batch_size": "batch_size",
-    "training.learning_rate": "learning_rate_micro",
+    **{key: field for key, (field, _) in _STORED.items() if key.startswith("training.")},
 }
 """The field of `TestnetOptions` for each setting that has one. The list is closed: `agreed` takes any setting."""
+
+_SCALES = {key: scale for key, (_, scale) in _STORED.items() if scale != 1 and key in OPTION_FIELDS}
 
 SETTING_FLAGS = (
     *("epsilon", "encoder", "text", "recipe", "solver", "wait_for_all", "compression"),
@@ -35,9 +37,6 @@ SETTING_FLAGS = (
 REPEATING_BATCH_SIZE = 32
 """Half of a planted site's samples. Repeated tasks share their data and initial model, and differ only in the order of
 samples. With one batch per epoch that order has no effect, and every task would give the same figures."""
-
-_SCALES = {"permille": PERMILLE, "micro": MICRO}
-"""Units of integer fields, by the last word of their names."""
 
 
 def flag_spelling(key: str, value: str = "") -> str:
@@ -50,21 +49,14 @@ def flag_spelling(key: str, value: str = "") -> str:
 
 def option_values(options: TestnetOptions) -> dict[str, Any]:
     """The settings in the fields of `options`, by dotted key."""
-    values = {}
-    for key, field in OPTION_FIELDS.items():
-        value, scale = getattr(options, field), _SCALES.get(field.rpartition("_")[2])
-        values[key] = value / scale if scale and value is not None else value
-    return values
+    values = {key: getattr(options, field) for key, field in OPTION_FIELDS.items()}
+    return values | {key: values[key] / scale for key, scale in _SCALES.items() if values[key] is not None}
 
 
 def option_fields(values: Mapping[str, Any]) -> dict[str, Any]:
     """The inverse of `option_values`; settings without a field are left out."""
-    fields = {}
-    for key, field in OPTION_FIELDS.items():
-        if key in values:
-            scale = _SCALES.get(field.rpartition("_")[2])
-            fields[field] = round(values[key] * scale) if scale else values[key]
-    return fields
+    scaled = {**values, **{key: round(values[key] * scale) for key, scale in _SCALES.items() if key in values}}
+    return {field: scaled[key] for key, field in OPTION_FIELDS.items() if key in values}
 
 
 def task_settings(options: TestnetOptions) -> TaskSettings:

@@ -533,6 +533,7 @@ RETIRED = {
     "node.tasks.task_file": {
         "ClassName": "_compat.names.node.tasks_task_file",
         "Learning": "node.tasks.task_file:TaskSettings",
+        "TERM_FIELDS": "_compat.names.node.tasks_task_file",
     },
     "node.tasks.recipe_task": {
         "recipe_start": "_compat.names.node.tasks_recipe_task",

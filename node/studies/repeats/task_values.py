@@ -5,6 +5,8 @@ numbers here are history: they must not follow today's defaults.
 """
 
 from collections.abc import Mapping
+from operator import attrgetter
+from types import SimpleNamespace
 from typing import Any
 
 from bflnode.consensus.chain.specification import Combination, ProbeMode, Rule, Similarity, TaskSpecification, Weighting
@@ -19,6 +21,7 @@ from bflnode.consensus.chain.terms import (
     Terms,
 )
 from bflnode.consensus.chain.transaction import TaskPublish
+from bflnode.node._setting_fields import SETTING_FIELDS
 from bflnode.node.task_profile import task_profile
 
 NETWORK_KEYS = frozenset(
@@ -60,58 +63,27 @@ _OWN_LOOPS = (RecipeTraining.LOOP, RecipeTraining.LOOP_WITH_BASELINE)
 
 def task_values(specification: TaskSpecification, terms: Terms) -> dict[str, object]:
     """The value of each setting by its dotted key, in the chain's units. The task's files are not included."""
-    deadlines, selection, profile = specification.deadlines, terms.selection, task_profile(specification, terms)
+    selection, profile = terms.selection, task_profile(specification, terms)
     kind, *dimensions = specification.architecture.split("/")
+    task = SimpleNamespace(specification=specification, terms=terms)
     return {
         "architecture": kind,
         "depth": dimensions[-1].partition("x")[2] if kind == "trees" else None,
-        "rounds": specification.rounds,
-        "reward": specification.reward,
-        "participants": specification.clients_start,
-        "min_participants": specification.clients_min,
-        "max_participants": specification.clients_max,
-        "times.registration": deadlines.registration_ms,
-        "times.training": deadlines.commit_ms,
-        "times.aggregation": deadlines.aggregate_ms,
+        **{key: attrgetter(path)(task) for key, (path, _) in SETTING_FIELDS.items()},
         "times.valuation": terms.value_ms,
-        "times.approval": terms.approval_ms,
-        "links": deadlines.available_ms,
-        "wait_for_all": terms.waits_for_all,
-        "training.epochs": specification.epochs,
-        "training.batch_size": specification.batch_size,
-        "training.learning_rate": specification.learning_rate_micro,
-        "min_steps": terms.min_steps,
-        "local_training": terms.local_training,
-        "image_shifts": terms.image_shifts,
-        "epsilon": terms.epsilon_milli,
+        "links": specification.deadlines.available_ms,
         "solver": profile.method,
         "secure_aggregation": profile.colluders is not None,
         "colluders": profile.colluders,
         "shared_noise": profile.offers_shared_noise,
-        "compression": terms.compression,
-        "screen": terms.screen,
         "label_check": not terms.skips_label_check,
         "select": selection and selection.metric,
         "direction": selection and selection.is_maximised,
         "patience": selection and selection.patience,
         "min_test_samples": selection and selection.min_test_samples,
-        "rule": specification.rule,
-        "combination": specification.combination,
-        "weighting": specification.weighting,
-        "hostile": specification.hostile_permille,
-        "clip": specification.clip_permille,
-        "server_step": specification.step_permille,
-        "momentum": specification.momentum_permille,
         "shared": None if terms.has_group_models else specification.shared_permille,
         "server_optimiser": terms.optimiser,
         "clusters": _ADAPTIVE if terms.adapts_clusters else specification.clusters,
-        "similarity": specification.similarity,
-        "probe_mode": specification.probe_mode,
-        "psi": specification.psi,
-        "election": terms.election,
-        "pay": terms.pay,
-        "rho": specification.rho,
-        "valued": terms.valued_rounds,
         "centres": terms.centres,
         "split": (terms.value, terms.reputation, terms.aggregator, terms.centre),
     }

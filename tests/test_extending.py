@@ -15,6 +15,7 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.fl.data.samples import load_shard
 from bflnode.fl.tensors.weights import parse, read_table
 from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE
 
@@ -38,6 +39,31 @@ methods = [
 ]
 """
 """Prototypes depend on each chain's own probe, so only updates give the task and the method the same clusters."""
+
+GRACE = """
+from dataclasses import replace
+
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.task import Phase
+from bflnode.node.studies._earlier_task import EarlierTask
+from bflnode.node.tasks.assembly import assemble
+from bflnode.node.tasks.builder import TaskInputs, toml_spelling
+from bflnode.node.tasks.task_file import parse_settings
+from bflnode.node.tasks.venues import PUBLISHED
+from tests.consensus.harness import Harness
+from tests.consensus.setups import SPECIFICATION, Setup
+
+settings = parse_settings({"name": "t", "reward": 1, "architecture": "mlp/1x8x8/10", "times": {"grace": 17}})
+specification, terms = assemble(settings, TaskInputs(settings.architecture, 10, 1000, bytes(range(32))), PUBLISHED)
+copy = EarlierTask(1, specification, terms, {}, rules_of(LATEST_EDITION), 0, toml_spelling).settings({})
+task = replace(SPECIFICATION, deadlines=specification.deadlines)
+harness = Harness(Setup(actors=4, specifications=(task,), founding_terms=terms))
+harness.register_all([100] * 4)
+harness.play_to(Phase.REVEAL)
+harness.block(*map(harness.reveal, range(3)))
+print(copy["times"], harness.round.deadline_ms - harness.round.clock_ms)
+"""
+"""Prints the times in a copy of a task, and how long its round waits for the last of four clients."""
 
 
 def edited_files(page: str) -> dict[str, str]:
@@ -73,9 +99,13 @@ class Changed:
     folder: Path
 
     def run(self, *arguments: str, code: int = 0) -> str:
-        environment = {**os.environ, "PYTHONPATH": os.fspath(self.folder / "source"), "OMP_NUM_THREADS": "1"}
+        return self.python("-m", "bflnode.node.cli", *arguments, code=code)
+
+    def python(self, *arguments: str, code: int = 0) -> str:
+        path = os.pathsep.join(map(os.fspath, (self.folder / "source", ROOT)))
+        environment = {**os.environ, "PYTHONPATH": path, "OMP_NUM_THREADS": "1"}
         environment.pop(LAUNCHER_VARIABLE, None)  # the tests' fork server has the unchanged source
-        command = [sys.executable, "-P", "-m", "bflnode.node.cli", *arguments]
+        command = [sys.executable, "-P", *arguments]
         ended = subprocess.run(command, cwd=self.folder, env=environment, capture_output=True, text=True, check=False)
         assert ended.returncode == code, ended.stdout + ended.stderr
         return ended.stderr if code else ended.stdout
@@ -111,14 +141,14 @@ def changed(short_path: Path) -> Changed:
 def test_the_examples_fit_the_source() -> None:
     files = edited_files(PAGE)
 
-    assert {"fl/aggregate/_blend.py", "consensus/economy/division.py"} <= files.keys()
+    assert {"fl/aggregate/_blend.py", "consensus/economy/division.py", "node/workers/_coverage.py"} <= files.keys()
     for name, text in files.items():
         compile(text, name, "exec")
 
 
 @pytest.mark.slow
-def test_a_testnet_of_the_changed_source_blends_and_pays_by_samples(changed: Changed) -> None:
-    testnet, audit, explain = COMMANDS
+def test_a_testnet_of_the_changed_source_runs_the_examples(changed: Changed) -> None:
+    testnet, audit, explain, show = COMMANDS
     # Screening may clip an update, and the outputs would then differ from the plain means.
     report = json.loads(changed.run(*testnet, "--rounds", "2", "--set", "screen=off", "--no-control", "--json"))
 
@@ -142,7 +172,13 @@ def test_a_testnet_of_the_changed_source_blends_and_pays_by_samples(changed: Cha
         f"The pay rule samples divided 20.000000 tokens among 4 clients: the net payout is {own / 10**6:.6f} tokens."
     )
 
-    assert "20 tokens per round, by the pay rule samples" in changed.run("task", "show", *HOME)
+    task, text = json.loads(changed.run(*show, "--json")), " ".join(changed.run(*show).split())
+    classes = len(np.unique(load_shard(changed.folder / "net/node0/data/shard.npz").train.labels))
+    assert task["terms"]["grace_ms"] == 90_000
+    assert [(one["kind"], one["is_private"]) for one in task["findings"]] == [("missing-classes", True)]
+    assert f"was trained without some classes: the data has {classes} of 10." in text
+
+    assert "20 tokens per round, by the pay rule samples" in text
     assert "20 tokens by the pay rule samples" in changed.run("round", "--round", "1", "--full", *HOME)
     assert "does not depend on samples" not in " ".join(changed.run("reward", "show", *HOME).split())
 
@@ -165,9 +201,15 @@ def test_an_experiment_runs_both_examples_and_the_method_learns_like_the_task(ch
 
 
 @pytest.mark.slow
-def test_a_released_edition_refuses_both_examples(changed: Changed) -> None:
+def test_the_new_setting_is_copied_with_its_task_and_takes_effect(changed: Changed) -> None:
+    assert changed.python("-c", GRACE) == "{'grace': 17} 17000\n"
+
+
+@pytest.mark.slow
+def test_a_released_edition_refuses_the_examples(changed: Changed) -> None:
     edition = str(LATEST_EDITION - 1)
     init = "testnet", "init", "--edition", edition, "--output"
 
     assert f"rule: is not supported by edition {edition}" in changed.run(*init, "one", "--rule", "blend", code=1)
     assert f"edition {edition} does not support pay" in changed.run(*init, "two", "--pay", "samples", code=1)
+    assert "does not support times.grace" in changed.run(*init, "three", "--set", "times.grace=9", code=1)

@@ -20,12 +20,8 @@ SETTING_FIELDS: Mapping[str, tuple[str, int]] = {
     "training.epochs": ("specification.epochs", 1),
     "training.batch_size": ("specification.batch_size", 1),
     "training.learning_rate": ("specification.learning_rate_micro", 10**6),
-    "min_steps": ("terms.min_steps", 1),
-    "local_training": ("terms.local_training", 1),
-    "image_shifts": ("terms.image_shifts", 1),
+    "min_steps": ("terms.min_steps", 1),  # only for the order: copies state it before `local_training`
     "epsilon": ("terms.epsilon_milli", 1000),
-    "compression": ("terms.compression", 1),
-    "screen": ("terms.screen", 1),
     "rule": ("specification.rule", 1),
     "combination": ("specification.combination", 1),
     "weighting": ("specification.weighting", 1),
@@ -38,18 +34,17 @@ SETTING_FIELDS: Mapping[str, tuple[str, int]] = {
     "similarity": ("specification.similarity", 1),
     "probe_mode": ("specification.probe_mode", 1),
     "psi": ("specification.psi", 1),
-    "election": ("terms.election", 1),
-    "pay": ("terms.pay", 1),
     "rho": ("specification.rho", 1),
     "valued": ("terms.valued_rounds", 1),
 }
 """The numbers, flags and choices by dotted key: the field, and its units per unit of the setting.
 
-A copy of a task states its settings in this order, so a setting follows those that it depends on.
+A term with the name and the unit of its setting needs no row: `task_file.STORED_SETTINGS` adds those. A copy of a task
+states its settings in this order, so a setting follows those that it depends on.
 """
 
 
-def fields_in(record: str) -> dict[str, tuple[str, int]]:
+def fields_in(record: str, table: Mapping[str, tuple[str, int]] = SETTING_FIELDS) -> dict[str, tuple[str, int]]:
     """The rows of one record, such as "terms", with the plain names of their fields."""
-    rows = ((key, *path.rpartition("."), scale) for key, (path, scale) in SETTING_FIELDS.items())
+    rows = ((key, *path.rpartition("."), scale) for key, (path, scale) in table.items())
     return {key: (name, scale) for key, owner, _, name, scale in rows if owner == record}

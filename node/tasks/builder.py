@@ -46,7 +46,7 @@ from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.aggregation_jobs import choice_value
 
 from .selection_settings import selection_terms
-from .task_file import MILLI, PERCENT, STANDARD_TASK, TaskSettings
+from .task_file import MILLI, PERCENT, STANDARD_TASK, STORED_SETTINGS, TaskSettings
 
 MOST_PARTICIPANTS = STANDARD_TASK.clients_max
 """Default of `max_participants`, unless more participants are expected."""
@@ -368,7 +368,7 @@ def check_task(specification: TaskSpecification, terms: Terms | None) -> None:
 def _field_values(settings: TaskSettings, record: str, defaults: TaskSpecification | Terms) -> dict[str, Any]:
     """The settings that are not None as fields of a record, in the chain's units. `defaults` has the enums."""
     values = {}
-    for key, (name, scale) in fields_in(record).items():
+    for key, (name, scale) in fields_in(record, STORED_SETTINGS).items():
         value, kind = attrgetter(key)(settings), type(getattr(defaults, name))
         if value is not None and issubclass(kind, IntEnum):
             values[name] = kind[choice_value(value)]

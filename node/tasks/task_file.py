@@ -36,7 +36,7 @@ from bflnode.consensus.chain.specification import (
     PERMILLE,
 )
 from bflnode.consensus.chain.sum_terms import MAX_COHORT, MAX_REPORT_TIME_MILLI, MAX_REPORT_TIMES, MAX_SELECTED_COLUMNS
-from bflnode.consensus.chain.terms import MAX_CENTRES, MAX_EPSILON_MILLI, NO_BLOB, SHAPLEY_TERMS, WHOLE
+from bflnode.consensus.chain.terms import BFLN_TERMS, MAX_CENTRES, MAX_EPSILON_MILLI, NO_BLOB, SHAPLEY_TERMS, WHOLE
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_SUPPLY, TOKEN
 from bflnode.fl.aggregate.registry import COMBINATIONS, SERVER_OPTIMISERS, STRATEGIES, ServerOptimiser
@@ -51,6 +51,7 @@ from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 from bflnode.fl.sums.plans.keys import PLAN_KEYS
 from bflnode.fl.support.characters import is_printable
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.node._setting_fields import SETTING_FIELDS
 from bflnode.node.config.toml_file import Section, TomlFileError, first_fault, parse_toml, read_bytes, shown
 from bflnode.node.workers.aggregation_jobs import choice_name
 
@@ -676,6 +677,13 @@ class TaskSettings(Section):
         if self.epsilon and not round(self.epsilon * MILLI):
             raise ValueError("epsilon would be rounded to 0, which means no noise at all: use 0.001 or more")
         return self
+
+
+STORED_SETTINGS: Mapping[str, tuple[str, int]] = {
+    **SETTING_FIELDS,
+    **{key: (f"terms.{key}", 1) for key in TaskSettings.model_fields if isinstance(getattr(BFLN_TERMS, key, ""), int)},
+}
+"""`SETTING_FIELDS`, and each number, flag and choice that `Terms` has under the setting's own name."""
 
 
 class Order(TaskSettings):

@@ -21,8 +21,8 @@ from bflnode.consensus.chain.terms import (
     Terms,
 )
 from bflnode.consensus.chain.transaction import TaskPublish
-from bflnode.node._setting_fields import SETTING_FIELDS
 from bflnode.node.task_profile import task_profile
+from bflnode.node.tasks.task_file import STORED_SETTINGS
 
 NETWORK_KEYS = frozenset(
     {"participants", "min_participants", "max_participants", "links"}
@@ -69,7 +69,7 @@ def task_values(specification: TaskSpecification, terms: Terms) -> dict[str, obj
     return {
         "architecture": kind,
         "depth": dimensions[-1].partition("x")[2] if kind == "trees" else None,
-        **{key: attrgetter(path)(task) for key, (path, _) in SETTING_FIELDS.items()},
+        **{key: attrgetter(path)(task) for key, (path, _) in STORED_SETTINGS.items()},
         "times.valuation": terms.value_ms,
         "links": specification.deadlines.available_ms,
         "solver": profile.method,

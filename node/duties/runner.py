@@ -226,17 +226,8 @@ class DutyRunner:
 
     def context(self) -> Context:
         """The chain facts and settings for the gate, as of the last block."""
-        return replace(
-            self._contexts.read(self._chain.tree),
-            limit=self.epsilon,
-            delta=self.delta,
-            is_automatic=self._settings.automatic,
-            series_requesters=tuple(
-                task.requester for task in self._chain.genesis.tasks if task.repeats and self._settings.repetitions
-            ),
-            automatic_requesters=tuple(self._settings.requesters),
-            is_client=self.is_client,
-        )
+        context = self._contexts.read(self._chain.tree, tasks=self._settings)
+        return replace(context, limit=self.epsilon, delta=self.delta, is_client=self.is_client)
 
     def note_baseline_poll(self, task: Hash) -> None:
         """The owner has asked for a task's scores while its baseline is unfinished."""

@@ -43,7 +43,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.manifest import is_recipe
 from bflnode.fl.dp.accounting import TaskCost
 from bflnode.node.api import chain_types
-from bflnode.node.config.settings import Configuration
+from bflnode.node.config.settings import Configuration, Tasks
 from bflnode.node.state.former_keys import former_keys
 from bflnode.node.state.participation import registration_refusal
 from bflnode.node.state.task_history import TaskHistory
@@ -277,8 +277,9 @@ class ContextReader:
         self._past: tuple[TaskView, ...] = ()
         self._positions: dict[str, int] = {}
 
-    def read(self, state: StateReader, settings: Configuration | None = None) -> Context:
-        """The snapshot after the last block; without settings there is no limit."""
+    def read(self, state: StateReader, settings: Configuration | None = None, tasks: Tasks | None = None) -> Context:
+        """The snapshot after the last block; without settings there is no limit. `tasks` replaces `settings.tasks`."""
+        tasks = tasks or (Tasks() if settings is None else settings.tasks)
         with self._reading:
             index = self._index(state)
         return Context(
@@ -290,9 +291,10 @@ class ContextReader:
             began_with_fixed_delta=rules_of(self._genesis.first_edition).has_fixed_delta,
             has_fixed_delta=current_rules(state).has_fixed_delta,
             accepts_unchanged_models=current_rules(state).accepts_unchanged_models,
-            is_automatic=settings is None or settings.tasks.automatic,
+            is_automatic=tasks.automatic,
             is_client=settings is None or settings.training.enabled,
-            automatic_requesters=() if settings is None else tuple(settings.tasks.requesters),
+            series_requesters=tuple(one.requester for one in self._genesis.tasks if one.repeats and tasks.repetitions),
+            automatic_requesters=tasks.requesters,
         )
 
     def _index(self, state: StateReader) -> TaskIndex:

@@ -1,7 +1,10 @@
 """Who cannot join a task, and for which sites a task waits, read from the state for commands and health checks."""
 
+from collections.abc import Collection
+
 from bflnode.consensus.chain.task import Exclusion, Phase, SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import Screen, screen_of
+from bflnode.consensus.chain.terms import Screen, Terms, screen_of
+from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.reputation import present_entry
 from bflnode.consensus.economy.scheduling import open_tasks
@@ -36,6 +39,17 @@ EXCLUSION_REASONS = {
     Exclusion.LABELS: "label check failed",
 }
 """Why a round left a client out, in a few words."""
+
+
+def awaited_approval(
+    requester: AccountId, terms: Terms | None, listed: Collection[str], *, is_enabled: bool, is_founding: bool
+) -> str:
+    """Why a task waits for the owner, if it does. `is_enabled`: `tasks.automatic` or `tasks.repetitions` covers it."""
+    if not is_enabled:
+        return "it waits for your approval: run `bflnode task approve`, or register with `bflnode task register`"
+    if listed and not is_founding and terms is not None and account_text(requester) not in listed:
+        return "its requester is not among tasks.requesters, so it needs `bflnode task approve`"
+    return ""
 
 
 def registration_refusal(state: StateReader, task: Task, account: AccountId) -> str:

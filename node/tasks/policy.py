@@ -9,7 +9,6 @@ from collections.abc import Iterable, Iterator
 from bflnode.consensus.chain.specification import Deadlines, TaskSpecification
 from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.chain.terms import Pay, Terms, update_bytes
-from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
 from bflnode.consensus.economy.payment import net_round_pay
 from bflnode.consensus.economy.reputation import present_entry
@@ -19,7 +18,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import Tasks
 from bflnode.node.formatting import tokens_text
-from bflnode.node.state.participation import TOO_LATE
+from bflnode.node.state.participation import TOO_LATE, awaited_approval
 from bflnode.node.state.privacy_ledger import Approval, Event, Ledger
 from bflnode.node.task_profile import profile_of
 
@@ -81,17 +80,16 @@ class TaskPolicy:
             return ""
         if was_dropped and binding is not None and binding.approval is Approval.MANUAL:
             return ""  # the owner registered by command, and has not left
-        if not (self._settings.automatic or (self._settings.repetitions and task.repeats)):
-            return "it waits for your approval: run `bflnode task approve`, or register with `bflnode task register`"
-        if task.terms is None or task.number < self._founding_tasks:
-            return ""
+        listed, is_founding = self._settings.requesters, task.number < self._founding_tasks
+        is_enabled = self._settings.automatic or (self._settings.repetitions and task.repeats)
+        awaited = awaited_approval(task.requester, task.terms, listed, is_enabled=is_enabled, is_founding=is_founding)
+        if awaited or task.terms is None or is_founding:
+            return awaited
         return next(reasons, "") or next(self._terms_against(reader, task), "")
 
     def _terms_against(self, reader: StateReader, task: Task) -> Iterator[str]:
         """What speaks against working for this requester and reward."""
         settings, reward = self._settings, net_round_pay(task.specification, task.terms, task.clients + 1)
-        if settings.requesters and account_text(task.requester) not in settings.requesters:
-            yield "its requester is not among tasks.requesters, so it needs `bflnode task approve`"
         if reward < settings.least_reward * TOKEN:
             pay = f"a learning round pays each participant about {tokens_text(reward)} net"
             yield f"{pay}, tasks.least_reward is {settings.least_reward:g}"

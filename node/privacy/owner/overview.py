@@ -38,6 +38,7 @@ from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import epsilon_asked, unconditional_epsilon
 from bflnode.node.privacy.policy import load_policies
 from bflnode.node.privacy.preparation import manifest_model
+from bflnode.node.state.participation import awaited_approval
 from bflnode.node.state.privacy_ledger import Entry, Event
 
 from ._binding import choose_dataset, fits, refusal_of
@@ -112,8 +113,10 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
     pending: list[chain_types.PendingTask] = []
     for task in context.open_tasks:
         decision, has_manifest = gate.ledger.decision(task.key), plain_manifest_id(task.terms) != NO_BLOB
-        profile = task.profile
-        is_manual = not _is_automatic(context, task) or needs_new_approval(gate.store, task)
+        profile, listed, is_founding = task.profile, context.automatic_requesters, task.is_founding
+        is_enabled = context.is_automatic or task.requester in context.series_requesters
+        awaited = awaited_approval(task.requester, task.terms, listed, is_enabled=is_enabled, is_founding=is_founding)
+        is_manual = bool(awaited) or needs_new_approval(gate.store, task)
         needs_decision = decision is None and (
             is_manual or _has_filters(gate, task) or needs_owner(gate.store, context, task)
         )
@@ -146,13 +149,6 @@ def _abstention_request(task: TaskView) -> str:
         "it leaves out this site, which took part in an earlier exact result. Subtracting the two can give this site's "
         f"totals, so its sites wait for your consent: `{abstain_command(task)}`. Without that option, you refuse"
     )
-
-
-def _is_automatic(context: Context, task: TaskView) -> bool:
-    """Whether the settings let the node take a task of this requester without an approval."""
-    listed = context.automatic_requesters
-    is_listed = not listed or task.is_founding or task.terms is None or account_text(task.requester) in listed
-    return task.requester in context.series_requesters or (context.is_automatic and is_listed)
 
 
 def _awaits_resumption(gate: Gate, task: TaskView) -> bool:

@@ -7,11 +7,13 @@ import trio
 
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.chain.transaction import TaskCancel
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.rounds.duties import Register
 from bflnode.consensus.store.tables import TASKS
 from bflnode.consensus.store.tree import StateView
 from bflnode.node.commands.datasets.approval import NEXT_ROUND, next_step
-from bflnode.node.config.settings import Tasks, change_settings
+from bflnode.node.config.settings import Tasks, change_settings, load_configuration
 from bflnode.node.privacy.context import ContextReader
 from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.queries.tasks import task_json
@@ -60,6 +62,27 @@ def test_a_task_that_would_refuse_the_registration_is_not_pending(tmp_path):
         replace(site.context, is_automatic=False, tasks=(replace(task, refusal=refusal),)) for refusal in ("", "closed")
     ]
     assert [len(pending_tasks(site.gate, context)) for context in contexts] == [1, 0]
+
+
+@pytest.mark.slow
+def test_a_repetition_is_pending_exactly_if_the_node_waits_for_its_approval(tmp_path):
+    site = Site(tmp_path)
+    genesis, account = site.home.load_genesis(), site.home.load_account()
+    genesis = replace(genesis, tasks=(replace(genesis.tasks[0], repeats=True),))
+    state = genesis_state(genesis)
+    ((_, task),) = TASKS.scan(state, b"")
+    duty, series, other = Register(task.id, task.specification, task.terms), task.requester, bytes(range(32))
+
+    def waits(automatic, repetitions, *requesters):
+        """For the node and for the list, as if the task were a successor of the founding one."""
+        tasks = Tasks(automatic=automatic, repetitions=repetitions, requesters=tuple(map(account_text, requesters)))
+        settings = load_configuration(site.home).model_copy(update={"tasks": tasks})
+        context = ContextReader(genesis, account).read(state, settings)
+        context = replace(context, tasks=(replace(context.tasks[0], is_founding=False),))
+        return not TaskPolicy(tasks, account).chosen(state, [duty]), bool(pending_tasks(site.gate, context))
+
+    assert waits(False, True, other) == waits(True, True, other) == waits(False, False, series) == (True, True)
+    assert waits(False, True) == waits(False, True, series, other) == waits(True, False) == (False, False)
 
 
 @pytest.mark.parametrize(

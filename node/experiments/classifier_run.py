@@ -1,7 +1,6 @@
 """Runs of a built-in classifier: its initial model, probes and validation set, and aggregation by a method."""
 
 import logging
-from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import cache
 from typing import TYPE_CHECKING, Any
@@ -33,15 +32,13 @@ from .file import CHAIN_METHODS, RunPlan
 from .pool import Pool
 from .round import Simulation, architecture_of, cluster_exactly, drawn_seed, model_id, training_config
 from .run_task import method_settings, with_table_defaults, with_task_defaults
-from .store import ExperimentFolder, RunState
+from .store import ExperimentFolder
 
 if TYPE_CHECKING:
     from bflnode.fl.methods._mechanism import Decision
-    from bflnode.fl.methods.method import Gathered, Method, Sent
-    from bflnode.fl.simulation.client_round import ClientResult
+    from bflnode.fl.methods.method import Method, Sent
 
     from .aggregation import Aggregator
-    from .round import _Given
 
 _log = logging.getLogger(__name__)
 
@@ -79,8 +76,6 @@ def sample_counts(population: Population) -> dict[str, object]:
 
 class Run(Simulation):
     """One run of a built-in classifier, on pixels, table rows or embeddings: a method on one population."""
-
-    _clustering: _AdaptiveClustering | None = None
 
     def __init__(
         self, folder: ExperimentFolder, plan: RunPlan, method: "Method", population: Population, pool: Pool
@@ -128,10 +123,34 @@ class Run(Simulation):
 
     def _combine(self, number: int, sent: "tuple[Sent, ...]", state: dict[Any, Any], /) -> "Decision":
         from bflnode.fl.methods._mechanism import decide
+        from bflnode.fl.methods.method import Gathered
         from bflnode.fl.models.inference import repeatable_torch
 
+        clustering = self._adaptive_clustering(sent, number)
+        elected = self._state.next_aggregator
+        first = drawn_seed("aggregator", self._plan.seed, number) % self._experiment.clients
+        gathered = Gathered(
+            round=number,
+            seed=drawn_seed("aggregation", self._plan.seed, number),
+            architecture=self._architecture,
+            clients=self._experiment.clients,
+            sent=sent,
+            probe=self._drawn_probe(tagged_hash("experiment-probe", *self._place(number))),
+            cluster=clustering or cluster_exactly,
+            state=state,
+            has_group_models=self._has_group_models,
+            combine=self._combination,
+            weighs_samples=weighs_samples(self._plan.entry, type(self._method)),
+            data=cache(self._scoring_data),
+            training=training_config(self._experiment.training),
+            attackers=self._cohort.hostile,
+            aggregator=first if elected is None else elected,
+            next_clients=self._clients(number + 1),
+        )
         with repeatable_torch(1):  # a method's scores must not depend on --jobs
-            return decide(self._method, replace(self._gathered(number, sent), state=state))
+            decision = decide(self._method, gathered)
+        self._cluster_history = clustering.updated.to_bytes().hex() if clustering and clustering.updated else ""
+        return decision
 
     def _aggregator(self) -> "Aggregator":
         return replace(super()._aggregator(), probe_file=self._probe_file)
@@ -177,12 +196,6 @@ class Run(Simulation):
         )
         return Roster(uncompared, tuple((_account(one), BlobId(bytes.fromhex(base))) for one, base in known.items()))
 
-    def _next_state(self, number: int, results: "Mapping[int, ClientResult]", given: "_Given") -> RunState:
-        state = super()._next_state(number, results, given)
-        if self._clustering is None or self._clustering.updated is None:
-            return state
-        return replace(state, cluster_history=self._clustering.updated.to_bytes().hex())
-
     def _validation_file(self, given: LabelledData | None) -> bytes:
         """The sample file for contribution evaluation; empty if this run has none."""
         if self._task is None or self._task.pay != "shapley":
@@ -203,30 +216,6 @@ class Run(Simulation):
 
     def _drawn_probe(self, seed: bytes) -> LabelledData:
         return self._probe.take(choose_probe(seed, self._probe.labels, self._experiment.probe.psi).indices)
-
-    def _gathered(self, number: int, sent: "tuple[Sent, ...]") -> "Gathered":
-        from bflnode.fl.methods.method import Gathered
-
-        self._clustering = self._adaptive_clustering(sent, number)
-        elected = self._state.next_aggregator
-        first = drawn_seed("aggregator", self._plan.seed, number) % self._experiment.clients
-        return Gathered(
-            round=number,
-            seed=drawn_seed("aggregation", self._plan.seed, number),
-            architecture=self._architecture,
-            clients=self._experiment.clients,
-            sent=sent,
-            probe=self._drawn_probe(tagged_hash("experiment-probe", *self._place(number))),
-            cluster=self._clustering or cluster_exactly,
-            has_group_models=self._has_group_models,
-            combine=self._combination,
-            weighs_samples=weighs_samples(self._plan.entry, type(self._method)),
-            data=cache(self._scoring_data),
-            training=training_config(self._experiment.training),
-            attackers=self._cohort.hostile,
-            aggregator=first if elected is None else elected,
-            next_clients=self._clients(number + 1),
-        )
 
     def _scoring_data(self, client: int | None = None) -> LabelledData:
         if client is None:

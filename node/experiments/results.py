@@ -22,7 +22,7 @@ from bflnode.storage.errors import from_os_error
 
 from .chain import FinalPayout
 from .file import ExperimentError, RunPlan
-from .store import TABLES, ExperimentFolder, Row, RunFolder, attack_columns
+from .store import TABLES, ExperimentFolder, Row, RunFolder, RunState, attack_columns
 
 Parsed = TypeVar("Parsed")
 
@@ -72,6 +72,17 @@ class ClientMeasures:
 
 
 @dataclass(frozen=True, slots=True)
+class Outcome:
+    """What an aggregation decides, with or without a ledger. `state` has the head and the clients' next models."""
+
+    state: RunState
+    labels: Mapping[int, int]
+    aggregator: int | None = None
+    payouts: Sequence[Row] = ()
+    contributions: Sequence[Row] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Spread:
     """Values over seeds.
 
@@ -109,6 +120,24 @@ def mean_metrics(measures: Sequence[ClientMeasures], stage: str) -> Metrics:
     reports = [entry.metrics.get(stage, {}) for entry in [one for one in measures if not one.is_hostile] or measures]
     names = dict.fromkeys(name for report in reports for name in report)
     return {name: fmean(report[name] for report in reports if name in report) for name in names}
+
+
+def round_tables(
+    plan: RunPlan, outcome: Outcome, present: list[ClientMeasures], absent: list[ClientMeasures], seconds: float
+) -> dict[str, Sequence[Row]]:
+    """One round's rows of each table."""
+    number, attackers = outcome.state.round, outcome.state.attackers or ()
+    aggregators = () if outcome.aggregator is None else (outcome.aggregator,)
+    return {
+        "clients.csv": client_rows(plan, number, present),
+        "measures.csv": measure_rows(plan, number, present + absent),
+        "metrics.csv": metric_rows(plan, number, present + absent),
+        "rounds.csv": [round_row(plan, number, present, seconds, outcome.state.head, absent)],
+        "absent.csv": client_rows(plan, number, absent),
+        "aggregators.csv": [(*row_start(plan, number), one, int(one in attackers)) for one in aggregators],
+        "payouts.csv": outcome.payouts,
+        "contributions.csv": outcome.contributions,
+    }
 
 
 def metric_rows(plan: RunPlan, number: int, measures: Sequence[ClientMeasures]) -> list[Row]:

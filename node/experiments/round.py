@@ -1,14 +1,13 @@
 """One run of an experiment: a method on one population, learning round by learning round, with checkpoints in between.
 
-The aggregation is that of `fl.methods`; for methods of the chain (`file.CHAIN_METHODS`) it is the
+The aggregation is that of `fl.methods` (`_without_ledger`); for methods of the chain (`file.CHAIN_METHODS`) it is the
 validators' own (`aggregation`) on a real ledger (`chain`), and what clients receive next is what that ledger says.
 torch is imported when a round is played.
 """
 
-import json
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -20,10 +19,9 @@ from bflnode.consensus.chain.terms import has_group_models, optimiser_of
 from bflnode.consensus.chain.transaction import AggregateBody
 from bflnode.consensus.codec.blob import BlobHasher
 from bflnode.consensus.codec.hashing import tagged_hash
-from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.clustering import cluster
 from bflnode.consensus.rounds.duties import Train
-from bflnode.consensus.rounds.groups.bases import successors
 from bflnode.consensus.rounds.registration import largest_cluster
 from bflnode.consensus.rounds.sums import state_among
 from bflnode.fl.aggregate.robust import RobustRule
@@ -43,26 +41,14 @@ from bflnode.node.workers.worker_protocol import RecipeRun
 
 from ._divergence import divergence
 from ._old_runs import resumable_state
-from ._own_pay import own_payout_rows
 from ._screening import ScreeningRecord
 from .chain import NO_BLOB, ChainSetup, FinalPayout, Offer, Registration, VirtualChain
 from .compression import Residuals, compressed_updates, encoded_update
 from .file import CENTRALISED, MAX_SCORED_CLIENTS, SAMPLING_EDITION, Experiment, ExperimentError, RunPlan, Training
 from .label_check import LabelChecks
 from .pool import Pool
-from .results import (
-    ClientMeasures,
-    client_rows,
-    contribution_rows,
-    mean_metrics,
-    mean_of,
-    measure_rows,
-    metric_rows,
-    payout_rows,
-    round_row,
-    row_start,
-)
-from .run_task import BASELINE_EDITION, method_settings, run_settings
+from .results import ClientMeasures, Outcome, contribution_rows, mean_metrics, mean_of, payout_rows, round_tables
+from .run_task import method_settings, run_settings
 from .store import ExperimentFolder, RunFolder, RunState
 from .task import TASK_EDITION, TASK_LABEL
 
@@ -120,6 +106,7 @@ class Simulation(ABC):
         self._initial = self._validation = b""
         self._parsed: dict[str, Tensors] = {}
         self._chosen_bases: dict[int, BlobId] = {}
+        self._cluster_history = ""
 
     def _open(self) -> None:
         """Start the run, or resume it from its checkpoint."""
@@ -150,7 +137,7 @@ class Simulation(ABC):
 
     @abstractmethod
     def _combine(self, number: int, sent: "tuple[Sent, ...]", state: dict[Any, Any], /) -> "Decision":
-        """Aggregate without a ledger. The method may change its `state`."""
+        """Aggregate without a ledger. The method may change its `state`, and a subclass `_cluster_history`."""
 
     def _aggregator(self) -> "Aggregator":
         """The aggregation on a ledger. A model with prototypes adds its probes to it."""
@@ -199,27 +186,48 @@ class Simulation(ABC):
         )
 
     def _play(self, number: int, usage: Usage) -> RoundRecord:
+        """One round: draw the clients, train, aggregate, measure, write the tables, and advance the state."""
         self._screening.add_round(number, self.chain, self._method)
         clients = self._state.next_clients or self._clients(number)
-        results: dict[int, ClientResult] = {}
-        kept, unshared = dict(self._state.kept), []
         owners = [clients] if self._is_centralised else [(client,) for client in clients]
-        jobs = self._jobs(number, owners)
-        duties = self._group_duties(clients)
-        if duties:
-            jobs = (self._with_group(job, duties.get(job.owners[0])) for job in jobs)
-        # First, while the ledger still offers this round's base models.
-        absent = self._score_absent(number, clients, usage) if number == self._experiment.rounds else []
-        started = time.perf_counter()
-        if self._labels is not None:
-            jobs = map(self._labels.added_to, jobs)
-        for own, result in zip(owners, self._pool.play(jobs), strict=True):
-            if self._has_something(result.kept):
-                self._folder.put_kept(own[0], number, result.kept)
-                kept[own[0]] = number
-                if not self._has_something(result.sent):
+        absent = self._score_absent(number, clients, usage)  # first, while the ledger offers this round's base models
+
+        started, kept = time.perf_counter(), dict(self._state.kept)
+        results, unshared = self._train(number, owners, kept, usage)
+        sent = self._gather(number, results)
+        if self.chain is None:
+            outcome = self._aggregate_by_method(number, sent, unshared)
+        else:
+            outcome = self._aggregate_on_chain(self.chain, number, self._reveal(number, sent, kept), results)
+        if outcome.labels:
+            record(Used.CLUSTERS, str(len(set(outcome.labels.values()))))
+        measures = [one for own in owners for one in self._measures(own, results[own[0]], outcome.labels)]
+        seconds = time.perf_counter() - started
+
+        state = self._next_state(replace(outcome.state, kept=kept), results, seconds, usage)
+        self._folder.append(round_tables(self._plan, replace(outcome, state=state), measures, absent, seconds), number)
+        self._state, self._chosen_bases = state, {}
+        scored = [*measures, *absent]
+        received, post = (mean_of(scored, what) for what in ("received", "post"))
+        return RoundRecord(number, received or 0.0, post or 0.0, seconds, mean_metrics(scored, "post"))
+
+    def _train(
+        self, number: int, owners: Sequence[tuple[int, ...]], kept: dict[int, int], usage: Usage
+    ) -> "tuple[dict[int, ClientResult], list[BlobId]]":
+        """The clients' results, and the ids of models that are never sent. `kept` notes who has stored a state."""
+        from bflnode.fl.simulation.client_round import tensor_bytes
+
+        duties = self._group_duties(owners, lambda chain, client: chain.training(client))
+        jobs = self._jobs(number, owners, duties)
+        checked = jobs if self._labels is None else map(self._labels.added_to, jobs)
+        results, unshared = {}, []
+        for (client, *_), result in zip(owners, self._pool.play(checked), strict=True):
+            if tensor_bytes(result.kept):
+                self._folder.put_kept(client, number, result.kept)
+                kept[client] = number
+                if not tensor_bytes(result.sent):
                     unshared.append(model_id(self._local_model(result.kept)))
-            results[own[0]] = replace(result, kept=b"")
+            results[client] = replace(result, kept=b"")
             usage |= result.usage
         if self._labels is not None:
             self._labels.collect(self._plan.name, results)
@@ -228,51 +236,18 @@ class Simulation(ABC):
             for client, result in results.items()
             if result.chosen_base is not None
         }
-        sent = self._gather(number, results)
-        if self.chain is None:
-            revealed: dict[int, BlobId] = {}
-            given, head, settled = self._aggregate_by_method(number, sent)
-        else:
-            revealed = self._reveal(sent, Residuals(self._folder, kept, self._experiment.clients, number))
-            given, head, settled = self._aggregate_on_chain(self.chain, number, revealed, results)
-        if given.labels:
-            record(Used.CLUSTERS, str(len(set(given.labels.values()))))
-        if unshared and self._experiment.edition >= BASELINE_EDITION:  # older runs keep their heads
-            head = tagged_hash("experiment-round", head, *unshared)
-        retained, final = self._retain_models(number, revealed), []
-        if self.chain is not None:
-            if self._validation and number == self._experiment.rounds:
-                with recording(is_separate=True):  # coalitions are not the method's aggregation
-                    retained, final = (), self._pay_contributions(self.chain)
-            head = self.chain.head
-            self._folder.put_blocks(number, self.chain.take_blocks())
-        state, measures = self._next_state(number, results, given), self._measures(owners, results, given)
-        seconds = time.perf_counter() - started
-        scored, hostile = [*measures, *absent], self._cohort.hostile
-        aggregators = () if given.aggregator is None else (given.aggregator,)
-        rows: dict[str, Sequence[Sequence[object]]] = {
-            "clients.csv": client_rows(self._plan, number, measures),
-            "measures.csv": measure_rows(self._plan, number, scored),
-            "metrics.csv": metric_rows(self._plan, number, scored),
-            "rounds.csv": [round_row(self._plan, number, measures, seconds, head.hex(), absent)],
-            "absent.csv": client_rows(self._plan, number, absent),
-            "aggregators.csv": [(*row_start(self._plan, number), one, int(one in hostile)) for one in aggregators],
-            "payouts.csv": settled,
-            "contributions.csv": contribution_rows(self._plan, number, final),
-        }
-        self._folder.append(rows, number)
-        self._chosen_bases = {}
-        self._state = replace(
+        return results, unshared
+
+    def _next_state(self, state: RunState, done: "dict[int, ClientResult]", seconds: float, usage: Usage) -> RunState:
+        """Complete the aggregation's state with the facts that every round records."""
+        return replace(
             state,
-            head=head.hex(),
-            kept=kept,
-            retained=retained,
+            given=self._state.given | {client: self._received_id(client) for client in done},
+            cluster_history=self._cluster_history,
             seconds=self._state.seconds + seconds,
-            device=next(iter(results.values())).device,
+            device=next(iter(done.values())).device,
             **self._facts(usage),
         )
-        received, post = (mean_of(scored, what) for what in ("received", "post"))
-        return RoundRecord(number, received or 0.0, post or 0.0, seconds, mean_metrics(scored, "post"))
 
     def _facts(self, usage: Usage) -> dict[str, Any]:
         """The checkpoint's record of what has run, with one more round."""
@@ -284,45 +259,31 @@ class Simulation(ABC):
         return {"usage": counts, "attackers": tuple(sorted(self._cohort.hostile))}
 
     def _score_absent(self, number: int, present: Sequence[int], usage: Usage) -> list[ClientMeasures]:
-        """Measure the honest clients that take no part in a round. They train as if drawn, but nothing is kept."""
+        """Measure the honest clients that miss the last round. They train as if drawn, but nothing is kept."""
         experiment = self._experiment
         is_sampled = bool(experiment.sample or self._state.next_clients) and not self._is_centralised
-        if experiment.edition < SAMPLING_EDITION or not is_sampled:
+        if experiment.edition < SAMPLING_EDITION or not is_sampled or number < experiment.rounds:
             return []
         drawn = self._cohort.sampled(0, min(experiment.clients, MAX_SCORED_CLIENTS))
         owners = [(client,) for client in sorted(set(drawn).difference(present, self._cohort.hostile))]
-        jobs = self._jobs(number, owners)
-        if self.chain is not None and self._has_group_models:
-            chain, newcomers = self.chain, BlobId(bytes.fromhex(self._state.newcomers))
-            jobs = (self._with_group(job, chain.training_if_drawn(job.owners[0], newcomers)) for job in jobs)
-        measures = []
-        for own, result in zip(owners, self._pool.play(jobs), strict=True):
+        newcomers, measures = BlobId(bytes.fromhex(self._state.newcomers)), list[ClientMeasures]()
+        duties = self._group_duties(owners, lambda chain, client: chain.training_if_drawn(client, newcomers))
+        for own, result in zip(owners, self._pool.play(self._jobs(number, owners, duties)), strict=True):
             usage |= result.usage
-            measures += self._measures([own], {own[0]: result}, _Given({}, "", {}))
+            measures += self._measures(own, result, {})
         return [replace(one, bytes_up=0, bytes_down=0) for one in measures]
 
     @property
     def _has_group_models(self) -> bool:
         return self.chain is not None and has_group_models(self.chain.task.terms)
 
-    def _group_duties(self, clients: Sequence[int]) -> dict[int, Train]:
+    def _group_duties(
+        self, owners: Sequence[tuple[int, ...]], duty_of: Callable[[VirtualChain, int], Train | None]
+    ) -> dict[int, Train]:
         """The clients' duties, if the ledger's task has group models."""
         if self.chain is None or not self._has_group_models:
             return {}
-        return {client: duty for client in clients if (duty := self.chain.training(client))}
-
-    def _with_group(self, job: "ClientJob", duty: Train | None) -> "ClientJob":
-        if duty is None:
-            return job
-        others = tuple(self._folder.model(base.hex()) for base in duty.other_bases if duty.is_newcomer)
-        return replace(job, other_bases=others, restarts_momentum=duty.restarts_momentum)
-
-    def _retain_models(self, number: int, revealed: Mapping[int, BlobId]) -> tuple[str, ...]:
-        """The ids of the models retained so far, with this round's if it will be evaluated."""
-        if self._task is None or not self._validation or 0 < self._task.valued < number:
-            return self._state.retained
-        updates = (blob.hex() for blob in revealed.values())
-        return tuple(sorted({*self._state.retained, *updates, *map(self._received_id, revealed)}))
+        return {client: duty for client, *_ in owners if (duty := duty_of(self.chain, client))}
 
     def _pay_contributions(self, chain: VirtualChain, approved: RecipeRun | None = None, /) -> list[FinalPayout]:
         from .contribution import coalition_losses
@@ -353,12 +314,15 @@ class Simulation(ABC):
         sample = 0 if self._is_centralised else self._experiment.sample
         return self._cohort.sampled(number, sample)
 
-    def _jobs(self, number: int, owners: Sequence[tuple[int, ...]]) -> "Iterator[ClientJob]":
+    def _jobs(
+        self, number: int, owners: Sequence[tuple[int, ...]], duties: Mapping[int, Train] | None = None
+    ) -> "Iterator[ClientJob]":
         from bflnode.fl.simulation.client_round import NO_TENSORS, ClientJob
 
         is_last = number == self._experiment.rounds
         for own in owners:
-            kept = self._state.kept.get(own[0])
+            kept, duty = self._state.kept.get(own[0]), duties.get(own[0]) if duties else None
+            others = duty.other_bases if duty and duty.is_newcomer else ()
             yield ClientJob(
                 method=self._private or self._method,
                 architecture_id=self._model.id,
@@ -370,6 +334,8 @@ class Simulation(ABC):
                 received=self._folder.model(self._received_id(own[0])),
                 kept=NO_TENSORS if kept is None else self._folder.kept(own[0], kept),
                 measures_global=is_last or number % self._experiment.evaluate_every == 0,
+                other_bases=tuple(self._folder.model(base.hex()) for base in others),
+                restarts_momentum=duty is not None and duty.restarts_momentum,
             )
 
     def _training_config(self, number: int, client: int) -> "TrainingConfig":
@@ -385,21 +351,17 @@ class Simulation(ABC):
         from bflnode.fl.simulation.client_round import read_tensors
 
         names, statistics = {spec.name for spec in self._model.table.tensors}, self._model.roles.statistics
-        registered = {
-            client: self._registration(client) if self._private else Registration(result.samples, result.histogram)
-            for client, result in results.items()
-        }
-        sent = {
-            client: Sent(
+        sent = {}
+        for client, result in results.items():
+            counts = self._registration(client) if self._private else result
+            sent[client] = Sent(
                 client=client,
-                samples=entry.samples,
-                histogram=entry.histogram,
+                samples=counts.samples,
+                histogram=counts.histogram,
                 received=self._tensors(self._received_id(client)),
-                tensors=(tensors := read_tensors(results[client].sent)),
+                tensors=(tensors := read_tensors(result.sent)),
                 statistics=statistic_names(tensors, names, statistics) if statistics else statistics,
             )
-            for client, entry in registered.items()
-        }
         hostile, attack = self._cohort.hostile, self._cohort.options.attack
         if attack is None or self._is_centralised:
             return sent
@@ -411,77 +373,19 @@ class Simulation(ABC):
             sent[own.client] = replace(own, tensors=forged_tensors(attack, seen))
         return sent
 
-    def _aggregate_by_method(
-        self, number: int, sent: "dict[int, Sent]"
-    ) -> "tuple[_Given, Hash, list[Sequence[object]]]":
-        """The clients' next base models, the run's head hash, and the payouts if the method has its own pay."""
-        from bflnode.fl.methods._state import encode_state
+    def _aggregate_by_method(self, number: int, sent: "dict[int, Sent]", unshared: Sequence[BlobId]) -> Outcome:
+        from ._without_ledger import RoundWithoutLedger
 
-        state = self._method_state()
-        decision = self._combine(number, tuple(sent.values()), state)
-        if state:
-            self._folder.put_method_state(number, encode_state(state))
-        ids, labels, newcomers = {}, {}, self._state.newcomers
-        if (result := decision.result) is not None:
-            *received, newcomers = self._put_all([*result.received, result.newcomers])
-            ids = dict(zip(decision.accepted, received, strict=False))
-            labels = {} if result.labels is None else dict(zip(decision.accepted, result.labels, strict=True))
-        parts = [bytes.fromhex(self._state.head), number.to_bytes(8, "big"), bytes.fromhex(newcomers)]
-        head = tagged_hash("experiment-round", *parts, *(bytes.fromhex(model) for model in ids.values()))
-        given = _Given(self._absent_bases(ids, labels, newcomers) | ids, newcomers, labels, has_state=bool(state))
-        if (incentives := decision.incentives) is None:
-            return given, head, []
-        tokens = self._experiment.chain.reward
-        rows = own_payout_rows(self._plan, number, decision, clients=sent, labels=labels, tokens=tokens)
-        head = tagged_hash("experiment-round", head, json.dumps([row[4:] for row in rows]).encode())
-        given = replace(
-            given,
-            aggregator=incentives.aggregator,
-            next_aggregator=incentives.next_aggregator,
-            next_clients=incentives.next_clients,
-        )
-        return given, head, rows
+        has_groups = self._has_group_models
+        played = RoundWithoutLedger(self._experiment, self._plan, self._folder, self._state, self._method, has_groups)
+        return played.aggregate(partial(self._combine, number, tuple(sent.values())), self._put, sent, unshared)
 
-    def _method_state(self) -> dict[Any, Any]:
-        from bflnode.fl.methods._state import decode_state
-
-        if not self._state.has_method_state:
-            return {}
-        try:
-            return dict(decode_state(self._folder.method_state(self._state.round)))
-        except (TypeError, ValueError) as error:
-            raise ExperimentError(f"the method's stored state is damaged ({error}): {self._folder.remedy}") from error
-
-    def _absent_bases(self, ids: Mapping[int, str], labels: Mapping[int, int], newcomers: str) -> dict[int, str]:
-        """The next base models of clients that have trained before; any other absent client gets `newcomers`.
-
-        An absent client follows most of the aggregated clients that had its model, and keeps it if there were none.
-        With shrinkage it then gets `newcomers`, as on a ledger.
-        """
-        from bflnode.fl.methods.prior_rows import PriorRows
-
-        earlier = self._state.received
-        if not ids:
-            return earlier
-        if not labels or not (self._has_group_models or self._experiment.edition >= SAMPLING_EDITION):
-            return {}
-        if self._has_group_models:
-            voters = list(ids)
-        elif len({*earlier.values(), self._state.newcomers}) == len({*ids.values(), newcomers}) == 1:
-            return dict.fromkeys(earlier, newcomers)
-        else:  # a newcomer only borrowed the largest cluster's model
-            voters = [client for client in ids if client in earlier]
-        went_to = successors(map(self._received_id, voters), (labels[client] for client in voters))
-        models = {label: ids[client] for client, label in labels.items()}
-        is_shrunk = isinstance(self._method, PriorRows) and not self._has_group_models
-        kept = dict.fromkeys(earlier, newcomers) if is_shrunk else earlier
-        return kept | {client: models[went_to[base][0]] for client, base in earlier.items() if base in went_to}
-
-    def _reveal(self, sent: "Mapping[int, Sent]", residuals: Residuals) -> dict[int, BlobId]:
+    def _reveal(self, number: int, sent: "Mapping[int, Sent]", kept: dict[int, int]) -> dict[int, BlobId]:
         """Store the file that each client reveals, and return its id."""
         if self._format is not None and rules_of(self._experiment.edition).has_second_training_version:
             return {client: self._put_file(encoded_update(self._format, entry)) for client, entry in sent.items()}
         if self._format is not None:  # older runs keep their heads, which depend on the ids of decoded models
+            residuals = Residuals(self._folder, kept, self._experiment.clients, number)
             sent = compressed_updates(self._format, sent, residuals)
         return {client: BlobId(bytes.fromhex(self._put(entry.tensors))) for client, entry in sent.items()}
 
@@ -490,8 +394,8 @@ class Simulation(ABC):
 
     def _aggregate_on_chain(
         self, chain: VirtualChain, number: int, revealed: Mapping[int, BlobId], results: "Mapping[int, ClientResult]"
-    ) -> "tuple[_Given, Hash, list[Sequence[object]]]":
-        """The clients' next base models, the chain's head hash, and the payouts."""
+    ) -> Outcome:
+        """Play the round on the ledger, and store its blocks. After the last round, contributions are paid."""
         models = {client: (blob, self._sent_bytes(results[client].sent)) for client, blob in revealed.items()}
         later = self._clients(number + 1) if number < self._experiment.rounds else ()
         assert self._labels is not None, "the run has a ledger"
@@ -501,64 +405,51 @@ class Simulation(ABC):
         if chain.task.terms is not None and chain.task.terms.adapts_clusters:
             record(Used.EVENT, Event.AUTOMATIC_CLUSTERS)
         labels = {chain.number_of(client.account): client.cluster for client in settled.clients if client.cluster >= 0}
-        newcomers = settled.aggregation.outputs[largest_cluster(settled.aggregation.labels)].hex()
-        known = chain.participants() if chain.keeps_bases else revealed
-        received = {client: chain.base(client).hex() for client in known}
-        moments = state_among(settled.aggregation.outputs) if optimiser_of(chain.task.terms) else NO_BLOB
-        given = _Given(received, newcomers, labels, () if moments == NO_BLOB else (moments.hex(),))
-        given = replace(given, aggregator=chain.number_of(settled.aggregation.aggregator))
-        return given, chain.head, payout_rows(self._plan, settled, chain.number_of)
+        received = {one: chain.base(one).hex() for one in (chain.participants() if chain.keeps_bases else revealed)}
+        bases, retained, final = {*map(self._received_id, revealed)}, self._state.retained, []
+        if self._validation and number == self._experiment.rounds:
+            with recording(is_separate=True):  # coalitions are not the method's aggregation
+                retained, final = (), self._pay_contributions(chain)
+        elif self._validation and self._task is not None and not 0 < self._task.valued < number:  # evaluated later
+            retained = tuple(sorted({*retained, *bases, *(blob.hex() for blob in revealed.values())}))
+        self._folder.put_blocks(number, chain.take_blocks())
 
-    def _next_state(self, number: int, results: "Mapping[int, ClientResult]", given: "_Given") -> RunState:
-        now = {client: self._received_id(client) for client in results}
-        is_screened = self.chain is not None and self.chain.is_screening
-        checked = () if self._labels is None else self._labels.needed
-        screened = {*now.values(), *checked} if is_screened else ()
-        settled = self.chain.settled(number) if self.chain is not None and self.chain.has_stable_groups else None
-        result = [settled.aggregation.outputs[-1].hex()] if settled and settled.aggregation else []
-        return RunState(
-            round=number,
-            head=self._state.head,
-            newcomers=given.newcomers,
-            received=given.received,
-            given={**self._state.given, **now},
-            bases=tuple(sorted({*screened, *given.moments, *result})),
-            has_method_state=given.has_state,
-            next_aggregator=given.next_aggregator,
-            next_clients=given.next_clients,
-        )
+        outputs = settled.aggregation.outputs
+        needed = bases | self._labels.needed if chain.is_screening else set()
+        if optimiser_of(chain.task.terms) and (moments := state_among(outputs)) != NO_BLOB:
+            needed.add(moments.hex())
+        if chain.has_stable_groups:
+            needed.add(outputs[-1].hex())
+        newcomers = outputs[largest_cluster(settled.aggregation.labels)].hex()
+        state = RunState(round=number, head=chain.head.hex(), newcomers=newcomers, received=received)
+        state = replace(state, retained=retained, bases=tuple(sorted(needed)))
+        payouts, paid = payout_rows(self._plan, settled, chain.number_of), contribution_rows(self._plan, number, final)
+        return Outcome(state, labels, chain.number_of(settled.aggregation.aggregator), payouts, paid)
 
     def _measures(
-        self, owners: Sequence[tuple[int, ...]], results: "Mapping[int, ClientResult]", given: "_Given"
-    ) -> list[ClientMeasures]:
+        self, own: tuple[int, ...], result: "ClientResult", labels: Mapping[int, int]
+    ) -> Iterator[ClientMeasures]:
         from bflnode.fl.simulation.client_round import tensor_bytes
 
-        measures = []
-        for own in owners:
-            result = results[own[0]]
-            received = self._received_id(own[0])
-            is_new = self._state.given.get(own[0]) != received and not self._is_centralised
-            down = tensor_bytes(self._folder.model(received)) if is_new else 0
-            for place, client in enumerate(own):
-                measures.append(
-                    ClientMeasures(
-                        client=client,
-                        is_hostile=client in self._cohort.hostile,
-                        samples=self._cohort.sample_count(client),
-                        cluster=given.labels.get(client),
-                        received=result.received_accuracies[place],
-                        post=result.post_accuracies[place],
-                        general=result.global_accuracy,
-                        loss=result.loss,
-                        bytes_up=0 if self._is_centralised else self._sent_bytes(result.sent),
-                        bytes_down=down,
-                        seconds=result.seconds / len(own),
-                        before=result.received[place] if result.received else None,
-                        after=result.post[place] if result.post else None,
-                        metrics=result.metrics,
-                    )
-                )
-        return measures
+        received = self._received_id(own[0])
+        is_new = self._state.given.get(own[0]) != received and not self._is_centralised
+        for place, client in enumerate(own):
+            yield ClientMeasures(
+                client=client,
+                is_hostile=client in self._cohort.hostile,
+                samples=self._cohort.sample_count(client),
+                cluster=labels.get(client),
+                received=result.received_accuracies[place],
+                post=result.post_accuracies[place],
+                general=result.global_accuracy,
+                loss=result.loss,
+                bytes_up=0 if self._is_centralised else self._sent_bytes(result.sent),
+                bytes_down=tensor_bytes(self._folder.model(received)) if is_new else 0,
+                seconds=result.seconds / len(own),
+                before=result.received[place] if result.received else None,
+                after=result.post[place] if result.post else None,
+                metrics=result.metrics,
+            )
 
     def _first_state(self) -> RunState:
         first = self._put(self._start())
@@ -615,13 +506,6 @@ class Simulation(ABC):
             self._parsed[identifier] = read_tensors(self._folder.model(identifier))
         return self._parsed[identifier]
 
-    def _put_all(self, given: Sequence[Tensors]) -> list[str]:
-        ids: dict[int, str] = {}
-        for tensors in given:
-            if id(tensors) not in ids:
-                ids[id(tensors)] = self._put(tensors)
-        return [ids[id(tensors)] for tensors in given]
-
     def _put(self, tensors: Tensors) -> str:
         from bflnode.fl.simulation.client_round import write_tensors
 
@@ -641,30 +525,8 @@ class Simulation(ABC):
         """The model within the state of a client that sends nothing."""
         return kept
 
-    def _has_something(self, kept: bytes) -> bool:
-        from bflnode.fl.simulation.client_round import tensor_bytes
-
-        return tensor_bytes(kept) > 0
-
     def _place(self, number: int) -> tuple[bytes, bytes]:
         return self._plan.seed.to_bytes(8, "big"), number.to_bytes(8, "big")
-
-
-@dataclass(frozen=True, slots=True)
-class _Given:
-    """What clients of a round receive next, what everybody else does, and clusters, where there are some."""
-
-    received: dict[int, str]
-    newcomers: str
-    labels: dict[int, int]
-    moments: tuple[str, ...] = ()
-    """The id of a server optimiser's state, if the task has one."""
-    has_state: bool = False
-    """Whether the method has stored a state."""
-    aggregator: int | None = None
-    next_aggregator: int | None = None
-    next_clients: tuple[int, ...] = ()
-    """The choices of a method that has its own election and client selection."""
 
 
 def training_config(training: Training) -> "TrainingConfig":

@@ -6,9 +6,9 @@ also name another group.
 """
 
 from collections import Counter
-from collections.abc import Collection, Hashable, Iterable, Sequence
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import TypeVar
+from typing import Generic, TypeVar
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import LearningRound, Participant, RoundClient, SettledRound, Task
@@ -47,6 +47,25 @@ def successors(bases: Iterable[Model], labels: Iterable[int]) -> dict[Model, lis
     return found
 
 
+class AbsenceRule(Generic[Model]):
+    """The next base of a site without an aggregated update, on a ledger and in experiments without one.
+
+    `updates` has the base, the label and the newcomer flag of each aggregated site. A newcomer that only borrowed its
+    base does not show where that model's sites went, so it counts only with `counts_newcomers`.
+    """
+
+    def __init__(self, updates: Iterable[tuple[Model, int, bool]], *, counts_newcomers: bool, is_shrunk: bool) -> None:
+        peers = [(base, label) for base, label, is_newcomer in updates if counts_newcomers or not is_newcomer]
+        self.went_to = successors((base for base, _ in peers), (label for _, label in peers))
+        self._is_shrunk = is_shrunk
+
+    def next_base(self, base: Model, outputs: Sequence[Model] | Mapping[int, Model], default: Model) -> Model:
+        """Follow most of the sites that had `base`. If there were none, keep it, or with shrinkage take `default`."""
+        if clusters := self.went_to.get(base):
+            return outputs[clusters[0]]
+        return default if self._is_shrunk else base
+
+
 def regrouped(
     participants: Sequence[Participant],
     current: LearningRound,
@@ -74,8 +93,8 @@ def regrouped(
     included = [current.clients[position] for position in current.included]
     own = {client.account: (client, label) for client, label in zip(included, labels, strict=True)}
     has_one_model = len({site.base for site in participants}) == len(set(labels)) == 1
-    peers = [(one.base, label) for one, label in own.values() if can_choose or has_one_model or not one.is_newcomer]
-    went_to = successors((base for base, _ in peers), (label for _, label in peers))
+    updates = ((client.base, label, client.is_newcomer) for client, label in own.values())
+    rule = AbsenceRule(updates, counts_newcomers=can_choose or has_one_model, is_shrunk=is_shrunk)
     newcomers = {client.account for client in current.clients if client.is_newcomer}
     sizes = Counter(participant.base for participant in participants if not participant.is_newcomer)
 
@@ -87,11 +106,10 @@ def regrouped(
             return replace(site, base=outputs[label], is_newcomer=False)
         if site.is_newcomer or site.account in newcomers:
             return replace(site, base=fallback, is_newcomer=True)
-        if clusters := went_to.get(site.base):
-            return replace(site, base=outputs[clusters[0]], is_newcomer=can_choose and len(clusters) > 1)
-        if site.account in left_out and sizes[site.base] == 1:  # its model holds nothing but its own doubtful updates
+        parts = len(rule.went_to.get(site.base, ()))
+        if not parts and site.account in left_out and sizes[site.base] == 1:  # its model has only its doubtful updates
             return replace(site, base=fallback, is_newcomer=True)
-        return replace(site, base=fallback) if is_shrunk else site
+        return replace(site, base=rule.next_base(site.base, outputs, fallback), is_newcomer=can_choose and parts > 1)
 
     return [moved(site) for site in participants]
 

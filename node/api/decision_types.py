@@ -58,3 +58,6 @@ class DecisionCheck(TypedDict):
     fault: str | None
     obstacle: str | None
     effects: list[str]
+    """Sentences. Front ends and older nodes agree on one format: a warning starts with `WARNING: `."""
+    volatile_effects: NotRequired[list[str]]
+    """The effects that state a balance, an escrow or the supply, and so change with every fee."""

@@ -25,7 +25,10 @@ def identity_text(model: "Model") -> str:
 
 
 def origin_text(model: "Model") -> str:
-    """`identity_text`, followed by the weights that were applied unless they are just that model's."""
+    """`identity_text`, followed by the weights that were applied unless they are just that model's.
+
+    This is a file format: `task_files.described_kind` recognises a site's model by it.
+    """
     applied = model.get("applied")
     if applied is None or (applied["id"] == model["id"] and applied["class_rates"] in (None, "equal")):
         return identity_text(model)

@@ -106,7 +106,8 @@ class StewardActions:
             raise HomeError("confirm the code with the decision's author, and tick the box")
         if not decisions.has_vote(self._home, self._reader.decisions()):
             raise HomeError("this member has no vote, so its signature would not count")
-        if _lasting(decisions.review(self._reader, self._home, file)["effects"]) != _lasting(effects):
+        now = decisions.review(self._reader, self._home, file)
+        if effects not in (now["lasting_effects"], now["effects"]):
             raise HomeError("the decision's effects have changed since you opened the page: review it again")
         keys = [*decisions.seated_keys(self._home, file), self._home.account_key_file]
         decisions.add_pending(self._reader, self._home, decisions.sign(self._home, file, keys))
@@ -145,8 +146,3 @@ def _explaining_timeout() -> Iterator[None]:
         yield
     except NotReadyError as error:
         raise HomeError("the transaction was sent, but no block has it yet: open this page again later") from error
-
-
-def _lasting(effects: list[str]) -> list[str]:
-    """Without the sentences about balances, escrows and the pool, which change with every fee."""
-    return [effect for effect in effects if not effect.startswith(("Today ", "Task ", "The supply "))]

@@ -127,8 +127,10 @@ def check_decision(inspector: Inspector, decision: str) -> decision_types.Decisi
         check_draft(work, body)
     except Rejection as rejection:
         return {"fault": str(rejection.values["fault"]), "obstacle": None, "effects": []}
-    effects = [*_effects(work, body), *_member_votes(work, body), *_votes(work, body)]
-    return {"fault": None, "obstacle": _obstacle(work, body), "effects": effects}
+    own = list(_effects(work, body))
+    effects = [*(text for text, _ in own), *_member_votes(work, body), *_votes(work, body)]
+    volatile = [text for text, is_volatile in own if is_volatile]
+    return {"fault": None, "obstacle": _obstacle(work, body), "effects": effects, "volatile_effects": volatile}
 
 
 def _obstacle(work: Workspace, body: Decide) -> str | None:
@@ -150,27 +152,27 @@ def _obstacle(work: Workspace, body: Decide) -> str | None:
     return None
 
 
-def _effects(work: Workspace, body: Decide) -> Iterator[str]:
-    """The consequences that the actions alone do not show."""
+def _effects(work: Workspace, body: Decide) -> Iterator[tuple[str, bool]]:
+    """The consequences that the actions alone do not show, and whether each can change with any fee."""
     for action in body.actions:
         who = short(action.account.hex())
         if action.kind is ActionKind.STOP_TASK:
             task = work.task(action.task)
-            name, requester = task.specification.name, short(task.requester.hex())
-            yield f"Task {short(task.id.hex())} is {name!r} of {requester}, and holds {token_count(task.escrow)}."
+            name, requester, escrow = task.specification.name, short(task.requester.hex()), token_count(task.escrow)
+            yield f"Task {short(task.id.hex())} is {name!r} of {requester}, and holds {escrow}.", True
         elif ACCOUNTS.get(work.view, action.account) is not None:
             balance, stake = work.balance(action.account), stake_of(work.view, action.account).bonded
-            yield f"Today {who} has {token_count(balance)} and a stake of {token_count(stake)}."
+            yield f"Today {who} has {token_count(balance)} and a stake of {token_count(stake)}.", True
         is_removal = action.kind in (ActionKind.REMOVE_MEMBER, ActionKind.REPLACE_KEY)
         if is_removal and action.account == work.genesis.admission_key:
-            yield f"{who} holds the admission key, which stops working: only decisions will add members."
+            yield f"{who} holds the admission key, which stops working: only decisions will add members.", False
     seats = sum(action.kind is ActionKind.OFFER_STAKE for action in body.actions)
     if seats and len(current_validators(work.view)) + seats < FAULT_TOLERANT:
-        yield f"WARNING: {FEW_VALIDATORS}."
+        yield f"WARNING: {FEW_VALIDATORS}.", False
     if minted := minted_by(work.view, body.actions):
-        yield f"The supply grows by {token_count(minted)}."
+        yield f"The supply grows by {token_count(minted)}.", True
     if offered := sum(action.amount for action in body.actions if action.kind is ActionKind.OFFER_STAKE):
-        yield f"The offered stake of {token_count(offered)} is minted too, once it is bonded."
+        yield f"The offered stake of {token_count(offered)} is minted too, once it is bonded.", False
 
 
 def _member_votes(work: Workspace, body: Decide) -> Iterator[str]:

@@ -140,7 +140,9 @@ def review(reader: Questions, home: Home, file: DecisionFile) -> dict[str, Any]:
         effects += _early_vote_warnings(reader, file)
     effects += lapse_warnings(home, file)
     obstacle = checked["obstacle"] and with_names(checked["obstacle"], labels)
-    return described(file) | {"effects": effects, "obstacle": obstacle}
+    volatile = {with_names(effect, labels) for effect in checked.get("volatile_effects", ())}
+    lasting = [effect for effect in effects if effect not in volatile]
+    return described(file) | {"effects": effects, "lasting_effects": lasting, "obstacle": obstacle}
 
 
 def _includes_join_request(home: Home, file: DecisionFile) -> bool:

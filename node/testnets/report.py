@@ -321,15 +321,17 @@ class _Reporter:
         model = next(filter(None, (known_model(node.blobs, first) for node in self._chain.nodes)), None)
         options_suffice = profile_of(first).has_clusters and optimiser_of(first.terms) is None
         unnamed = [one for one in task_warnings(self._chain.state, first) if one.site is None]  # sites have own lines
+        group_cautions = self._group_cautions(first)
         return {
             "model": first.specification.architecture if model is None else model.label,
             **report_keys(first),
             "selection": selection_json(self._chain.state, first),
             "remarks": task_remarks(self._chain.state, first, unnamed)
             + earlier_remarks(self._chain.state, first, unnamed)
-            + self._group_cautions(first)
+            + group_cautions
             + validation_remarks(self._testnet)
             + list(self._repair.remarks),
+            "group_cautions": group_cautions,
             "strategy": "" if options_suffice else strategy_text(first),
             "compares_prototypes": first.specification.similarity is Similarity.PROTOTYPES,
             "needs_all_updates": profile_of(first).needs_all_updates,

@@ -133,12 +133,12 @@ def _outcome(site: Json, verdict: Verdict | None) -> str:
 
 def noise_text(report: Json) -> str:
     """The task's privacy budget, or the warning for exact sums: a table's task has a budget by default."""
+    is_gradient = report["chain"]["trains_locally"]
     if not (epsilon := report["chain"]["epsilon"]):
-        is_exact = (report["chain"].get("privacy") or "").startswith("NO DIFFERENTIAL PRIVACY")
-        return "No differential privacy: the task's exact sums can show single rows to members." * is_exact
-    default = ", the default" * ("epsilon" not in report["options"]["agreed"])
+        return "" if is_gradient else "No differential privacy: the task's exact sums can show single rows to members."
+    options = report["options"]
+    default = ", the default" * ("epsilon" not in options["agreed"])
     text = f"The global model was trained with differential privacy (epsilon {epsilon:g}{default})."
-    options, is_gradient = report["options"], "DP-SGD" in (report["chain"].get("privacy") or "")
     if is_gradient and options.get("data") and not options.get("address") and len(report["models"]) > 1:
         text += " A seed divided the data, so epsilon holds for each site's part, and not for the whole dataset."
     return text

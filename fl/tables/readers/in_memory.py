@@ -92,9 +92,9 @@ def memory_columns(table: MemoryTable, reading: Reading, remarks: Remarks) -> It
 def _check_limits(rows: int, columns: int) -> None:
     """Callers check before they copy any cell."""
     try:
-        check_shape(rows, columns, MAX_COLUMNS)
+        check_shape(rows, columns, MAX_COLUMNS, "give")
     except UnreadableTable as error:
-        raise DatasetError(f"{IN_MEMORY} {error}".replace("export fewer", "give fewer")) from None
+        raise DatasetError(f"{IN_MEMORY} {error}") from None
 
 
 def _respells_numbers(spellings: Mapping[object, str]) -> bool:

@@ -27,14 +27,14 @@ MAX_PARTS = 10_000
 """Files in a folder of parts: 27 years of daily partitions."""
 
 
-def check_shape(rows: int, columns: int, max_columns: int) -> None:
-    """Raise `UnreadableTable` if there are too many rows, columns or cells."""
+def check_shape(rows: int, columns: int, max_columns: int, verb: str = "export") -> None:
+    """Raise `UnreadableTable` if there are too many rows, columns or cells. Its advice starts with `verb`."""
     if columns > max_columns:
-        raise UnreadableTable(f"has {columns:,} columns, over the limit of {max_columns:,}: export fewer columns")
+        raise UnreadableTable(f"has {columns:,} columns, over the limit of {max_columns:,}: {verb} fewer columns")
     if rows > MAX_ROWS:
-        raise UnreadableTable(f"has more than {MAX_ROWS:,} rows, the limit: export fewer rows")
+        raise UnreadableTable(f"has more than {MAX_ROWS:,} rows, the limit: {verb} fewer rows")
     if rows * columns > MAX_CELLS:
-        raise UnreadableTable(f"has more than {MAX_CELLS:,} cells, the limit: export fewer rows or columns")
+        raise UnreadableTable(f"has more than {MAX_CELLS:,} cells, the limit: {verb} fewer rows or columns")
 
 
 def check_size(expanded_bytes: int, stored_bytes: int) -> None:

@@ -74,8 +74,9 @@ def _with_cause(report: dict[str, Any]) -> tuple[dict[str, Any], str]:
     if not (cause := unscreened_fault(report) if has_own_data else likely_cause(report)):
         return report, ""
     if cause == unsuitable_rate(report):  # the groups' models are as useless as the result
-        remarks = [text for text in report["chain"].get("remarks", ()) if "Get a cluster's model" not in text]
-        report = {**report, "chain": {**report["chain"], "remarks": remarks}}
+        chain = report["chain"]
+        remarks = [text for text in chain.get("remarks", ()) if text not in chain.get("group_cautions", ())]
+        report = {**report, "chain": {**chain, "remarks": remarks}}
     return {**report, "models": without_suspicions(report.get("models", {}))}, "" if has_own_data else cause
 
 

@@ -32,7 +32,7 @@ from .supplied_files import SuppliedFiles, SuppliedModel
 WITH_SITE_RATES = "model with a site's class rates"
 
 _ORIGIN = re.compile(r'task ".*" \((?P<task>[0-9a-f]{12})\), round [^"]*; applied: (?P<kind>[\w-]+) model [^"]*')
-"""The text of `origin_text`, which version 0.6.0 and later write into an exported file."""
+"""The format of `origin_text`, which version 0.6.0 and later write into an exported file."""
 
 _MODEL_REMEDY = "use a task's global model, which all members have"
 

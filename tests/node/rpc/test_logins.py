@@ -14,6 +14,7 @@ from bflnode.node.config.settings import Dashboard, change_settings
 from bflnode.node.pages.forms import FORM_LIFETIME_S, FormError, Forms, User
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.owner.report import is_genuine
+from bflnode.node.queries import decisions
 from bflnode.node.rpc.logins import Logins
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import make_application
@@ -205,6 +206,24 @@ async def test_a_decision_is_added_signed_and_applied(tmp_path):
         actions = (await ada.get("/steward/audit/report.json")).json()["report"]["actions"]
         acted = [one["action"] for one in actions if one["actor"] == "ada (single sign-on)"]
         assert acted == ["uploaded", "discarded", "signed", "submitted"]
+
+
+@pytest.mark.slow
+async def test_a_signature_survives_a_changed_balance_but_no_other_changed_effect(tmp_path, monkeypatch):
+    async with stewarded(tmp_path) as (node, browser):
+        ada, draft = browser(PROXY), tmp_path / "draft.json"
+        await command(node, "decision", "draft", "--add-member", "north", "north", "5", "-o", draft)
+        page = await ada.post(**form(await ada.get("/steward/decisions"), "decisions", decision=draft.read_text()))
+        assert "Today north" in page.text
+
+        with monkeypatch.context() as patched:  # a lasting effect that begins like a sentence about a balance
+            patched.setattr(decisions, "_votes", lambda *given, real=decisions._votes: [*real(*given), "Today too."])
+            refused = await ada.post(**form(page, "sign", confirmed="yes"))
+        assert "have changed since you opened the page" in refused.text
+
+        page = await ada.get(page.url)
+        monkeypatch.setattr(decisions, "token_count", lambda amount: f"{amount + 1} micro-tokens")
+        assert "Signed." in (await ada.post(**form(page, "sign", confirmed="yes"))).text
 
 
 def test_a_form_expires():

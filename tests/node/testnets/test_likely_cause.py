@@ -82,7 +82,8 @@ def test_an_unscreened_fault_is_not_also_blamed_on_a_short_task():
 def test_an_unusual_learning_rate_is_blamed_if_no_model_learns(rate, alone, words):
     report = report_of({"learning_rate_micro": rate})
     report["accuracies"]["node0"] = {"together": 0.1, "alone": alone}
-    remarks = report["chain"]["remarks"] = ["Another remark.", "2 groups. Get a cluster's model with `task result`."]
+    remarks = report["chain"]["remarks"] = ["Another remark.", "2 groups have their own models."]
+    report["chain"]["group_cautions"] = remarks[1:]
     scores = [{"metrics": {"accuracy": accuracy}} for accuracy in (0.1, alone)]
     report["models"]["node0"] |= {"is_uninformative": True, "scores": scores, "warnings": ["Use the group's model."]}
     shown, cause = _with_cause(report)

@@ -4,7 +4,8 @@ import re
 
 import pytest
 
-from bflnode.node.privacy.guarantee import EXACT_TREES
+from bflnode.node.api.task_kinds import report_keys
+from bflnode.node.privacy.guarantee import epsilon_asked, has_exact_sums
 from bflnode.node.testnets.trial_summary import absence_lines, embedding_cache_text, is_class_count, noise_text
 from tests.node.command_line import run
 from tests.node.testnets.auto.trials import created, task_of, write_photos, write_table
@@ -48,9 +49,14 @@ def test_the_advised_option_makes_trees_wait_for_all_sites(tmp_path, caplog):
     assert task_of(created(tmp_path / "second", *options, *advised)).specification.clients_min == 5
 
 
-def test_the_short_report_warns_of_exact_sums():
-    assert noise_text({"chain": {"epsilon": 0, "privacy": EXACT_TREES}}).startswith("No differential privacy")
-    assert noise_text({"chain": {"epsilon": 0, "privacy": ""}}) == ""
+@pytest.mark.slow
+@pytest.mark.parametrize(("architecture", "warns"), [("trees", True), ("mlp", False)])
+def test_the_short_report_warns_of_exact_sums_whatever_the_privacy_text_says(tmp_path, architecture, warns):
+    options = (*write_table(tmp_path / "parts.csv", 250), "--architecture", architecture, "--epsilon", 0)
+    task = task_of(created(tmp_path / "net", *options, "-v", 3))
+    chain = {**report_keys(task), "epsilon": epsilon_asked(task.terms), "privacy": "Other words."}
+
+    assert has_exact_sums(task.terms) == noise_text({"chain": chain}).startswith("No differential privacy") == warns
 
 
 @pytest.mark.parametrize(
@@ -63,5 +69,6 @@ def test_the_short_report_warns_of_exact_sums():
     ],
 )
 def test_gradient_training_on_seeded_parts_has_no_guarantee_for_the_whole_dataset(method, options, sites, is_limited):
-    report = {"chain": {"epsilon": 2, "privacy": method}, "options": {"agreed": {}, **options}, "models": [{}] * sites}
+    chain = {"epsilon": 2, "trains_locally": method == "DP-SGD"}
+    report = {"chain": chain, "options": {"agreed": {}, **options}, "models": [{}] * sites}
     assert ("not for the whole dataset" in noise_text(report)) == is_limited

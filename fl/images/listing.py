@@ -104,6 +104,11 @@ def list_images(
         found = describe_left_out(others, {}, {})
         if any(full_suffix(name) in REMEDIES for name in others):
             raise DatasetError(f"{path} has no image that can be read; there are {found}")
+        if any(full_suffix(name) in TABLE_SUFFIXES for name in others):
+            raise DatasetError(
+                f"{path} has no images, and is not a table: there are {found}. Give one table's file, or with --sites "
+                "keep only that file in the site's folder. For a labels table, add its images"
+            )
         raise DatasetError(
             f"{path} has no images in class folders: arrange it as train/<class>/<image> and test/<class>/<image>, "
             f"or <class>/<image>; images end in {', '.join(sorted(IMAGE_SUFFIXES))}"

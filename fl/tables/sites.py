@@ -4,7 +4,8 @@ Sites of a real network never see each other's rows; one of them drafts, and the
 """
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -21,9 +22,10 @@ from .draft.drafting import MAX_CODES, drafted, drafted_column, drafted_outcome,
 from .draft.semantics import is_record_identifier, with_limits
 from .schemas.columns import NumberColumn, SchemaColumn, comparable
 from .schemas.findings import rows_text
-from .schemas.mapping import NOTHING_ANSWERED, Answers
+from .schemas.mapping import NOTHING_ANSWERED, Answers, answers_beside
 from .schemas.persons import likely_persons
 from .schemas.schema import Schema
+from .schemas.schema_text import toml_key
 from .schemas.translation import distinct
 from .values.cells import is_number
 from .values.spread import STRAY_SPREADS
@@ -65,8 +67,8 @@ def common_schema(
         else:
             # Pooling two codings would make both valid. Left out here, the second is reported when its site is checked.
             reference = distinct(column)[0]
-            for one, table in zip(own, tables, strict=True):
-                _warn_of_other_values(table, one, reference)
+            for index, note in other_values(tables, column.name).items():
+                _log.warning("%s: %s", tables[index].path, note)
             columns.append(
                 _stacked(
                     column.name,
@@ -95,7 +97,7 @@ def common_schema(
     schema = replace(schema, columns=tuple(usual), numeric_target=numeric_target, time=time)
     hinted = with_hints(schema, ensure_parsed(largest, schema, NOTHING_ANSWERED))
     for table in tables:
-        _warn_of_other_codes(table, hinted)
+        _warn_of_other_codes(table, hinted, shares_file=sum(one.path == table.path for one in tables) > 1)
     return hinted if keeps_hints else schema
 
 
@@ -111,7 +113,7 @@ def with_pooled_scales(schema: Schema, tables: Sequence[Table]) -> Schema:
     return replace(schema, columns=tuple(columns))
 
 
-def _warn_of_other_codes(table: Table, hinted: Schema) -> None:
+def _warn_of_other_codes(table: Table, hinted: Schema, *, shares_file: bool) -> None:
     """Non-IID sites can contradict hints too, so hints that nobody has reviewed stop no site."""
     columns = tuple(one for one in hinted.columns if table.has(one.name))
     if not columns or hinted == hinted.without_hints():
@@ -122,12 +124,14 @@ def _warn_of_other_codes(table: Table, hinted: Schema) -> None:
     )
     text = (
         "%s: %s may have other codes than at the largest site: it %s. If they are swapped or shifted here, and not at "
-        "the largest site, write a schema and map them: %s"
+        "the largest site, map them in %s and run this again: %s"
     )
     with suppress(DatasetError):  # an ambiguous column name, which the site's own check reports
         for finding in check_hints(ensure_parsed(table, schema, answers), schema, answers):
             evidence = finding.text.partition(". ")[0]
-            _log.warning(text, table.path, finding.column, evidence, "; ".join(finding.answers))
+            # A mapping file applies to all sites of one table, so it cannot swap the codes of one.
+            file = "its mapping file, with a table for each site," if shares_file else answers_beside(table.path)
+            _log.warning(text, table.path, finding.column, evidence, file, "; ".join(finding.answers))
 
 
 def parted(table: Table, column: str, *, keep_column: bool = False) -> Mapping[str, Table]:
@@ -158,14 +162,35 @@ def _blank(name: str, rows: int) -> Column:
     return Column(name, Kind.NUMBER, np.full(rows, np.nan))
 
 
-def _warn_of_other_values(table: Table, column: Column, reference: Sequence[str]) -> None:
-    """Only a person knows whether "died" at one site is "dead" at another."""
-    if len(reference) > MAX_CODES:
-        return
-    values, known = (set(map(comparable, texts)) for texts in (distinct(column)[0], reference))
-    if len(values) <= MAX_CODES and values - known and known - values:
-        text = "%s: %s has %s, where the largest site has %s: if they mean the same, write a schema and map them"
-        _log.warning(text, table.path, column.name, sorted(values - known), sorted(known - values))
+def other_values(tables: Sequence[Table], name: str, among: Collection[str] | None = None) -> dict[int, str]:
+    """By table index, how to map a site's values of a column if it has others than most sites and lacks some of theirs.
+
+    Only a person knows whether "died" at one site is "dead" at another. A tie goes to the largest site. With `among`,
+    only these values are compared and quoted.
+    """
+    allowed = None if among is None else set(map(comparable, among))
+    found: dict[int, dict[str, str]] = {}
+    for index, table in sorted(enumerate(tables), key=lambda pair: -pair[1].rows):
+        texts = distinct(_own(table.in_units(stored=False), name))[0]
+        if len(texts) > MAX_CODES and not found:
+            return {}
+        values = {comparable(text): text for text in texts if allowed is None or comparable(text) in allowed}
+        if 0 < len(values) <= MAX_CODES:
+            found[index] = values
+    counts = Counter(map(frozenset, found.values()))
+    usual = max(found.values(), key=lambda values: counts[frozenset(values)], default={})
+    count, notes = counts[frozenset(usual)], {}
+    for index, values in sorted(found.items()):
+        own, lacking = (
+            [one[key] for key in sorted(one.keys() - other)] for one, other in ((values, usual), (usual, values))
+        )
+        if own and lacking:
+            notes[index] = (
+                f"{name} has {own}, where {f'{count} sites have' if count > 1 else 'the largest site has'} {lacking}. "
+                f'If they mean the same, add a line like `value.{toml_key(name)}.{toml_key(own[0])} = "NAME"` for '
+                f"each to {answers_beside(tables[index].path)}, with the other name as NAME, and run this again."
+            )
+    return notes
 
 
 def _is_recoded(column: Column, reference: Sequence[str]) -> bool:

@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from itertools import islice
+from itertools import filterfalse, islice
 from pathlib import Path
 from shlex import join as join_words
 from typing import Any
@@ -36,13 +36,13 @@ from bflnode.fl.tables.draft.draft_options import DraftOptions
 from bflnode.fl.tables.draft.mapped_values import with_mapped_names, with_mapped_values
 from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.loading import SiteTable, TableOptions, read_site
-from bflnode.fl.tables.readers.formats import is_table, table_name
+from bflnode.fl.tables.readers.formats import is_documentation, is_table, table_name
 from bflnode.fl.tables.schemas.columns import text_of
 from bflnode.fl.tables.schemas.findings import Finding, UnitFinding
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import PLACES, schema_beside, schema_file_beside
-from bflnode.fl.tables.sites import common_schema, parted, with_pooled_scales
-from bflnode.fl.tables.values.table import name_key
+from bflnode.fl.tables.sites import common_schema, other_values, parted, with_pooled_scales
+from bflnode.fl.tables.values.table import Table, name_key
 from bflnode.fl.tables.views.derivation import listed
 from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
@@ -111,6 +111,8 @@ class Site:
         path: where they are.
         read: what was read of them to find out what fits all sites.
         checks_hints: False if the schema was drafted for all sites. Nobody has reviewed its hints, so they only warn.
+        unread: the documentation files in a folder that stands for its only table.
+        label_mismatch: how the site's classes differ from the other sites', and how to map them; or empty.
     """
 
     name: str
@@ -118,6 +120,8 @@ class Site:
     path: Path
     read: Shard | None = None
     checks_hints: bool = True
+    unread: tuple[str, ...] = ()
+    label_mismatch: str = ""
 
     @property
     def source(self) -> Source:
@@ -144,15 +148,18 @@ def _with_lone_table(site: Site) -> Site:
     """A folder with one table and no other data stands for that table."""
     if site.kind == IMAGES:
         with suppress(OSError):  # an archive, or a folder whose reader reports the error
-            files = list(islice((path for path in site.path.iterdir() if not _is_remark(path)), 2))
+            entries = [path for path in site.path.iterdir() if not _is_remark(path)]
+            files = list(islice(filterfalse(is_documentation, entries), 2))
             if len(files) == 1 and files[0].is_file() and is_table(files[0]):
-                return Site(site.name, TABLE, files[0])
+                return Site(
+                    site.name, TABLE, files[0], unread=tuple(sorted(one.name for one in entries if one not in files))
+                )
     return site
 
 
 def _listed_sites(folder: Path) -> tuple[Site, ...]:
     try:
-        entries = sorted(path for path in folder.iterdir() if not _is_remark(path))
+        entries = sorted(path for path in folder.iterdir() if not (_is_remark(path) or _is_readme(path)))
     except OSError as error:
         raise DatasetError(f"{folder}: {error.strerror}: give a folder with a file or folder for each site") from error
     sites = tuple(Site(plain_name(path), kind_of(path), path) for path in entries)
@@ -223,6 +230,9 @@ def agreed_by(
     file, agreed = folder / NETWORK_FILE, stated_settings(folder, wish)
     settings = model_settings(agreed)
     tables = [site for site in sites if site.kind == TABLE]
+    for site in tables if settings.defines_inputs else ():  # a recipe gets the whole folder
+        if site.unread:
+            _log.warning("%s is the table of %s; not read: %s", site.path, site.name, printable(listed(site.unread)))
     is_open = settings.defines_inputs and "schema" not in agreed
     has_shape = "/" in settings.architecture or settings.encoder
     needs_schema = is_open and bool(tables) and not settings.encoder
@@ -246,7 +256,8 @@ def agreed_by(
         if schema is None:
             read = {site.name: read_site(site.path, site.source_with(wish).table, progress) for site in tables}
             schema = _common_schema(file, read, wish, draft_options(wish, settings), keeps_hints=keeps_hints)
-            sites = [replace(site, checks_hints=False) for site in sites]
+            notes = _label_mismatches(read, schema)
+            sites = [replace(site, checks_hints=False, label_mismatch=notes.get(site.name, "")) for site in sites]
             schema = with_indicators(schema) if settings.grows_trees else schema
             agreed.pop("columns", None)  # the schema has no others
         agreed["schema"] = schema.to_document()
@@ -424,9 +435,7 @@ def _common_schema(
         raise DatasetError(
             f"name the target, which is the column to predict, or write {written} with `bflnode data schema`"
         )
-    mapped = [
-        with_mapped_values(with_mapped_names(one.table, one.answers), one.answers.value) for one in tables.values()
-    ]
+    mapped = list(map(_mapped, tables.values()))
     schema = common_schema(mapped, wish.target, wish.cuts, options=options, keeps_hints=keeps_hints)
     found = {name: checked(one.table, schema.without_hints(), one.answers).findings for name, one in tables.items()}
     if site_column and (differing := {name: own for name in found if (own := _unit_columns(found[name]))}):
@@ -456,6 +465,19 @@ def _common_schema(
     return schema
 
 
+def _mapped(read: SiteTable) -> Table:
+    return with_mapped_values(with_mapped_names(read.table, read.answers), read.answers.value)
+
+
+def _label_mismatches(tables: Mapping[str, SiteTable], schema: Schema) -> dict[str, str]:
+    """A testnet stores these notes, and a withdrawal leaves them. So they quote only values that the schema lists."""
+    values = [value for one in schema.classes for value in one.values]
+    if len(tables) < 2 or not values:
+        return {}
+    names, notes = list(tables), other_values(list(map(_mapped, tables.values())), schema.target, values)
+    return {names[index]: note for index, note in notes.items()}
+
+
 def _unit_columns(findings: Sequence[Finding]) -> list[str]:
     """The columns for which a site is refused as having another unit."""
     return [one.column for one in findings if one.is_serious and isinstance(one, UnitFinding)]
@@ -473,6 +495,10 @@ def _mapping_advice(largest: Path, misfit: Path, written: Path, wish: Wish, opti
 
 def _is_remark(path: Path) -> bool:
     return path.name.startswith(".") or path.suffix.lower() in NO_SITES
+
+
+def _is_readme(path: Path) -> bool:
+    return path.stem.lower() == "readme" and is_documentation(path)
 
 
 def plain_name(path: Path) -> str:

@@ -43,6 +43,21 @@ def unscreened_fault(report: Json) -> str:
     return f"The faulty updates of {names} were not left out, because {why}. Next step: {step}."
 
 
+def label_mismatch(report: Json) -> str:
+    """The sites whose classes have other names than the rest, and the remedy for the first; or empty."""
+    if not (notes := report.get("label_mismatches")):
+        return ""
+    first, note = next(iter(notes.items()))
+    return f"The labels of {listed(list(notes))} do not match the other sites'. At {first}, {note}"
+
+
+def is_mismatch_the_cause(report: Json) -> bool:
+    """Whether the global model is no better than a constant at a site with other labels."""
+    return any(
+        report.get("models", {}).get(name, {}).get("is_uninformative") for name in report.get("label_mismatches", ())
+    )
+
+
 def unsuitable_rate(report: Json) -> str:
     """The cause and the remedy if an unusual learning rate kept every site from learning, even alone; or empty."""
     options, chain, sites = report["options"], report["chain"], report.get("models", {}).values()

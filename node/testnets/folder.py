@@ -219,6 +219,8 @@ class Testnet:
     """The size of the validation set of a trial with Shapley pay."""
     is_divided_by_key: bool = False
     """Whether this reachable testnet drew its nodes' persons and its validation set as differential privacy needs."""
+    label_mismatches: Mapping[str, str] = field(default_factory=dict)
+    """By site, how its classes differ from the other sites' under a drafted schema, and how to map them."""
 
     def home(self, name: str) -> Home:
         """The home of a node.
@@ -290,6 +292,7 @@ def load_testnet(directory: Path, command: str = "") -> Testnet:
             content.get("samples"),
             content.get("validation_samples", 0),
             content.get("is_divided_by_key", False),
+            content.get("label_mismatches", {}),
         )
 
 
@@ -426,6 +429,8 @@ def save_testnet(testnet: Testnet) -> None:
         content["validation_samples"] = testnet.validation_samples
     if testnet.is_divided_by_key:
         content["is_divided_by_key"] = True
+    if testnet.label_mismatches:
+        content["label_mismatches"] = dict(testnet.label_mismatches)
     if testnet.samples is not None:
         content["samples"] = testnet.samples
         save_notes(testnet.directory, testnet.samples["notes"])

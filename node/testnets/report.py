@@ -194,6 +194,7 @@ class Report:
         statements: each task's pay statement.
         names: the name of each node's and guest's account.
         findings: the warnings about sites and masked totals, with the private ones of the nodes' homes.
+        label_mismatches: by site, how its classes differ from the other sites', and how to map them.
     """
 
     directory: str
@@ -213,6 +214,7 @@ class Report:
     statements: tuple[Statement, ...] = ()
     names: Mapping[str, str] = field(default_factory=dict)
     findings: tuple[SiteFinding, ...] = ()
+    label_mismatches: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def passed(self) -> bool:
@@ -293,6 +295,7 @@ class _Reporter:
             accuracies=_accuracies(models),
             groups={name: group_of(index) for index, name in enumerate(founders)},
             samples=self._testnet.samples,
+            label_mismatches=self._testnet.label_mismatches,
             statements=tuple(map(self._statement, all_tasks(self._chain.state))),
             names={account_text(account): name for account, name in self._chain.names.items()},
             findings=tuple(

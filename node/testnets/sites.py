@@ -124,6 +124,9 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress, 
                 save_shard(file := Path(scratch, f"{site.name}.npz"), with_declared_units(shard))
                 sources[site.name] = Source(shard=file)
         testnet = found_testnet(agreement, options, settings, sources, progress=progress, notify=notify)
+        testnet = replace(
+            testnet, label_mismatches={one.name: one.label_mismatch for one in sites if one.label_mismatch}
+        )
         save_testnet(testnet)
         return testnet
 

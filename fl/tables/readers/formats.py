@@ -57,6 +57,11 @@ def format_suffix(path: PurePath) -> str:
     return (PurePath(path.stem) if path.suffix.lower() in COMPRESSION_SUFFIXES else path).suffix.lower()
 
 
+def is_documentation(path: Path) -> bool:
+    """Whether this is a file that describes data, such as a README or a licence."""
+    return path.is_file() and _DOCUMENTATION.fullmatch(path.name) is not None
+
+
 def archive_files(archive: zipfile.ZipFile) -> list[str]:
     """List the members that are neither folders, hidden files nor documentation."""
     names = (name for name in archive.namelist() if not name.endswith("/"))

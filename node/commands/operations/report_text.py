@@ -68,12 +68,19 @@ def print_summary(report: dict[str, Any]) -> None:
 
 def _with_cause(report: dict[str, Any]) -> tuple[dict[str, Any], str]:
     """The likely cause of a poor result, which replaces the sites' own guesses. `_print_advice` has a trial's."""
-    from bflnode.node.testnets._likely_cause import likely_cause, unscreened_fault, unsuitable_rate, without_suspicions
+    from bflnode.node.testnets._likely_cause import (
+        is_mismatch_the_cause,
+        likely_cause,
+        unscreened_fault,
+        unsuitable_rate,
+        without_suspicions,
+    )
 
     has_own_data = report["options"].get("data") or report["options"].get("sites")
-    if not (cause := unscreened_fault(report) if has_own_data else likely_cause(report)):
+    cause = unscreened_fault(report) if has_own_data else likely_cause(report)
+    if not (cause or is_mismatch_the_cause(report)):
         return report, ""
-    if cause == unsuitable_rate(report):  # the groups' models are as useless as the result
+    if cause and cause == unsuitable_rate(report):  # the groups' models are as useless as the result
         chain = report["chain"]
         remarks = [text for text in chain.get("remarks", ()) if text not in chain.get("group_cautions", ())]
         report = {**report, "chain": {**chain, "remarks": remarks}}

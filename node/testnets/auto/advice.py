@@ -29,7 +29,7 @@ from bflnode.node.testnets._advised_model import (
     sites_gap_text,
     trailed_kind,
 )
-from bflnode.node.testnets._likely_cause import unscreened_fault
+from bflnode.node.testnets._likely_cause import is_mismatch_the_cause, label_mismatch, unscreened_fault
 from bflnode.node.testnets.demo_summary import Json
 from bflnode.node.testnets.folder import TestnetOptions
 from bflnode.node.testnets.trial_summary import main_metric
@@ -44,6 +44,9 @@ _ANY_SCHEMA = {"target": "y", "classes": {"no": [0], "yes": [1]}, "columns": {"x
 _MODEL_SPECIFIC = ("architecture", "rounds", "training.learning_rate", "initial")
 """Settings whose values do not carry over to another kind of model."""
 
+_OWN_SPLIT = "Trials differ in their test split, so compare each with its own local-only scores."
+"""A home's data key decides the split. It also hides the data's hashes, so it must not follow from the seed."""
+
 
 @dataclass(frozen=True, slots=True)
 class Advice:
@@ -56,10 +59,12 @@ class Advice:
 def trial_advice(report: Json) -> Advice:
     """The advice for a report of `--data` or `--sites`.
 
-    The order of causes: a planted fault, labels, a missed mean, model, noise.
+    The order of causes: mismatched labels, a planted fault, labels, a missed mean, model, noise.
     With `--sites`, it begins by saying if the global model trails training alone. A `--data` report has said so.
     """
-    advice = _first_cause(report)
+    advice = Advice(unscreened_fault(report)) if is_mismatch_the_cause(report) else _first_cause(report)
+    if mismatch := label_mismatch(report):  # the sites may really have different classes, so other advice follows
+        advice = replace(advice, text=f"{mismatch} {advice.text}".rstrip())
     if report["options"]["sites"] and _sites_ahead_alone(report):
         return replace(advice, text=f"{sites_gap_text(report, main_metric(report))} {advice.text}".rstrip())
     return advice
@@ -297,6 +302,8 @@ def _advice(report: Json, cause: str, changes: Mapping[str, Any], *, as_auto: bo
         own["schema"] = str(file)
     clients = 0 if {**filed, **own}.get("validators") else options.clients
     options = replace(options, clients=clients, agreed=nest(own | added))
+    if _is_table(report) or report["chain"]["epsilon"] or {**filed, **own}.get("text"):
+        cause += f" {_OWN_SPLIT}"
     return Advice(f"{cause} Next step:", trial_command(options, keep=_next_folder(report)))
 
 

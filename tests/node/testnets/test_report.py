@@ -288,6 +288,7 @@ def test_the_launchers_entry_writes_the_same_report(finished: testnet_homes.Test
     assert set(written) == {
         "passed",
         "findings",
+        "label_mismatches",
         "directory",
         "chain",
         "options",

@@ -900,6 +900,8 @@ class Group(TypedDict):
     """Those of the `sites` whose updates the round did not aggregate."""
     uncounted: NotRequired[list[str]]
     """Those of the `absent` that count towards no majority, because they have left the task or their group split."""
+    left_out: NotRequired[list[str]]
+    """Those of the `absent` whose updates screening or the label check left out. They only receive the model."""
     is_result: bool
     """Whether the model is also the round's result."""
 

@@ -1,20 +1,25 @@
-"""The names of a group's sites for people, with a mark on those that no longer count towards a majority."""
+"""The names of a group's sites for people, with a mark on those that were left out or no longer count."""
 
 from bflnode.node.api.learning_types import Group
 from bflnode.node.formatting import natural_order
 
 
-def split_names(group: Group) -> tuple[list[str], list[str]]:
-    """The sorted names of the sites that count, and of those that do not."""
+def split_names(group: Group) -> tuple[list[str], list[str], list[str]]:
+    """The sorted names of the members, of the sites that no longer count, and of others whose update was left out."""
     named = sorted(zip(group["names"], group["sites"], strict=True), key=lambda pair: natural_order(pair[0]))
-    uncounted = group.get("uncounted", [])
-    return [name for name, site in named if site not in uncounted], [name for name, site in named if site in uncounted]
+    uncounted, left_out = group.get("uncounted", []), group.get("left_out", [])
+    return (
+        [name for name, site in named if site not in uncounted and site not in left_out],
+        [name for name, site in named if site in uncounted],
+        [name for name, site in named if site not in uncounted and site in left_out],
+    )
 
 
 def names_text(group: Group, limit: int | None = None) -> str:
     """For example "a, b; no longer counted: c". Each part names at most `limit` sites, and counts the others."""
-    counted, uncounted = (_listed(names, limit or len(names)) for names in split_names(group))
-    return "; ".join(filter(None, (counted, uncounted and f"no longer counted: {uncounted}")))
+    members, uncounted, left_out = (_listed(names, limit or len(names)) for names in split_names(group))
+    marked = left_out and f"update left out: {left_out}", uncounted and f"no longer counted: {uncounted}"
+    return "; ".join(filter(None, (members, *marked)))
 
 
 def _listed(names: list[str], limit: int) -> str:

@@ -8,6 +8,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, optimiser_o
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.registration import is_expelled
+from bflnode.consensus.rounds.screening import LEFT_OUT
 from bflnode.consensus.store.membership import current_key, is_removed
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
@@ -61,6 +62,7 @@ def _group(cluster: int, model: BlobId, number: int, result: BlobId) -> Group:
         "names": [],
         "absent": [],
         "uncounted": [],
+        "left_out": [],
         "is_result": is_result,
     }
 
@@ -78,6 +80,8 @@ def _add_absent_sites(state: StateReader, settled: SettledRound, groups: list[Gr
         group["absent"].append(account_text(account))
         if not _counts(state, settled, account):
             group["uncounted"].append(account_text(account))
+        if any(one.account == account and one.exclusion in LEFT_OUT for one in settled.clients):
+            group["left_out"].append(account_text(account))
 
 
 def _counts(state: StateReader, settled: SettledRound, account: AccountId) -> bool:

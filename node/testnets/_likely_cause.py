@@ -4,14 +4,18 @@ A site sees only its own scores, so it suspects its labels or another site's dat
 faults that were planted, the noise, and how the data was partitioned.
 """
 
+from dataclasses import replace
 from statistics import fmean
 from typing import Any
 
+from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.fl.data.planted_groups import GROUPS
+from bflnode.node.api.comparison_text import is_too_short
 from bflnode.node.api.site_scores import commonest_step
 from bflnode.node.formatting import listed
 from bflnode.node.tasks.task_file import MICRO, flatten
 
+from .demo import as_demo, with_digits_training
 from .demo_summary import Json
 from .folder import TestnetOptions
 
@@ -38,6 +42,9 @@ def unscreened_fault(report: Json) -> str:
         why, step = "secure aggregation hides each site's update", "leave out --secure-aggregation, or --faulty"
     elif stated.get("screen") == "off":
         why, step = "the setting screen is off", "leave out that setting"
+    elif options["combination"] != "mean" and not stated.get("screen"):
+        why = f"--combination {options['combination']} replaces screening, and only limits their influence"
+        step = "leave out --combination, or add --set screen=on to have both"
     else:
         return ""
     return f"The faulty updates of {names} were not left out, because {why}. Next step: {step}."
@@ -89,9 +96,59 @@ def likely_cause(report: Json) -> str:
     if not (sites := report.get("accuracies")):
         return ""
     gap = fmean(site["alone"] - site["together"] for site in sites.values())
-    if gap < POOR_GAP or not (found := _cause_and_step(report)):
-        return ""
-    return f"Likely cause of the loss of {100 * gap:.1f} points: {found[0]}. Next step: {found[1]}."
+    if gap >= POOR_GAP:
+        subject, found = f"the loss of {100 * gap:.1f} points", _cause_and_step(report)
+    else:  # the mean can hide that one group suffers
+        poor = [name for name, site in report["models"].items() if "label_warning" in site or _is_worse(site)]
+        subject, found = f"the poor fit at {', '.join(poor)}", None
+        if poor and not report["chain"].get("epsilon"):
+            found = _unsuitable_options(report)
+    return f"Likely cause of {subject}: {found[0]}. Next step: {found[1]}." if found else ""
+
+
+def _is_worse(site: Json) -> bool:
+    return (found := site.get("verdict")) is not None and found["outcome"] == "worse"
+
+
+def _unsuitable_options(report: Json) -> tuple[str, str] | None:
+    """The stated options that keep planted groups from having their own models, or that cut local training short."""
+    flags = _one_model_options(report) if report["options"]["has_planted_groups"] else []
+    causes = []
+    if flags:
+        causes.append(f"with {listed(flags)}, one global model must fit both the upright and the rotated group")
+    epochs = report["options"]["epochs"]
+    verdicts = [site["verdict"] for site in report["models"].values() if site.get("verdict")]
+    if any(map(is_too_short, verdicts)) and 2 * epochs <= (default := _default_epochs(report)):
+        flags.append(f"--epochs {epochs}")
+        causes.append(f"too little training, with --epochs {epochs} instead of {default}")
+    names = [flag if flag.startswith("--set ") else flag.split()[0] for flag in flags]
+    return ("; also ".join(causes), f"leave out {listed(names)}") if flags else None
+
+
+def _one_model_options(report: Json) -> list[str]:
+    options, chain = report["options"], report["chain"]
+    if chain.get("needs_all_updates"):
+        return ["--secure-aggregation"]
+    if optimiser := options["agreed"].get("server_optimiser"):
+        return [f"--set server_optimiser={optimiser}"]
+    if options["agreed"].get("recipe") or options["recipe"]:  # a recipe's own loop has one cluster by default
+        return []
+    shared = options["shared_permille"]
+    flags = {
+        "--clusters 1": not chain.get("adapts_clusters") and options["clusters"] < len(GROUPS),
+        f"--combination {options['combination']}": options["combination"] != "mean" and shared is None,
+        "--shared 1": shared == PERMILLE,
+    }
+    return [flag for flag, applies in flags.items() if applies]
+
+
+def _default_epochs(report: Json) -> int:
+    """The epochs of the same `testnet run` without --epochs; 0 if they are unknown."""
+    options = replace(TestnetOptions(**report["options"]), epochs=TestnetOptions().epochs)
+    given = flatten(options.agreed).keys() - {"training.epochs"}
+    if options.is_live or "server_optimiser" in given:  # their epochs do not follow `options.rule`
+        return 0
+    return with_digits_training(as_demo(options, given) if options.has_planted_groups else options, given).epochs
 
 
 def _cause_and_step(report: Json) -> tuple[str, str] | None:
@@ -101,16 +158,15 @@ def _cause_and_step(report: Json) -> tuple[str, str] | None:
         skew = " Label skew widens the gap, which --alpha 0 shows" * is_skewed
         cause = f"the noise for epsilon {epsilon:g}, which the local-only models do not have.{skew}".rstrip(".")
         return cause, "leave out --epsilon, which gives up differential privacy"
-    has_fixed_clusters = not (report["chain"].get("adapts_clusters") or report["chain"].get("needs_all_updates"))
-    if options["has_planted_groups"] and has_fixed_clusters and options["clusters"] < len(GROUPS):
-        return "one cluster gives the upright and the rotated group the same model", "leave out --clusters"
+    if found := _unsuitable_options(report):
+        return found
     if (step := commonest_step(report["models"])[1]) is not None and step["kind"] == "rounds":
         return f"too little training. {step['reason'].rstrip('.')}", f"give --rounds {step['settings']['rounds']}"
     if step is not None and step["kind"] == "architecture":
         return None
-    if report["chain"].get("needs_all_updates") and (is_skewed or options["has_planted_groups"]):
+    if report["chain"].get("needs_all_updates") and is_skewed:
         cause = "the sites' data differs, but secure aggregation gives all of them the same model"
-        return cause, "leave out --secure-aggregation" + ", or give --alpha 0 for sites that are alike" * is_skewed
+        return cause, "leave out --secure-aggregation, or give --alpha 0 for sites that are alike"
     if options["rule"] == "paa" and is_skewed:
         cause = "label skew. PAA's cluster models ignore a site's class rates, which its local-only model learns"
         return cause, "leave out --rule paa, or give --demo for sites that form groups"

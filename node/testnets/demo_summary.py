@@ -52,6 +52,10 @@ def setup_text(report: Json, samples: int) -> str:
     tasks = f"{options['tasks']} tasks of " * (options["tasks"] > 1)
     screen = flatten(options["agreed"]).get("screen")
     strategy = options["rule"] + f" (BFLN's method; the default is {DEFAULTS.rule})" * (options["rule"] == "paa")
+    if report["chain"].get("strategy"):  # the options do not describe it, as with secure aggregation
+        strategy = report["chain"]["strategy"]
+    elif options["combination"] != "mean":
+        strategy += f" with {options['combination']}"
     return (
         f"{len(groups)} nodes learn handwritten digits from {samples} samples each. {constructed} "
         f"Strategy {strategy}, {clusters}, {tasks}{options['rounds']} rounds of {options['epochs']} epochs, "

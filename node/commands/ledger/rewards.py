@@ -122,7 +122,7 @@ def _render_statement(answer: "Statement", label: Labels) -> None:
 
 def _print_evaluation(answer: "Statement", label: Labels) -> None:
     """Print the inputs of pay by reputation and contribution: the scores, and the validation loss by round."""
-    from bflnode.node.pages.contribution import format_nats
+    from bflnode.node.pages.contribution import LOSS_LEGEND, format_nats
 
     names: dict[float, list[str]] = {}
     for site in answer["sites"]:
@@ -136,7 +136,9 @@ def _print_evaluation(answer: "Statement", label: Labels) -> None:
     if losses := answer.get("losses"):
         curve = ", ".join(f"{format_nats(one['after'])} (round {one['round']})" for one in losses)
         centre, start = label(answer["centre"]), format_nats(losses[0]["before"])
-        paragraph(f"Validation loss, from the computing centre {centre}: {start} at the start, then {curve}.")
+        paragraph(
+            f"Validation loss, from the computing centre {centre}: {start} at the start, then {curve}. {LOSS_LEGEND}"
+        )
     elif answer["reserved"]:
         paragraph(with_home(_NOT_EVALUATED))
 
@@ -289,7 +291,7 @@ def reward_explain(number: str, client: str, home: "Home", as_json: bool, task: 
 
 def _render_explanation(answer: "learning_types.Reward", label: Labels, task: str, *, is_full: bool) -> None:
     from bflnode.node.formatting import tokens_text
-    from bflnode.node.pages.contribution import HEADERS, LEGEND, contribution_rows
+    from bflnode.node.pages.contribution import HEADERS, LEGEND, LOSS_LEGEND, contribution_rows
 
     lines: list[tuple[str, object]] = [
         ("task", task),
@@ -328,6 +330,8 @@ def _render_explanation(answer: "learning_types.Reward", label: Labels, task: st
         return
     for sentence in formula:
         paragraph(sentence)
+    if answer.get("contribution_derivation"):
+        paragraph(LOSS_LEGEND)
     named = (("commit", places["commit"]), ("reveal", places["reveal"]), ("aggregate", places["aggregate"]))
     rows = [(name, place["height"], short(place["id"])) for name, place in named if place is not None]
     rows += [(f"attest: {vote['verdict']}", vote["height"], short(vote["id"])) for vote in places["attestations"]]

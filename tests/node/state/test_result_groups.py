@@ -5,13 +5,14 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.chain.specification import Rule, Similarity
+from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.store.archive import archived_tasks
 from bflnode.consensus.store.tables import TASKS
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.commands.proofs.proof_report import proven_facts
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state.result_groups import last_group_cautions
+from bflnode.node.state.result_groups import group_cautions, last_group_cautions, result_groups
 from bflnode.node.studies.training_tables import group_table
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.old_tasks import archive_all, push_out
@@ -168,6 +169,21 @@ def test_a_group_whose_sites_have_all_left_is_not_counted_as_one():
     assert (
         "3 sites share a model: cluster 0 (a, b, c); a model remains for cluster 2 (no longer counted: d, e)" in caution
     )
+
+
+def test_a_site_whose_update_was_rejected_is_not_counted_among_those_that_made_the_model():
+    harness = trained((0, 0, 0, 1, 1), rounds=4)
+    harness.labels = (0, 0, 0, 1)
+    harness.play_round(actors=range(4))
+    settled, rejected = harness.settled(4), harness.account(4)
+    clients = [
+        replace(one, exclusion=Exclusion.OVERSIZED) if one.account == rejected else one for one in settled.clients
+    ]
+    names = {name: account_text(key.account) for name, key in zip("abcdefg", harness.keys, strict=True)}
+    groups = result_groups(harness.tree, harness.task, replace(settled, clients=tuple(clients)), names)
+    [caution] = group_cautions(harness.task, 4, groups, is_last=True)
+    assert "1 site is set apart with its own model: cluster 1 (d; update left out: e)." in caution
+    assert (groups[1]["names"], groups[1]["left_out"]) == (["d", "e"], [account_text(rejected)])
 
 
 def test_an_archived_task_keeps_its_groups_and_their_proofs(tmp_path):

@@ -20,7 +20,7 @@ def report_of(options, together=0.5, epsilon=0, step=None, screened=0):
         "chain": {
             "epsilon": epsilon,
             "adapts_clusters": "clusters" not in options,
-            "needs_all_updates": "agreed" in options,
+            "needs_all_updates": "secure_aggregation" in options.get("agreed", ()),
         },
         "rounds": [{"control_accuracy": 0.9}],
         "screening": faulty,
@@ -34,12 +34,14 @@ def report_of(options, together=0.5, epsilon=0, step=None, screened=0):
     [
         (report_of({"faulty": 1, "probe_mode": "aggregator"}), "turns screening off", "leave out --probe-mode"),
         (report_of({"faulty": 1, **MASKED}, step=MORE_ROUNDS), "hides each site's update", "leave out --secure"),
+        (report_of({"faulty": 2, "combination": "krum"}), "krum replaces screening", "leave out --combination"),
+        (report_of({**MASKED, "has_planted_groups": True}, step=MORE_ROUNDS), "one global model", "leave out --secure"),
         (report_of({"faulty": 1}, epsilon=2, screened=5), "the noise for epsilon 2", "leave out --epsilon"),
         (report_of({}, step=MORE_ROUNDS), "too little training. Few steps", "give --rounds 30"),
         (report_of(MASKED), "the same model", "leave out --secure-aggregation, or give --alpha 0"),
         (report_of({"rule": "paa"}), "label skew", "leave out --rule paa"),
         (report_of({"clusters": 4}), "a fixed number of clusters", "leave out --clusters"),
-        (report_of({"clusters": 1, "has_planted_groups": True}, step=MORE_ROUNDS), "one cluster", "leave out --clu"),
+        (report_of({"clusters": 1, "has_planted_groups": True}, step=MORE_ROUNDS), "--clusters 1", "leave out --clu"),
         (report_of({"clusters": 2, "has_planted_groups": True}, step=MORE_ROUNDS), "too little", "give --rounds"),
     ],
 )
@@ -51,6 +53,39 @@ def test_the_cause_comes_with_the_option_to_change(report, cause, step):
 @pytest.mark.parametrize("report", [report_of(MASKED, together=0.88), report_of({**MASKED, "alpha": 0}), report_of({})])
 def test_no_cause_is_named_for_a_small_gap_or_without_evidence(report):
     assert likely_cause(report) == ""
+
+
+WORSE = {"verdict": {"outcome": "worse", "task_steps": 12, "baseline_steps": 1011}, "next_step": MORE_ROUNDS}
+
+
+@pytest.mark.parametrize("together", [0.5, 0.89], ids=["large gap", "small gap"])
+@pytest.mark.parametrize(
+    ("options", "site", "advised"),
+    [
+        ({"combination": "krum"}, {"label_warning": "Check the labels."}, "leave out --combination."),
+        ({**MASKED, "epochs": 10}, WORSE, "leave out --secure-aggregation."),
+        ({"shared_permille": 1000}, WORSE, "leave out --shared."),
+        ({"agreed": {"server_optimiser": "adam"}, "rule": "paa"}, WORSE, "leave out --set server_optimiser=adam."),
+        ({"epochs": 10, "agreed": {"training": {"epochs": 10}}}, WORSE, "leave out --epochs."),
+        ({"epochs": 1}, WORSE, "leave out --epochs."),
+        ({"epochs": 30, "rule": "paa"}, WORSE, "leave out --epochs."),
+        ({"epochs": 1, "has_planted_groups": False}, WORSE, "leave out --epochs."),
+        ({"epochs": 1, "clusters": 1}, WORSE, "leave out --clusters and --epochs."),
+    ],
+)
+def test_a_sites_poor_fit_is_blamed_on_the_stated_options(options, site, advised, together):
+    report = report_of({"has_planted_groups": True, "epochs": 30, **options}, together)
+    report["models"]["node0"] |= site
+    assert likely_cause(report).split(" Next step: ")[1] == advised
+
+
+@pytest.mark.parametrize(
+    "options", [{}, {"has_planted_groups": True, "epochs": 30}, {"has_planted_groups": True, "is_live": True}]
+)
+def test_default_epochs_are_not_blamed(options):
+    report = report_of(options)
+    report["models"]["node0"] |= WORSE
+    assert likely_cause(report).endswith("Next step: give --rounds 30.")
 
 
 def test_a_named_cause_replaces_only_the_sites_guesses():

@@ -122,7 +122,7 @@ def _render_statement(answer: "Statement", label: Labels) -> None:
 
 def _print_evaluation(answer: "Statement", label: Labels) -> None:
     """Print the inputs of pay by reputation and contribution: the scores, and the validation loss by round."""
-    from bflnode.node.pages.contribution import LOSS_LEGEND, format_nats
+    from bflnode.node.pages.contribution import format_nats
 
     names: dict[float, list[str]] = {}
     for site in answer["sites"]:
@@ -136,9 +136,8 @@ def _print_evaluation(answer: "Statement", label: Labels) -> None:
     if losses := answer.get("losses"):
         curve = ", ".join(f"{format_nats(one['after'])} (round {one['round']})" for one in losses)
         centre, start = label(answer["centre"]), format_nats(losses[0]["before"])
-        paragraph(
-            f"Validation loss, from the computing centre {centre}: {start} at the start, then {curve}. {LOSS_LEGEND}"
-        )
+        subject = "Validation loss of the clipped updates, not of the task's model"
+        paragraph(f"{subject} (computing centre {centre}): {start} at first, then {curve}.")
     elif answer["reserved"]:
         paragraph(with_home(_NOT_EVALUATED))
 

@@ -129,8 +129,8 @@ def test_the_printed_losses_give_the_contribution_payout(recovered):
     gains = sum(float(a) - float(b) + float(c) - float(d) for _, a, b, c, d in rounds)
     assert (gains / 2, pool * value / total) == pytest.approx((value, paid), abs=1e-6)
     assert paid == statement["sites"][0]["contribution_pay"] / 1e6
-    for screen in (text, words(home, "reward statement --task third")):
-        assert "The next round starts from the task's own aggregation, whose loss can differ." in screen
+    assert "The next round starts from the task's own aggregation, whose loss can differ." in text
+    assert "loss of the clipped updates, not of the task's model" in words(home, "reward statement --task third")
     with visitor(home) as browser:
         assert 'aria-label="Validation loss by round' in browser.get("/tasks/third").text
 

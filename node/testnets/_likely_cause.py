@@ -131,8 +131,6 @@ def _one_model_options(report: Json) -> list[str]:
         return ["--secure-aggregation"]
     if optimiser := options["agreed"].get("server_optimiser"):
         return [f"--set server_optimiser={optimiser}"]
-    if options["agreed"].get("recipe") or options["recipe"]:  # a recipe's own loop has one cluster by default
-        return []
     shared = options["shared_permille"]
     flags = {
         "--clusters 1": not chain.get("adapts_clusters") and options["clusters"] < len(GROUPS),

@@ -35,7 +35,7 @@ from .schemas._finding_kinds import UnlistedFinding, UnmatchedFinding, WeakUnitF
 from .schemas._stored_mapping import StoredMapping, with_lines
 from .schemas.columns import DATE, CategoryColumn, NumberColumn
 from .schemas.derived import can_derive
-from .schemas.findings import Finding, UnitFinding
+from .schemas.findings import Finding, UnitFinding, mapping_line
 from .schemas.mapping import MAX_BYTES, Answers, answers_beside, parse_answers
 from .schemas.persons import BLANK, hash_identifiers, repetition_warning
 from .schemas.python_values import texts_by_value
@@ -214,6 +214,7 @@ def read_rows(
     findings = (*checked(records, schema, site).findings, *check_column_rules(table, schema, own))
     findings += tuple(finding for finding in questions if not finding.is_serious)
     findings += tuple(_time_zones.check_for_prediction(_time_columns(table, schema, site), site.reading))
+    findings += tuple(_columns_to_restore(table, schema, site, own, place))
     is_partial = answers.startswith(NOTE.encode()) and may_need_omitted_cells(table, earlier, own)
     omission = (omission_finding(place),) * is_partial
     faults = tuple(finding for finding in findings if finding.is_serious)
@@ -232,6 +233,19 @@ def read_rows(
         if len(rows) >= FEW:
             notes |= {row: (*notes.get(row, ()), f"{found.column.name} may be in another unit") for row in rows}
     return Rows(table, columns, encoded_inputs(table, schema, site), remarks, dict(sorted(notes.items())))
+
+
+def _columns_to_restore(table: Table, schema: Schema, site: Answers, own: Answers, place: Path) -> Iterator[Finding]:
+    """Inputs that the table has, but that the model's mapping leaves out. The table's `own` mapping can decide."""
+    used = {name_key(name) for name in site.column.values()}
+    for name in (column.name for column in schema.columns):
+        if site.column.get(name) == "" and name not in own.column and table.has(name) and name_key(name) not in used:
+            text = (
+                "is in the table, but counts as missing: the model's column mapping has "
+                f"{mapping_line('column', name, '')}. If the model has learnt it from other sites, use it by writing "
+                f"this into {place}:"
+            )
+            yield Finding(name, text, (mapping_line("column", name, name),))
 
 
 def table_mapping(source: Path | MemoryTable, mapping: str = "") -> tuple[Answers, Path]:

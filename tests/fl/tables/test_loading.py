@@ -36,3 +36,20 @@ def test_an_exported_mapping_reads_rows_alike_and_names_nobody(tmp_path):
 
 def test_a_mapping_that_changes_no_prediction_is_not_exported():
     assert prediction_mapping(b"", SCHEMA) == prediction_mapping(b'unit = "id"\nsheet = "A"\n', SCHEMA) == ""
+
+
+def test_a_column_that_the_exporting_site_lacks_gets_a_note_whose_line_restores_it(tmp_path):
+    (new := tmp_path / "new.csv").write_text("chol,age\n250,60\n150,40\n")
+    lacking = b'column.chol = ""'
+
+    rows = load_rows(new, SCHEMA, lacking)
+
+    assert not rows.inputs[..., 0].any()
+    (remark,) = rows.remarks
+    assert remark.startswith("chol is in the table, but counts as missing")
+    for line, expected in ((remark.rpartition(": ")[2], load_rows(new, SCHEMA)), (lacking.decode(), rows)):
+        new.with_suffix(".toml").write_text(line)
+        answered = load_rows(new, SCHEMA, lacking)
+        assert (answered.inputs.tolist(), answered.remarks) == (expected.inputs.tolist(), ())
+    (other := tmp_path / "other.csv").write_text("age\n60\n40\n")
+    assert load_rows(other, SCHEMA, lacking).remarks == ()

@@ -84,7 +84,8 @@ def found_as_first_member(given: Mapping[str, Any], as_json: bool) -> None:
     else:
         raise CommandError(f"{home.root} already belongs to a network: add --home NEW-FOLDER to found another")
     if given["start"] and find_running(home, to_ask=False) is None:
-        click.get_current_context().invoke(start, home=home, background=True, rpc_port=request.rpc_port)
+        ports = {"port": request.port, "rpc_port": request.rpc_port}
+        click.get_current_context().invoke(start, home=home, background=True, **ports)
     if not as_json:
         _show_next_steps(home, given)
 

@@ -25,6 +25,7 @@ from .new_home import (
     home_json,
     host_only,
     show_home_terms,
+    with_environment_ports,
 )
 
 if TYPE_CHECKING:
@@ -167,7 +168,7 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
     del given["genesis"]
     source = Source(shard=given.pop("shard"), **data)
     with reading_bar() as progress:
-        done = introduce(NewFounder(root=home.root, source=source, **given), now_ms(), progress)
+        done = introduce(NewFounder(root=home.root, source=source, **with_environment_ports(given)), now_ms(), progress)
     print_warnings(list(done.warnings))
     network, member = done.agreement.network, done.member
     answer = {

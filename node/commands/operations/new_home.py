@@ -52,10 +52,10 @@ class JoinRequest:
 
     @classmethod
     def from_options(cls, target: str, given: Mapping[str, Any]) -> Self:
-        """Collect a command's options."""
+        """Collect a command's options, and the ports that the environment sets."""
         reading = {name: given[name] for name in DATA_OPTIONS if given.get(name)}
         own = {name: given[name] for name in ("name", "data", "address", "host", "port", "rpc_port", "yes")}
-        return cls(target=target, reading=reading, **own)
+        return cls(target=target, reading=reading, **with_environment_ports(own))
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +67,21 @@ class MemberRow:
     has_vote: bool
     stake: int
     balance: int
+
+
+def with_environment_ports(options: Mapping[str, Any]) -> dict[str, Any]:
+    """The options, with the fixed ports of `BFLNODE_*` variables where no flag gives one: the node listens on them."""
+    from bflnode.node.config.settings import environment_settings
+
+    found, settings = dict(options), dict[str, Any]()
+    with suppress(ValueError):
+        settings = environment_settings()
+    for option, section in (("port", settings.get("p2p")), ("rpc_port", settings.get("rpc"))):
+        text = str(section.get("port", "")).strip() if isinstance(section, dict) else ""
+        # 0 picks another port at each start, and reading the configuration reports an invalid value.
+        if found[option] is None and text.isdecimal() and 0 < int(text) <= 65535:
+            found[option] = int(text)
+    return found
 
 
 def flag(parameter: str) -> str:

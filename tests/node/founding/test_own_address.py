@@ -11,7 +11,8 @@ from bflnode.node.founding.own_address import address_fault, is_foreign, lost_ad
 from bflnode.node.p2p.transport.addresses import parse_address
 from bflnode.node.p2p.transport.hosts import NAME_RULE, host_to_listen_on
 from bflnode.node.p2p.transport.streams import TransportError
-from tests.node.command_line import run
+from tests.node.command_line import read, run
+from tests.node.founding.founders import NETWORK
 
 HOSTS_FILE = {
     "four": ["192.0.2.7"],
@@ -104,3 +105,18 @@ def test_a_home_that_has_stored_such_an_address_warns(north, address, cause):
     assert [text.rpartition(": ")[0] for text in lost_address_warnings(north)] == [
         f"no node can dial {address}, since {cause}"
     ]
+
+
+@pytest.mark.parametrize(("flags", "port"), [((), 31000), (("--port", "31002"), 31002)])
+def test_founders_announce_and_store_the_port_of_the_environment(tmp_path, monkeypatch, flags, port):
+    monkeypatch.chdir(tmp_path)
+    Path("network.toml").write_text(NETWORK)
+    with monkeypatch.context() as patch:
+        patch.setenv("BFLNODE_P2P__PORT", "31000")
+        patch.setenv("BFLNODE_RPC__PORT", "31001")
+        assert read("found", "--name", "north", "--home", "north", *flags)["port"] == port
+        member = read("init", "--network", "network.toml", "--name", "south", "--home", "south", *flags)
+    assert f"/tcp/{port}/" in member["address"]
+    for name in ("north", "south"):
+        stored = load_configuration(Home(tmp_path / name))
+        assert (stored.p2p.port, stored.rpc.port) == (port, 31001)

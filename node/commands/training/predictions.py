@@ -191,6 +191,7 @@ def model_predict(
     if model_file is not None:
         with _prediction_errors(output):
             model = open_export(model_file, class_rates, trust)
+            positive = _class_name(positive, model.schema, model.column_mapping)
             rule = Threshold.of(threshold, positive, model.class_names)
             predictions, about = _predict_with_export(model, source, rule, output, as_json)
         _report(predictions, about, rule, output, as_json)
@@ -207,12 +208,13 @@ def model_predict(
         if module is not None and not names and not (output and output.suffix.lower() == ".npz"):
             names = module.predicted_classes
         _check_output(output, has_classes=bool(names), needs_classes=threshold is not None or bool(positive or keep))
-        rule = Threshold.of(threshold, positive, names)
         if class_rates:
             predictor = rated_predictor(home, found, which, class_rates)
         else:
             predictor = site_predictor(home, found, *wanted, which)
-        schema = _schema(home, found, predictor.dataset or predictor._table())
+        dataset = predictor.dataset or predictor._table()
+        schema = _schema(home, found, dataset)
+        rule = Threshold.of(threshold, _class_name(positive, schema, dataset.answers if dataset else b""), names)
         inputs = predictor_inputs(predictor, warn, is_table=bool(schema), prepared=prepared, has_classes=bool(names))
         samples, outputs = _site_samples(source, predictor, schema, inputs)
         found["applied"] = predictor.applied
@@ -229,6 +231,18 @@ def model_predict(
     warn_of_absent_classes(predictor)
     announce_model(found, as_json)
     _report(predictions, {**found, **predictor.to_json(), **announce_rates(found, predictor)}, rule, output, as_json)
+
+
+def _class_name(positive: str, schema: "Schema | None", mapping: bytes) -> str:
+    """As in Python, the positive class is given by its name, or else by the site's label in `classes_`."""
+    from bflnode.fl.tables.schemas.mapping import parse_answers
+    from bflnode.fl.tables.schemas.python_values import outcome_values, site_outcome_values
+
+    if not positive or schema is None or not schema.classes or positive in schema.class_names:
+        return positive
+    codes = parse_answers(mapping, Path("the model's column mapping")).value.get(schema.target, {})
+    labels = site_outcome_values(schema, codes) or outcome_values(schema)
+    return dict(zip(labels, schema.class_names, strict=True)).get(positive, positive)
 
 
 def _predict_with_export(

@@ -20,6 +20,7 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tables.loading import TableOptions
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.data import model_files
 from bflnode.node.data.recipes import RecipeStore
@@ -30,6 +31,7 @@ from bflnode.node.studies.training import _has_model
 from bflnode.storage.blob_store import BlobStore
 from tests.fl.encoders.tiny import DIMENSION, install_tiny, use_store
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
+from tests.fl.serving.table_files import write_model
 from tests.fl.serving.test_export import module_of, run_onnx, run_torch
 from tests.installation import ROOT
 from tests.node.command_line import complaint, read, run
@@ -303,3 +305,16 @@ def test_a_recipes_model_is_evaluated_by_the_approved_recipe_and_keeps_its_tenso
     for arguments in (("predict", "new.csv"), ("get", "--format", "onnx", "-o", "m"), ("export", "-o", "m.onnx")):
         assert "load_state_dict" in refusal(*arguments)
     assert "leave out --on" in refusal("eval", "--on", "global")
+
+
+def test_the_positive_class_may_be_the_code_of_the_site(tmp_path):
+    columns = {"age": {"centre": 50, "scale": 10}}
+    schema = Schema.from_document({"target": "ill", "classes": {"no": ["no"], "yes": ["yes"]}, "columns": columns})
+    mapping = 'value.ill.ja = "yes"\nvalue.ill.nein = "no"\n'
+    write_model(tmp_path / "m.safetensors", "linear", schema, column_mapping=mapping)
+    (tmp_path / "new.csv").write_text("age\n40\n60\n")
+    command = ("predict", "new.csv", "--model", "m.safetensors", "--threshold", "0", "--positive")
+
+    for given, name in {"ja": "yes", "nein": "no", "no": "no"}.items():
+        assert [one["name"] for one in read("model", *command, given)["predictions"]] == [name, name]
+    assert "there is no class 'oui'" in refusal(*command, "oui")

@@ -309,9 +309,10 @@ class _Judge:
         if len(groups) <= max(MAX_CATEGORIES, len(self.cells.codes) / 10):
             for places in groups.values():
                 spelling = kept[max(places, key=lambda place: (self.counts[place], kept[place].islower()))]
-                if others := {kept[place] for place in places} - {spelling}:
-                    merged = ", ".join(map(repr, sorted(others)))
-                    self.remarks.notes.append(SpellingNote(f"{self.cells.name}: {merged} counts as {spelling!r}."))
+                if len(spellings := {kept[place] for place in places}) > 1:
+                    # The note names no result, because a schema may spell the level in yet another way.
+                    merged = ", ".join(map(repr, sorted(spellings)))
+                    self.remarks.notes.append(SpellingNote(f"{self.cells.name}: {merged} count as one value."))
                 kept |= dict.fromkeys(places, spelling)
         for place, text in kept.items():
             values[place] = text

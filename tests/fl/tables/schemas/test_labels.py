@@ -250,7 +250,7 @@ def test_notes_of_the_table_reader_are_chosen_by_their_kind(tmp_path):
     )
     title = "Left out above the table: 'Blank counts as healthy'"
 
-    assert read_table(path).notes == (title, "label: 'Ill' counts as 'ill'.")
+    assert read_table(path).notes == (title, "label: 'Ill', 'ill' count as one value.")
     assert read_label_table(path, LabelOptions())[0].notes == (title,)
     notes = read_texts(path, LoadOptions(text="file", table=TableOptions(target="label"))).table.notes
-    assert (title in notes, "label: 'Ill' counts as 'ill'." in notes) == (True, False)
+    assert (title in notes, "label: 'Ill', 'ill' count as one value." in notes) == (True, False)

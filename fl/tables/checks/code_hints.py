@@ -10,7 +10,7 @@ stands at the input, and names a class.
 """
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -219,8 +219,10 @@ def check_hints(table: Table, schema: Schema, answers: Answers) -> Iterator[Find
             codes = _codes(numbers)
             text = f"has codes from {codes[0]} to {codes[-1]} here, but they start at {column.codes[0]} in the schema."
             meant = {str(code): str(code - shift) for code in codes}
-            for finding in _question(table, column.name, f"{text} {_CONFIRM} Are they shifted?", meant, answers):
-                yield replace(finding, is_serious=is_training)
+            asked = list(_question(table, column.name, f"{text} {_CONFIRM} Are they shifted?", meant, answers))
+            yield from (replace(finding, is_serious=is_training) for finding in asked)
+            if is_training and not asked:
+                yield from _overruled(column.name, text, answers)
         else:
             unshifted.append(column)
     if is_training:
@@ -236,29 +238,20 @@ class _SwapCheck:
         self._labels = translated_labels(table, schema, answers)[0][rows] if len(schema.classes) == 2 else None
 
     def findings(self, hinted: Sequence[SchemaColumn]) -> Iterator[Finding]:
-        """At most one question for each of these inputs, their anchors and the target."""
+        """At most one finding for each of these inputs, their anchors and the target."""
         correlations = list(self._correlations(hinted))
         opposed = [(name, other) for name, other, sign in correlations if sign < 0]
         agreeing = {one for name, other, sign in correlations if sign > 0 for one in (name, other)}
         # A site that collects mostly cases is not asked if its correlation has the usual direction.
-        evidence = {name: text for name, text in self._frequent_rare_values(hinted) if name not in agreeing}
-        names = dict.fromkeys([*(one for pair in opposed for one in pair), *evidence])
-        swaps = {name: swap for name in names if any(self._question(name, "", swap := self._swapped(name)))}
-        evidence = {name: text for name, text in evidence.items() if name in swaps}
-        for name in swaps:
-            others = [*dict.fromkeys(one for pair in opposed if name in pair for one in pair if one != name)]
-            is_only_cause = any(one not in swaps for one in others)
-            if others and name not in agreeing and (is_only_cause or len(others) > 1):
-                evidence[name] = _opposition_text(others)
-        explained = set(evidence)
-        for name, other in (pair for pair in opposed if explained.isdisjoint(pair) and pair[0] in swaps):
-            is_other_suspect = other in swaps and other not in agreeing
-            if is_other_suspect and name in agreeing:
-                evidence.setdefault(other, _opposition_text([name]))
-            else:
-                evidence.setdefault(name, _opposition_text([other]) + f" Check {other} too." * is_other_suspect)
-        for name, text in evidence.items():
+        rare = {name: text for name, text in self._frequent_rare_values(hinted) if name not in agreeing}
+        names = dict.fromkeys([*(one for pair in opposed for one in pair), *rare])
+        swaps = {name: swap for name in names if (swap := self._swapped(name))}
+        unanswered = [name for name, swap in swaps.items() if any(self._question(name, "", swap))]
+        for name, text in _swap_evidence(unanswered, opposed, agreeing, rare).items():
             yield from self._question(name, f"{text} {_DRAFTER} {_CONFIRM} Are its codes swapped?", swaps[name])
+        for name, text in _swap_evidence(list(swaps), opposed, agreeing, rare).items():
+            if name not in unanswered:
+                yield from _overruled(name, text, self._answers)
 
     def _correlations(self, hinted: Sequence[SchemaColumn]) -> Iterator[tuple[str, str, int]]:
         """Each column with its anchor or the target; and 1 for the hint's direction, -1 for the opposite, or 0."""
@@ -301,6 +294,33 @@ class _SwapCheck:
         else:
             values = tuple(map(str, _codes(_numbers(self._table, column, self._answers)[self._rows])))
         return dict(zip(values, reversed(values), strict=True)) if len(values) == 2 else {}
+
+
+def _swap_evidence(
+    suspects: Sequence[str], opposed: Sequence[tuple[str, str]], agreeing: Container[str], rare: Mapping[str, str]
+) -> dict[str, str]:
+    """The suspects whose swap best explains the `opposed` correlations and the `rare` values, with the evidence."""
+    evidence = {name: text for name, text in rare.items() if name in suspects}
+    for name in suspects:
+        others = [*dict.fromkeys(one for pair in opposed if name in pair for one in pair if one != name)]
+        is_only_cause = any(one not in suspects for one in others)
+        if others and name not in agreeing and (is_only_cause or len(others) > 1):
+            evidence[name] = _opposition_text(others)
+    explained = set(evidence)
+    for name, other in (pair for pair in opposed if explained.isdisjoint(pair) and pair[0] in suspects):
+        is_other_suspect = other in suspects and other not in agreeing
+        if is_other_suspect and name in agreeing:
+            evidence.setdefault(other, _opposition_text([name]))
+        else:
+            evidence.setdefault(name, _opposition_text([other]) + f" Check {other} too." * is_other_suspect)
+    return evidence
+
+
+def _overruled(name: str, evidence: str, answers: Answers) -> Iterator[Finding]:
+    """A column mapping overrules a hint, but may itself be the mistake."""
+    if name in answers.value or name in answers.factor or name in answers.offset:
+        text = "The mapped values still contradict this hint, and are used as mapped: check them against your codebook."
+        yield Finding(name, f"{evidence} {text}")
 
 
 def _opposition_text(others: Sequence[str]) -> str:

@@ -43,9 +43,10 @@ def test_other_coding_stops_training_until_it_is_mapped_or_confirmed(tmp_path, n
     assert (finding.column, finding.is_serious, finding.is_safe) == (name, True, False)
     assert len(load_rows(csv_of(tmp_path / "a.csv", **columns), SCHEMA).inputs) == 200
     confirmed = [f"value.{name}.{code} = {code}" for code in set(RECODED[name])]
-    for lines in (finding.answers, confirmed):
+    for lines, notes in ((finding.answers, []), (confirmed, [(False, True)])):
         site = read_site(csv_of(tmp_path / "a.csv", "\n".join(lines), **columns), TableOptions(schema=SCHEMA))
-        assert name not in [one.column for one in site.check(SCHEMA).findings]
+        found = [one for one in site.check(SCHEMA).findings if one.column == name]
+        assert [(one.is_serious, "still contradict" in one.text) for one in found] == notes
 
 
 @pytest.mark.parametrize("name", RECODED)
@@ -152,3 +153,15 @@ def test_a_correlation_with_two_valued_columns_only_survives_in_the_dictionary()
     assert dictionary == drafted(table_of(**north), "").schema
     asked = checked(table_of(**south | {"y": 1 - south["y"]}), dictionary).findings
     assert [(one.column, "Check y too" in one.text) for one in asked] == [("smoker", True), ("y", False)]
+
+
+@pytest.mark.parametrize("target", ["", "y"])
+@pytest.mark.parametrize(("site", "name"), [(patients, "smoker"), (patients, "y"), (rare_outcome, "y")])
+def test_a_reversed_mapping_fits_with_a_note_on_its_column(tmp_path, target, site, name):
+    schema = drafted(table_of(**site(0, rows=600)), target).schema
+    for swapped in ("", name):
+        lines = [f"value.{one}.{code} = {code ^ (one == swapped)}" for one in ("smoker", "y") for code in (0, 1)]
+        path = csv_of(tmp_path / "a.csv", "\n".join(lines), **site(1, rows=400))
+        result = read_site(path, TableOptions(schema=schema)).check(schema)
+        assert result.fits
+        assert [one.column for one in result.findings if "still contradict" in one.text] == [name] * bool(swapped)

@@ -114,7 +114,7 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
     for task in context.open_tasks:
         decision, has_manifest = gate.ledger.decision(task.key), plain_manifest_id(task.terms) != NO_BLOB
         profile, listed, is_founding = task.profile, context.automatic_requesters, task.is_founding
-        is_enabled = context.is_automatic or task.requester in context.series_requesters
+        is_enabled = context.is_automatic or (task.repeats and task.requester in context.series_requesters)
         awaited = awaited_approval(task.requester, task.terms, listed, is_enabled=is_enabled, is_founding=is_founding)
         is_manual = bool(awaited) or needs_new_approval(gate.store, task)
         needs_decision = decision is None and (

@@ -85,6 +85,22 @@ def test_a_repetition_is_pending_exactly_if_the_node_waits_for_its_approval(tmp_
     assert waits(False, True) == waits(False, True, series, other) == waits(True, False) == (False, False)
 
 
+@pytest.mark.slow
+def test_a_single_task_of_a_series_requester_is_pending(tmp_path):
+    site = Site(tmp_path)
+    genesis, account = site.home.load_genesis(), site.home.load_account()
+    first = genesis.tasks[0]
+    genesis = replace(genesis, tasks=(replace(first, repeats=True), first))
+    state, tasks = genesis_state(genesis), Tasks(automatic=False, repetitions=True)
+    series, single = sorted((task for _, task in TASKS.scan(state, b"")), key=lambda task: task.number)
+    duties = [Register(task.id, task.specification, task.terms) for task in (series, single)]
+    context = ContextReader(genesis, account).read(state, tasks=tasks)
+
+    assert [duty.task for duty in TaskPolicy(tasks, account).chosen(state, duties)] == [series.id]
+    assert [one["task"] for one in pending_tasks(site.gate, context)] == [single.id.hex()]
+    assert not any("repeats" in task for task in context.to_json()["tasks"]), "older clients refuse unknown fields"
+
+
 @pytest.mark.parametrize(
     ("epsilon_milli", "changes", "expected"),
     [

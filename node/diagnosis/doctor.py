@@ -195,7 +195,7 @@ class _Visitor:
 def _listening_checks(patient: Patient, targets: Sequence[str]) -> list[Check]:
     p2p = patient.configuration.p2p
     undialable = undialable_address_warnings(stated_address(p2p))
-    checks = [warning("address", THIS_NODE, *text.rsplit(": ", 1)) for text in undialable]
+    checks = [warning("address", THIS_NODE, *text.rpartition(": ")[::2]) for text in undialable]
     remote = [address for address in targets if not _is_loopback_address(address)]
     is_outbound_only = is_loopback(p2p.host) and not p2p.external_host and remote
     if is_outbound_only and (patient.proxy or (patient.running and patient.running["peers"])):

@@ -169,9 +169,9 @@ def private_data_check(home: Home, configuration: Configuration) -> Check:
     return warning("private-files", THIS_NODE, text, f"`chmod go= {found}`")
 
 
-def _missing_safeguards(home: Home) -> list[list[str]]:
+def _missing_safeguards(home: Home) -> list[tuple[str, ...]]:
     """The cause and the next step of each."""
     try:
-        return [text.split(": ", 1) for text in safeguard_warnings(home)] if home.genesis_file.exists() else []
+        return [text.partition(": ")[::2] for text in safeguard_warnings(home)] if home.genesis_file.exists() else []
     except HomeError as error:
-        return [["the home's safeguards cannot be checked", str(error)]]
+        return [("the home's safeguards cannot be checked", str(error))]

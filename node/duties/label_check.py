@@ -32,6 +32,7 @@ from bflnode.node.exception_groups import unwrapped_errors
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.outputs.label_warnings import (
+    _DATASET_PREFIX,
     LATER_UNPAID_RISK,
     UNPAID_RISK,
     clear_warning,
@@ -176,7 +177,7 @@ class LabelChecking(Work):
             names = module.class_names if module else ()
             if not (names or (module and module.loads_data)):
                 names = summary(plan.path).class_names
-            text = f"in dataset {plan.entry.dataset}, {finding_text(found, names)}"
+            text = _DATASET_PREFIX.format(plan.entry.dataset) + finding_text(found, names)
             if self._is_report_wanted(duty.slot):
                 forecast = UNPAID_RISK
             elif takes_label_reports(self._round(duty.slot)):

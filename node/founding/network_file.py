@@ -435,7 +435,7 @@ def draft_for_model(model: Mapping[str, Any], founders: Sequence[str] = SOME_FOU
         model = {key: value for key, value in model.items() if key != "rounds"}  # the template has that line
         template = re.sub(r"(?m)^# training = .*", f"# training = {RECIPE_PHASE_MS // MILLI}", template)
     elif "rounds" not in model:  # a stated number of rounds would rule out class means once epsilon is set
-        template = template.replace("rounds = {rounds}  # learning rounds", "# rounds = {rounds}  # without epsilon")
+        template = re.sub(r"rounds = \{rounds\}.*", "# rounds = {rounds}  # without epsilon", template)
         template = template.replace("\n# [training]", f"{_ENCODER_SETTINGS}\n# [training]")
     return template.format(learnt=f"# {comment}\n{tomli_w.dumps(model)}", **_named(founders), **values)
 
@@ -471,7 +471,7 @@ def draft_for_tables(path: Path, founders: Sequence[str] = SOME_FOUNDERS, analys
     if analysis:
         head = DRAFT.partition("{learnt}")[0] + _ANALYSIS_SETTINGS
         return f"{head.format(analysis=analysis, **_named(founders))}{roles}\n{read_text(path, MAX_BYTES)}"
-    template = DRAFT.replace("\n# [training]\n", _TABLE_SETTINGS + "# [training]\n")
+    template = DRAFT.replace("\n# [training]", f"{_TABLE_SETTINGS}# [training]")
     template = re.sub(r"(?m)^# election = .*", '# election = "stake"  # aggregator election; or "race"', template)
     head = template.format(
         learnt=roles, **_named(founders), **{**FOR_TABLES, "rounds": DEFAULT_ROUNDS}, **PRIVATE_TRAINING

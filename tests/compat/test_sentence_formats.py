@@ -3,18 +3,43 @@
 Each literal is a release's. The reader must understand it, and today's writer must produce what the reader expects.
 """
 
+import ast
+import re
 from dataclasses import replace
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from bflnode.consensus.chain.terms import BFLN_TERMS
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.fl.models.model_file import _OMISSION_NOTE
+from bflnode.fl.recipes.installation import SECRET_SEEDS
+from bflnode.fl.tables.checks._omitted_cells import NOTE
+from bflnode.fl.tables.checks.mapped_cells import _GENERATED_TITLE
+from bflnode.fl.tables.schemas.mapping import _TITLE
+from bflnode.node import formatting
+from bflnode.node.api.wait_types import job_text
 from bflnode.node.commands.console.task_report import _GROUP_ADVICE, _ILLUSTRATION
 from bflnode.node.data.model_identity import origin_text
+from bflnode.node.invitations.join_client import KEY_REMOVED
+from bflnode.node.privacy.accounting.history import IMPORT_NOTE
 from bflnode.node.privacy.guarantee import privacy_text
+from bflnode.node.privacy.outputs.label_warnings import _DATASET_PREFIX
 from bflnode.node.privacy.outputs.task_files import WITH_SITE_RATES, described_kind
 from bflnode.node.queries.reader import open_reader
+from bflnode.node.queries.task_remarks import round_remarks
+from bflnode.node.state.decision_file import FEW_VALIDATORS, FEW_VOTERS
+from bflnode.node.state.participation import NOT_NAMED
+from bflnode.node.state.privacy_ledger import _WITHDRAWAL_NOTE
+from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
+from bflnode.node.sync.synchroniser import FIRST_BLOCK
 from bflnode.node.testnets.trial_summary import is_class_count
+from bflnode.node.wait_notices import with_elapsed
+from bflnode.node.workers.learners import _StepCounter
+from tests.consensus.economy.contract_harness import TERMS, ordered
+from tests.consensus.rounds.test_screening import FOUR, play
 from tests.node.state.test_result_groups import named_home, trained
 
 TASK, MODEL, APPLIED = "2" * 64, "3" * 64, "1" * 64
@@ -55,3 +80,85 @@ def test_a_tasks_summary_finds_the_advice_on_group_models(tmp_path):
 
 def test_a_testnets_stored_note_on_its_classes_is_recognised():
     assert is_class_count("the new task gets 2 classes, with these numbers of samples: 'a' (5), 'b' (7)")
+
+
+@pytest.mark.parametrize(
+    ("text", "released"),
+    [
+        (REMOVED, "this account was removed by a decision: use the key that replaces it, or ask the members"),
+        (NOT_A_MEMBER, "this account is not a member: ask a member to run `bflnode decision draft --add-member`"),
+        (KEY_REMOVED, "a decision has removed this key, so the site needs a new home"),
+        (
+            NOT_NAMED,
+            "it names its sites, and this member is not one of them: ask the requester for a task that names it",
+        ),
+        (FEW_VALIDATORS, "with under 4 equal validators, the chain halts whenever one is offline"),
+        (
+            FEW_VOTERS,
+            "with under 4 voting members, one lost key ends all decisions, so each should back up its home. Without a "
+            "backup, the way out is a new chain: `bflnode found --continue --lost NAME`",
+        ),
+        (IMPORT_NOTE, "imported from an earlier version"),
+        (SECRET_SEEDS, "secret seeds"),
+        (_WITHDRAWAL_NOTE, "withdrawal"),
+        (_DATASET_PREFIX, "in dataset {}, "),
+        (NOTE, "# Rare cells, if any, are omitted for privacy.\n"),
+        (_OMISSION_NOTE, "# Rare cells, if any, are omitted for privacy.\n"),
+    ],
+)
+def test_a_text_that_is_compared_with_stored_or_received_ones_is_the_released_one(text, released):
+    assert text == released
+
+
+def test_a_peers_refusal_has_its_code_and_values():
+    assert str(Rejection(Reason.BARRED, fault="why")) == "barred: fault=why"
+    assert str(Rejection(Reason.PRUNED, start=1, first=8)) == "pruned: start=1, first=8"
+    assert FIRST_BLOCK.search("pruned: start=1, first=8")[1] == "8"
+
+
+def test_a_column_mappings_title_is_not_taken_for_the_owners_comment():
+    released = "# Column mapping file for a.csv. The node never sends it to other members.\n"
+
+    assert _GENERATED_TITLE.sub("", released) == _GENERATED_TITLE.sub("", _TITLE.format(name="a.csv")) == "\n"
+
+
+def literals(*patterns):
+    """The string literals of the node's modules whose paths match."""
+    files = [file for pattern in patterns for file in Path(formatting.__file__).parent.glob(pattern)]
+    parts = (part for file in files for part in ast.walk(ast.parse(file.read_text())))
+    return {part.value for part in parts if isinstance(part, ast.Constant) and isinstance(part.value, str)}
+
+
+def labels(*patterns):
+    """The capitalised words that open those literals as "Word: "."""
+    return {found[1] for text in literals(*patterns) if (found := re.match(r"([A-Z][A-Za-z]+): ", text))}
+
+
+def test_a_decisions_warnings_have_the_label_by_which_pages_and_commands_find_them():
+    writers = ("queries/decisions.py", "stewardship/decisions.py", "stewardship/lapsed_requests.py")
+
+    assert labels(*writers, "stewardship/revocations.py", "commands/ledger/decision.py") == {"WARNING"}
+
+
+def test_a_plans_warnings_have_the_label_by_which_a_study_selects_them():
+    assert labels("operations/*.py", "tasks/*.py") == {"Warning", "Note"}
+
+
+def test_a_jobs_progress_is_found_in_its_notes():
+    notes = [with_elapsed("training with a recipe", 20)]
+    _StepCounter(lambda _, note: notes.append(note))(12, 80)
+
+    assert notes == ["training with a recipe; 20.0 s so far", "step 12 of 80"]
+    assert [job_text("TrainJob", 0.1, note) for note in notes] == [
+        "training (20.0 s so far)",
+        "training (step 12 of 80)",
+    ]
+    assert "loading " in literals("workers/learners.py")
+
+
+def test_a_remark_on_a_site_has_the_short_id_by_which_views_omit_it():
+    harness = ordered(TERMS, FOUR, edition=12)
+    settled = play(harness, (250, 100, 100, 100))
+    (remark,) = round_remarks(settled, harness.task)
+
+    assert formatting.short(account_text(settled.clients[0].account)) in remark

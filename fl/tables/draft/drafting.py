@@ -87,11 +87,11 @@ _RARE_CLASSES = "rows with rarer values than these classes are left out, unless 
 _NAMES_RARE_VALUE = f"lists a value that fewer than {MIN_ROWS} persons have: check that you may share it"
 
 _TITLE = f"""\
-# The schema shared by all sites. Correct it, then give every site the same file.
+# {{subject}}. Correct it, then give every site the same file.
 # Drafted from one site's table without noise: this file is outside the differential privacy guarantee.
 # Numbers are rounded, and values that fewer than {MIN_ROWS} persons have are not named (rows, if no column identifies
 # the person), except in a draft for an analysis. Review every level and range before you share it.
-# - Each class lists its target values: ill = [1, 2, 3], or no = ["no", "nein"], or high = {{ at_least = 7 }}.
+{{classes}}\
 # - Numeric levels were read as categorical codes. For a numeric column, write centre and scale instead.
 # - Add units where numbers have one, such as unit = "mg/dl": other sites are then warned if theirs differ.
 # - Extreme values are clipped. Add low and high only for impossible values, which then count as missing.
@@ -101,9 +101,12 @@ _TITLE = f"""\
 
 """
 
-
-_DICTIONARY_TITLE = re.sub(r"(?m)^# - Each class.*\n", "", _TITLE).replace(
-    "The schema shared by all sites.", "The data dictionary shared by all sites; each task names its target."
+_CLASSES = (
+    '# - Each class lists its target values: ill = [1, 2, 3], or no = ["no", "nein"], or high = { at_least = 7 }.\n'
+)
+_SCHEMA_TITLE = _TITLE.format(subject="The schema shared by all sites", classes=_CLASSES)
+_DICTIONARY_TITLE = _TITLE.format(
+    subject="The data dictionary shared by all sites; each task names its target", classes=""
 )
 
 
@@ -130,7 +133,7 @@ class Draft:
         """The file that people edit."""
         others = [f"# {printable(name)} {why}" for name, why in self.left_out.items()]
         end = ["", "# Excluded columns:", *others, ""] if others else []
-        title = _DICTIONARY_TITLE if self.schema.is_dictionary else _TITLE
+        title = _DICTIONARY_TITLE if self.schema.is_dictionary else _SCHEMA_TITLE
         return title + schema_text(self.schema, self.remarks) + "\n".join(end)
 
 

@@ -231,7 +231,7 @@ def _require_new(directory: Path) -> None:
     try:
         require_unused(directory.absolute())
     except HomeError as error:
-        cause = str(error).rpartition(": ")[0]  # its advice is for `testnet init -o`
+        cause = str(error).rsplit(": ", 1)[0]  # its advice is for `testnet init -o`
         remains = ", or delete the remains of that testnet" if any(directory.glob("node[0-9]*")) else ""
         raise CommandError(f"{cause}: run this command in another folder{remains}") from error
 

@@ -20,7 +20,7 @@ from bflnode.node.state._site_findings import Severity, SiteFinding, predicate, 
 from bflnode.node.state.privacy_ledger import Entry, Event, bound_dataset
 from bflnode.storage.errors import StorageError
 
-from .label_warnings import active_warnings, remedy_text
+from .label_warnings import _DATASET_PREFIX, active_warnings, remedy_text
 
 NODE_FAULTS = frozenset({SUMS_NORM, SUMS_NOISE, SUMS_COUNTS})
 """The kinds of private finding that no data can cause. Every other kind about the own site concerns its data."""
@@ -57,9 +57,9 @@ def finding_warnings(store: DatasetStore, name: str) -> list[str]:
     latest = list({one.kind: one for one in open_findings(store, name)}.values()) if name else []
     if not latest:
         return []
+    prefix = _DATASET_PREFIX.format(name)
     texts = (
-        f"In task {short(one.task.hex())}, {one.text.removeprefix(f'in dataset {name}, ').removesuffix(one.forecast)}"
-        for one in latest
+        f"In task {short(one.task.hex())}, {one.text.removeprefix(prefix).removesuffix(one.forecast)}" for one in latest
     )
     return [
         f"dataset {name} has an open finding. {'. '.join(texts)}. Wrong data spoils the result for all sites, and "

@@ -25,6 +25,8 @@ from ._image_advice import POLARITY_ADVICE, holds_images
 CLEAN_ROUNDS = 3
 """In edition 7, the clean rounds that end a confirmed episode, so that a borderline site is warned only once."""
 
+_DATASET_PREFIX = "in dataset {}, "  # starts a stored warning's text
+
 UNPAID_RISK = ", so its updates can be left out unpaid"
 LATER_UNPAID_RISK = f", so from round {FIRST_EXCLUSION_ROUND} it can go unpaid, unless it is in one of several groups"
 """The endings of a warning's text that forecast its effect. The check precedes the round's verdict."""

@@ -1,6 +1,7 @@
 """`bflnode peers`: banning by hand, of a stopped and of a running node."""
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -71,7 +72,7 @@ async def test_a_running_node_bans_a_connected_peer_and_tells_it(home: Home) -> 
         assert (answer["target"], answer["reason"]) == (peer, "by hand")
         information = await methods.call("net_info", {})
         assert [ban["target"] for ban in information["bans"]] == [peer]
-        await eventually(lambda: "by hand" in (stranger.network.last_words(stranger.node) or ""))
+        await eventually(lambda: re.match("banned.*by hand", stranger.network.last_words(stranger.node) or ""))
         for params in ({"target": "nonsense"}, {"target": peer, "seconds": 0}):
             with pytest.raises(ParameterError):
                 await methods.call("ban", params)

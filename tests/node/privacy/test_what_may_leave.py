@@ -1,4 +1,4 @@
-"""Crosses every kind of task with every policy and change of data, against the table that opens the privacy page.
+"""Crosses every kind of task with every policy and change of data, against the table that opens privacy-checks.md.
 
 Each case asks a real home's gate for a registration and a round's update, with more and more consent, and reads the
 releases from its ledger. `test_no_bypass` shows that nothing leaves a node without such an entry.
@@ -74,7 +74,7 @@ POLICIES = (
 
 def promised():
     """The page's table, by row and column."""
-    page = (Path(__file__).parents[3] / "docs" / "privacy.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "reference" / "privacy-checks.md").read_text()
     page = page.partition("## Classes of output")[2].partition("\n## ")[0]
     header, *rows = (line.strip("| ").split(" | ") for line in page.splitlines() if line.startswith("| "))
     return {row[0]: dict(zip(header, row, strict=True)) | {"other requesters": "no"} for row in rows}

@@ -2,7 +2,6 @@
 
 import ast
 import re
-import runpy
 import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass, fields
@@ -18,6 +17,7 @@ from bflnode.consensus.economy.rewards import bfln_payout
 from bflnode.fl.loaders.datasets import KINDS
 from bflnode.fl.models.architectures import architecture
 from bflnode.node.cli import bflnode
+from tests.command_reference import CLI_PAGE, command_index, full_reference, site_text
 
 ROOT = Path(__file__).parent.parent
 DOCS = ROOT / "docs"
@@ -56,7 +56,7 @@ def _blocks(text: str) -> list[str]:
 
 
 def _command_lines(page: Path) -> Iterator[CommandLine]:
-    text = page.read_text(encoding="utf-8")
+    text = site_text(page)
     for block in _blocks(text):
         for line in block.replace("\\\n", " ").splitlines():
             command = line.removeprefix("$ ")
@@ -68,11 +68,13 @@ def _command_lines(page: Path) -> Iterator[CommandLine]:
         yield CommandLine(page, found, is_whole=False)
 
 
-def _headings(page: Path) -> set[str]:
-    """Anchors of a page, as code hosts make them."""
-    titles = re.findall(r"^#+ (.+)$", _without_code(page.read_text(encoding="utf-8")), flags=re.MULTILINE)
+def _anchors(text: str) -> set[str]:
+    """A page's explicit anchors, and those that code hosts make from its headings."""
+    prose = _without_code(text)
+    titles = re.findall(r"^#+ (.+)$", prose, flags=re.MULTILINE)
     plain = (re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", title) for title in titles)
-    return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in plain}
+    explicit = re.findall(r'<a id="([^"]+)">', prose)
+    return {*explicit, *(re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in plain)}
 
 
 def _link_fault(page: Path, target: str) -> str | None:
@@ -82,7 +84,7 @@ def _link_fault(page: Path, target: str) -> str | None:
     file = (page.parent / path).resolve() if path else page
     if not file.is_relative_to(ROOT) or not file.exists():
         return f"{_name(page)}: {target} is not there"
-    if anchor and anchor not in _headings(file):
+    if anchor and anchor not in _anchors(file.read_text(encoding="utf-8")):
         return f"{_name(page)}: {target} names no heading"
     return None
 
@@ -231,11 +233,15 @@ def test_reading_list_names_definitions_of_its_files() -> None:
         assert set(re.findall(r"`(.+?)`", names)).difference(defined) == set(), path
 
 
-def test_cli_reference_is_current() -> None:
-    generated = runpy.run_path(str(DOCS / "tools/cli_reference.py"))["current_page"]()
-    is_current = (DOCS / "reference/cli.md").read_text(encoding="utf-8") == generated
+def test_command_index_is_current() -> None:
+    is_current = CLI_PAGE.read_text(encoding="utf-8") == command_index()
 
-    assert is_current, "a command or an option has changed: run `make docs`"
+    assert is_current, "a command or its summary has changed: run `make docs`"
+
+
+def test_a_link_to_a_command_works_in_the_repository_and_on_the_site() -> None:
+    assert _link_fault(DOCS / "contents.md", "reference/cli.md#bflnode-task-publish") is None
+    assert _anchors(command_index()) == _anchors(full_reference())
 
 
 def _option_names(command: click.Command, path: str) -> Iterator[tuple[str, str]]:
@@ -246,7 +252,7 @@ def _option_names(command: click.Command, path: str) -> Iterator[tuple[str, str]
 
 
 def test_cli_reference_has_every_option_under_its_command() -> None:
-    introduction, *rest = re.split(r"(?m)^###+ `(.+)`$", (DOCS / "reference/cli.md").read_text(encoding="utf-8"))
+    introduction, *rest = re.split(r"(?m)^###+ `(.+)`$", full_reference())
     sections = {"bflnode": introduction, **dict(zip(rest[::2], rest[1::2], strict=True))}
     listed = {path: set(re.findall(r"(?<![\w-])--?\w[\w-]*", _without_code(text))) for path, text in sections.items()}
 

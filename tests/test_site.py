@@ -13,6 +13,7 @@ import pytest
 from markdown_it import MarkdownIt
 from playwright.sync_api import sync_playwright
 
+from tests.command_reference import site_text
 from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.slow
@@ -81,7 +82,7 @@ def test_pages_have_the_structure_that_commonmark_gives_them(site: Path) -> None
     commonmark = MarkdownIt().enable("table")
     differences = {}
     for page, built in pages.items():
-        expected = blocks(commonmark.render(page.read_text(encoding="utf-8")))
+        expected = blocks(commonmark.render(site_text(page)))
         found = blocks(built.read_text(encoding="utf-8").partition('itemprop="articleBody"')[2].partition("<footer")[0])
         if found != expected:
             differences[page.name] = {"missing": expected - found, "added": found - expected}

@@ -1,13 +1,14 @@
-"""Writes the commands and options of docs/reference/cli.md from the command tree; `make docs` runs it.
+"""Generates the command reference from the command tree.
 
-The text above MARKER is written by hand, and is kept.
+`make docs` writes an index with one line per command into docs/reference/cli.md, and the site shows `full_page`
+in its place. Both keep the handwritten text above MARKER, and have the same anchors.
 """
 
 import inspect
 import re
 import sys
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from copy import copy
 from pathlib import Path
 
@@ -119,8 +120,24 @@ def _command(context: click.Context) -> Iterator[str]:
         yield from _paragraphs(command.epilog or "")
 
 
-def current_page() -> str:
-    """The page as it should be."""
+def _reference(commands: list[click.Command], root: click.Context) -> Iterator[str]:
+    yield _summaries(commands, root.command_path)
+    for command in commands:
+        for context in _tree(command, root):
+            yield from _command(context)
+
+
+def _index(commands: list[click.Command], root: click.Context) -> Iterator[str]:
+    rows = [
+        f'| <a id="{context.command_path.replace(" ", "-")}"></a>`{context.command_path.partition(" ")[2]}` '
+        f"| {_markdown(context.command.get_short_help_str(sys.maxsize))} |"
+        for command in commands
+        for context in _tree(command, root)
+    ]
+    yield "\n".join(["| command | purpose |", "|---|---|", *rows])
+
+
+def _page(section: Callable[[list[click.Command], click.Context], Iterator[str]]) -> str:
     introduction, marker, _ = PAGE.read_text(encoding="utf-8").partition(MARKER)
     assert marker, f"{PAGE} has lost its marker"
     root = click.Context(bflnode, info_name="bflnode")
@@ -128,10 +145,19 @@ def current_page() -> str:
     aliases = (f"| `{typed.replace(', ', '`, `')}` | `{words}` |" for typed, words in bflnode.alias_rows)
     blocks += ["## Aliases", "\n".join(["| typed | runs |", "|---|---|", *aliases])]
     for heading, commands in bflnode.sections:
-        blocks += [f"## {heading}", _summaries(list(commands), root.command_path)]
-        blocks += [block for command in commands for context in _tree(command, root) for block in _command(context)]
+        blocks += [f"## {heading}", *section(list(commands), root)]
     return "\n\n".join(blocks) + "\n"
 
 
+def index_page() -> str:
+    """The page in the repository, with one line per command."""
+    return _page(_index)
+
+
+def full_page() -> str:
+    """The page on the site, with every command's help text and options."""
+    return _page(_reference)
+
+
 if __name__ == "__main__":
-    PAGE.write_text(current_page(), encoding="utf-8")
+    PAGE.write_text(index_page(), encoding="utf-8")

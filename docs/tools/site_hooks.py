@@ -1,11 +1,13 @@
 """MkDocs hooks that build the site from pages written for reading in the repository.
 
 Those pages link to files outside docs/. The top-level pages become pages of the site, and other linked files are
-copied into it, source files as plain text, so the site needs no code host.
+copied into it, source files as plain text, so the site needs no code host. The index of commands becomes the full
+command reference.
 """
 
 import posixpath
 import re
+import runpy
 from codecs import BOM_UTF8
 from pathlib import Path
 from typing import Any
@@ -66,6 +68,8 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
         relative = posixpath.relpath(address, posixpath.dirname(page.file.src_uri) or ".")
         return f"[{link['text']}]({relative}{link['anchor'] or ''})"
 
+    if page.file.src_uri == "reference/cli.md":
+        markdown = runpy.run_path(str(ROOT / "docs/tools/cli_reference.py"))["full_page"]()
     return CODE_OR_LINK.sub(site_link, markdown)
 
 

@@ -23,13 +23,12 @@ from bflnode.node.config.home import Home, write_seed
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.transport.addresses import parse_address
 from bflnode.node.queries.reader import HomeReader, open_reader
+from tests.command_reference import CLI_PAGE
 from tests.consensus.harness import Harness
 from tests.consensus.setups import ADMISSION
 from tests.node.command_line import complaint, read, run
 from tests.node.learning_chain import ARCHITECTURE
 from tests.node.stored_homes import ABSENT, faulty_home, learning_home
-
-PAGE = Path(__file__).parents[3] / "docs" / "reference/cli.md"
 
 
 def verbs(group: click.Group = bflnode, *path: str) -> Iterator[tuple[str, ...]]:
@@ -73,13 +72,9 @@ def test_every_verb_has_help_with_examples(path: tuple[str, ...]) -> None:
 
 
 def test_every_verb_is_in_the_reference() -> None:
-    """After `bflnode task publish`, its neighbours are named by their last word."""
-    named = set()
-    for first, others in re.findall(r"`bflnode ([a-z -]+)`((?:, `[a-z-]+`)*)", PAGE.read_text(encoding="utf-8")):
-        *group, verb = first.split()
-        named |= {tuple(group), *((*group, name) for name in (verb, *re.findall("[a-z-]+", others)))}
+    indexed = re.findall(r"</a>`([a-z -]+)`", CLI_PAGE.read_text(encoding="utf-8"))
 
-    assert set(verbs()) - named == set()
+    assert sorted(indexed) == sorted(" ".join(path) for path in verbs())
 
 
 @pytest.mark.parametrize(

@@ -44,6 +44,7 @@ from bflnode.node.tasks.publish import draft
 from bflnode.node.tasks.task_file import nest, read_order, setting_schemas
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.task import flag_spelling
+from tests.command_reference import full_reference
 from tests.node.command_line import complaint, run
 from tests.node.founding.founders import agreement, key_of, member
 
@@ -448,7 +449,7 @@ def test_the_reference_has_each_setting_with_its_values_default_and_spellings() 
         key: [cell.strip() for cell in rest.split("|")] for key, rest in re.findall(r"(?m)^\| `(\S+)` \|(.*)", section)
     }
     assert rows.keys() == setting_schemas().keys()
-    flags = (reference / "cli.md").read_text().partition("# `bflnode testnet run`")[2].partition("# `bflnode ")[0]
+    flags = full_reference().partition("# `bflnode testnet run`")[2].partition("# `bflnode ")[0]
     same, renamed, *_ = page.partition("also exist outside `[task]`")[2].split("\n\n")
     spellings = {key: key for key in re.findall(r"`(\S+?)`", same)}
     for row in renamed.replace("`", "").splitlines()[2:]:

@@ -1,4 +1,7 @@
-"""Takes the commands out of the README, the tutorials and the examples' READMEs, and runs a page as one script."""
+"""Takes the commands out of the README, the tutorials and the examples' READMEs, and runs a page as one script.
+
+A page's test may add waits, ports and fewer rounds. A page without its own test runs as written.
+"""
 
 import re
 from pathlib import Path

@@ -1,4 +1,7 @@
-"""The installed wheel runs a network and serves its dashboard, without the checkout, extras or test tools."""
+"""The installed wheel runs a network and serves its dashboard, without the checkout, extras or test tools.
+
+The fixture `installed_wheel` gives other tests the same installation.
+"""
 
 import json
 import re

@@ -2,6 +2,9 @@
 
 By default a seeded sample runs. DELIVERY_CASES=all runs all cases, and DELIVERY_CASES=N the sample of seed N.
 DELIVERY_KINDS=trees,text names the kinds for either, and DELIVERY_KINDS=notebooks the sixteen in `notebooks/`.
+
+Scores are recomputed from raw test samples with scikit-learn, or for a notebook's model by its own code. The events are
+the restore of an early and a final backup, and a continuation of the network.
 """
 
 import os

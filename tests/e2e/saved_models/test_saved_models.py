@@ -2,6 +2,9 @@
 
 SAVED_MODEL_KINDS=step,lambda selects kinds. With SAVED_MODEL_FOLDER=PATH, a kind's files stay there, and a later run
 repeats only the predictions from those files.
+
+One program trains a model, saves it and deletes the network, and a second one predicts from the files. Expected
+probabilities come from plain PyTorch or NumPy with the true preprocessing.
 """
 
 import json

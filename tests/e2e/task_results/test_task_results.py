@@ -1,6 +1,9 @@
 """Every kind of task against every event, on one network of real nodes, as users see the results.
 
 By default a seeded sample runs. RESULT_CASES=all runs all pairs, and RESULT_CASES=N the sample of seed N.
+
+A result must be complete or say why not, and an exact result must equal the undisturbed one. Finally more tasks end,
+two members lose their chains and models, and every result is fetched again.
 """
 
 import json

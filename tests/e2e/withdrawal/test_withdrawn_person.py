@@ -1,4 +1,7 @@
-"""After tasks of every kind, a withdrawn person and the deleted models are only where docs/privacy.md says."""
+"""After tasks of every kind, a withdrawn person and the deleted models are only where docs/privacy.md says.
+
+The test searches every file of the home, including `.npz` members and LevelDB records.
+"""
 
 import json
 import re

@@ -222,9 +222,10 @@ def _definitions(scope: ast.Module | ast.ClassDef, prefix: str = "") -> Iterator
             yield from _definitions(node, f"{node.name}.")
 
 
-def test_reading_list_names_definitions_of_its_files() -> None:
+@pytest.mark.parametrize("subject", ["block", "round"])
+def test_reading_list_names_definitions_of_its_files(subject: str) -> None:
     page = (DOCS / "internals/architecture.md").read_text(encoding="utf-8")
-    section = page.partition("### Reading the code of a round")[2].partition("\n#")[0]
+    section = page.partition(f"### Reading the code of a {subject}")[2].partition("\n#")[0]
     entries = re.findall(r"\[`(\S+\.py)`\]\(\.\./\.\./\1\): ([^;|]+)", section)
 
     assert len(entries) == section.count(".py)") > 0

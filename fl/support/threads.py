@@ -2,6 +2,7 @@
 
 Threads suffice, because NumPy and hashlib release the GIL while they work on a block. They also need no importable main
 module, copy no inputs, and end with their process. They live only as long as one call, so a later fork is safe.
+Code on these threads must use `np.dot`, because `@` keeps the GIL when its result is small.
 """
 
 import ctypes

@@ -1,6 +1,7 @@
 """Chooses between retry, postponement and failure for a site's own jobs, by the type of the error.
 
 Nobody else waits for these jobs, so they have no deadline. Duties are retried by `runner`.
+An error's message never decides, because it may quote the name of a file or column.
 """
 
 import logging

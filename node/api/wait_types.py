@@ -139,6 +139,7 @@ class TaskProgress(TypedDict):
 
 
 Kind = Literal["personalisation", "rounds", "round_scores", "final_scores", "baseline"]
+"""`rounds` are those of a site that lags. `final_scores` choose the model in service, and `baseline` is local-only."""
 
 
 class WorkItem(TypedDict):

@@ -113,7 +113,7 @@ def test_the_manuals_code_reproduces_predictions_from_a_files_json(classes, is_p
     model = with_linear_terms(random_model(schema)) if is_personalised else random_model(schema)
     Path("gam.safetensors").write_bytes(described(model, schema))
     Path("curves.json").write_text(run("model", "curves", "--model", "gam.safetensors", "--json").stdout)
-    manual = (ROOT / "docs/reference/curves.md").read_text().partition("## Reproducing a prediction")[2]
+    manual = (ROOT / "docs/reference/model-files.md").read_text().partition("## Reproducing a prediction")[2]
     exec(re.search(r"```python\n(.*?)```", manual, re.DOTALL)[1], names := {})  # noqa: S102 - the manual's example
 
     def cell(column, value):

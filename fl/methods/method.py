@@ -233,7 +233,10 @@ class Gathered:
         return load(self.architecture, tensors)
 
     def loss(self, tensors: Tensors, client: int | None = None) -> float:
-        """A model's mean loss on the validation set, or on a client's training data."""
+        """A model's mean loss on the validation set, or on a client's training data.
+
+        A classifier's sample with non-finite outputs counts as `MAX_SAMPLE_LOSS`, which is 36.
+        """
         return model_loss(self.classifier(tensors), self.data(client))
 
     def accuracy(self, tensors: Tensors, client: int | None = None) -> float:

@@ -1,4 +1,4 @@
-"""A nearest-class-mean classifier from noisy sums, in three rounds; see docs/explanation/private-heads.md.
+"""A nearest-class-mean classifier from noisy sums, in three rounds; see docs/internals/algorithms.md.
 
     round 1   the centre c of all embeddings, shrunk by the positive-part James-Stein estimator
     round 2   the class sums S, which give the logits s u(S) . (x - c)

@@ -1,4 +1,4 @@
-"""The engine of a `trees` task. The method is described in docs/explanation/boosted-trees.md.
+"""The engine of a `trees` task. The method is described in docs/internals/algorithms.md.
 
 The model holds the growing trees too. The solver state is only the number of steps that have succeeded, so a failed
 round costs the last tree, and a task's initial weights are never read.

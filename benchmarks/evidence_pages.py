@@ -17,7 +17,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from textwrap import fill
 
 import click
 import pandas as pd
@@ -26,13 +25,12 @@ from benchmarks import economy, evidence_tables, fault_tables, gam, result_plots
 from benchmarks.evidence import ROOT, STEPS, selected_steps
 from benchmarks.evidence_runner import DONE, RECORD, Record, Step, git, read_record, state
 from benchmarks.evidence_tables import Folders
-from benchmarks.result_tables import EVIDENCE, TABLES, beside_paper, rivals, written
+from benchmarks.result_tables import EVIDENCE, TABLES, beside_paper, rivals, table, written
 from benchmarks.scorecard import group_report, large_report, report
 from benchmarks.scorecard.cases import CASES, LARGE_CASES
 from benchmarks.scorecard.grid import report as grid
 
 PAGES = [ROOT / "docs" / name for name in ("results.md", "explanation/performance.md", "internals/papers.md")]
-PAGE_COLUMNS = 100
 
 RESULTS = {
     "scorecard": "scorecard.csv",
@@ -178,33 +176,59 @@ DATED = {
     "paper": beside_paper,
     "faults": fault_tables.faults,
     "sum-bound": fault_tables.bound,
-    "round-cpu": fault_tables.round_cpu,
 }
-"""The tables of the dated studies, whose runs are directly in benchmarks/stored. The page gives their versions."""
+"""The tables of the dated studies, whose runs are directly in benchmarks/stored."""
+
+VERSIONS = "versions"
+"""The block that says which code and machine measured each step."""
+
+STUDY_RUNS = {"scorecard.grid.sums": ("faults_sums*.csv", "naming.csv"), "scorecard.clip": ("clip.csv",)}
+"""The stored files of the dated studies that record a commit in each row."""
 
 
 def missing_steps(record: Record, block: Block) -> list[str]:
     return [step.name for step in block.steps if state(record, step) != DONE]
 
 
-def caption(record: Record, block: Block) -> str:
-    attempts = [record["steps"][step.name][-1] for step in block.steps]
-    machines, runs = (one["machine"] for one in attempts), (one.get("replacement", record) for one in attempts)
-    names = dict.fromkeys(f"{one['cores']} cores of {one['processor']}".replace("(R)", "") for one in machines)
-    versions = dict.fromkeys(f"{run['version']}, commit {run['commit'][:8]}" for run in runs)
-    return fill(f"*Version {' and '.join(versions)}, on {' and '.join(names)}.*", PAGE_COLUMNS)
+def origin(record: Record, step: Step) -> tuple[str, ...]:
+    """The version, commit and machine of a finished step."""
+    attempt = record["steps"][step.name][-1]
+    run, machine = attempt.get("replacement", record), attempt["machine"]
+    return run["version"], run["commit"][:8], f"{machine['cores']} cores of {machine['processor']}".replace("(R)", "")
+
+
+def versions(record: Record) -> str:
+    """A row per origin. A group of steps stands in the row of most of its steps, and its other steps by their names."""
+    groups: dict[str, dict[tuple[str, ...], list[str]]] = {}
+    for step in STEPS:
+        if state(record, step) == DONE:
+            groups.setdefault(step.name.partition("/")[0], {}).setdefault(origin(record, step), []).append(step.name)
+    rows: dict[tuple[str, ...], list[str]] = {}
+    for group, origins in groups.items():
+        (usual, _), *others = sorted(origins.items(), key=lambda item: -len(item[1]))
+        rows.setdefault(usual, []).append(f"the rest of `{group}`" if others else f"`{group}`")
+        for other, names in others:
+            rows.setdefault(other, []).extend(f"`{name}`" for name in names)
+    lines = [[", ".join(names), *key] for key, names in sorted(rows.items())]
+    for study, patterns in STUDY_RUNS.items():
+        files = [path for pattern in patterns for path in sorted(TABLES.glob(pattern))]
+        commits = pd.concat(pd.read_csv(path, usecols=["commit"], dtype=str) for path in files)["commit"].unique()
+        lines.append([f"`{study}`", "-", ", ".join(commits), "-"])
+    return table(["benchmarks", "version", "commit", "machine"], lines)
 
 
 def content(stored: Path, name: str, *arguments: str) -> str | None:
     """The text of a page's block, or None if a step of it is not stored."""
     if name in DATED:
         return DATED[name](*arguments)
+    if name == VERSIONS:
+        return versions(read_record(stored))
     if name not in BLOCKS or arguments:
-        raise click.ClickException(f"a page has the unknown block {name}: use {', '.join([*BLOCKS, *DATED])}")
+        raise click.ClickException(f"a page has the unknown block {name}: use {', '.join([*BLOCKS, *DATED, VERSIONS])}")
     record, block = read_record(stored), BLOCKS[name]
     if missing_steps(record, block):
         return None
-    return f"{block.text([stored / step.name for step in block.steps])}\n\n{caption(record, block)}"
+    return block.text([stored / step.name for step in block.steps])
 
 
 def write(stored: Path) -> None:

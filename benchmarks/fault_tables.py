@@ -2,14 +2,12 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from textwrap import fill
 
 import pandas as pd
 
-from benchmarks.result_tables import TABLES, estimate, median_range, table
+from benchmarks.result_tables import TABLES, table
 
-EDITION, EARLIER_EDITION = 12, 11
-KINDS_PER_BLOCK, PAGE_COLUMNS = 4, 100
+KINDS_PER_BLOCK = 4
 
 FAULTS = {
     "absent": "no fault, but absent",
@@ -47,41 +45,35 @@ def read(name: str, folder: Path) -> pd.DataFrame:
 
 
 def cell(runs: pd.DataFrame) -> str:
-    """The mean and worst loss, the mean pay, and the honest updates left out. A run without a model has no loss."""
+    """The mean and worst loss, the mean pay, and any honest updates left out. A run without a model has no loss."""
     losses, parts = runs["loss"].dropna(), []
     if len(losses):
         parts.append(f"{losses.mean():z.1f} ({losses.max():z.1f})")
     if failed := len(runs) - len(losses):
         parts.append(f"{failed} failed" if len(losses) else "all failed")
-    return f"{', '.join(parts)} · {runs['faulty_pay'].mean():.2f} · {runs['honest_left_out'].sum()}"
-
-
-def _both_editions(runs: pd.DataFrame) -> str:
-    current, earlier = (runs[runs["edition"] == edition] for edition in (EDITION, EARLIER_EDITION))
-    return (cell(current) if len(current) else "-") + (f"<br>*{cell(earlier)}*" if len(earlier) else "")
+    left_out = runs["honest_left_out"].sum()
+    return f"{', '.join(parts)} · {runs['faulty_pay'].mean():.2f}" + (f" · {left_out} left out" if left_out else "")
 
 
 def _block(title: str, columns: Columns) -> Iterator[list[str]]:
-    """A line of headings, with each column's runs per cell, and then a line for each fault that was run."""
+    """A line of headings, with each column's runs per cell, and then the faults. Equal lines are merged."""
     padding, headings = [""] * (KINDS_PER_BLOCK - len(columns)), []
     for name, runs in columns.items():
-        sizes = runs.groupby(["fault", "rounds", "edition"]).size()
+        sizes = runs.groupby(["fault", "rounds"]).size()
         headings.append(f"**{name}**, {' to '.join(map(str, sorted({sizes.min(), sizes.max()})))} runs")
     yield [f"**{title}**", *headings, *padding]
+    names: dict[tuple[str, ...], list[str]] = {}
     for fault, name in FAULTS.items():
         for duration, suffix in DURATIONS.items():
             cells = [runs[(runs["fault"] == fault) & (runs["rounds"] == duration)] for runs in columns.values()]
             if any(map(len, cells)):
-                yield [name + suffix, *map(_both_editions, cells), *padding]
+                names.setdefault(tuple(cell(one) if len(one) else "-" for one in cells), []).append(name + suffix)
+    for texts, equal in names.items():
+        yield ["; ".join(equal), *texts, *padding]
 
 
 def _by_kind(runs: pd.DataFrame, titles: Mapping[str, str]) -> dict[str, pd.DataFrame]:
     return {title: own for kind, title in titles.items() if len(own := runs[runs["kind"] == kind])}
-
-
-def _caption(*runs: pd.DataFrame) -> str:
-    commits = list(dict.fromkeys(pd.concat(runs)["commit"]))
-    return fill(f"*{'Commits' if commits[1:] else 'Commit'} {', '.join(commits)}.*", PAGE_COLUMNS)
 
 
 def faults(folder: Path = TABLES) -> str:
@@ -100,11 +92,11 @@ def faults(folder: Path = TABLES) -> str:
         for kind, runs in _by_kind(updates[updates["sites"] == sites], UPDATE_KINDS).items()
     ]
     firsts = range(0, len(trained), KINDS_PER_BLOCK)
-    blocks += [("gradient training", dict(trained[first : first + KINDS_PER_BLOCK])) for first in firsts]
+    blocks += [("gradient training †", dict(trained[first : first + KINDS_PER_BLOCK])) for first in firsts]
     if (shown := sum(len(runs) for _, columns in blocks for runs in columns.values())) != len(sums) + len(updates):
         raise ValueError(f"only {shown} of {len(sums) + len(updates)} runs have a column: add their kind in {__name__}")
     titles, *lines = (line for title, columns in blocks for line in _block(title, columns))
-    return f"{table(titles, lines)}\n\n{_caption(sums, updates)}"
+    return table(titles, lines)
 
 
 def _share(runs: pd.DataFrame, part: str, whole: str) -> str:
@@ -112,7 +104,7 @@ def _share(runs: pd.DataFrame, part: str, whole: str) -> str:
 
 
 def _gross(runs: pd.DataFrame) -> pd.DataFrame:
-    return runs[(runs["edition"] == EDITION) & runs["fault"].isin(GROSS_FAULTS)]
+    return runs[runs["fault"].isin(GROSS_FAULTS)]
 
 
 def _beyond_absence(runs: pd.DataFrame) -> str:
@@ -146,16 +138,4 @@ def bound(folder: Path = TABLES) -> str:
         ("their most negative count, over its limit", honest, lambda runs: f"{runs['deficit'].max():.3f}"),
     ]
     lines = [[title, *(text(runs[runs["kind"] == kind]) for kind in BOUNDED)] for title, runs, text in measures]
-    return f"{table(['measure', *BOUNDED.values()], lines)}\n\n{_caption(sums, negated, honest)}"
-
-
-def round_cpu(folder: Path = TABLES) -> str:
-    """A round's CPU time, in pairs of trials."""
-    runs, lines = read("cpu", folder), []
-    for model, own in runs.groupby("model"):
-        seconds = own.pivot(index="pair", columns="program", values="round_cpu_s")
-        times = (median_range(seconds[program], ".2f") for program in ("baseline", "current"))
-        ratio = estimate(seconds["current"] / seconds["baseline"], ".2f")
-        lines.append([f"`{model}`", str(len(seconds)), *times, ratio])
-    titles = ["model", "pairs of trials", "version 0.10.0, CPU s", f"edition {EDITION}, CPU s", "ratio"]
-    return f"{table(titles, lines)}\n\n{_caption(runs)}"
+    return table(["measure", *BOUNDED.values()], lines)

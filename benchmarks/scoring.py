@@ -1,16 +1,14 @@
-"""Measures the CPU time and the peak memory of predicting from an exported file, against version 0.10.0.
+"""Measures the CPU time and the peak memory of predicting from an exported file.
 
-    python -m benchmarks.scoring [--model gam] [--rows 200000] [--suffix .csv] [--runs 3] [--no-release]
+    python -m benchmarks.scoring [--model gam] [--rows 200000] [--suffix .csv] [--runs 3]
 
 The table has twelve numbers per row, and the model has two classes and random weights. One job is `model predict
 --model FILE -o OUTPUT`. The other loads the file in Python, and predicts one row. Each runs in a new process with one
-thread and compiled bytecode. Three installations take turns: the release from the git history with torch, and this
-checkout with torch and with only the packages of `make install-small`. The benchmark fails unless both versions with
-torch write the same bytes.
+thread and compiled bytecode. Two installations take turns: this checkout with torch, and with only the packages of
+`make install-small`.
 """
 
 import argparse
-import filecmp
 import os
 import subprocess
 import sys
@@ -21,10 +19,9 @@ from tempfile import TemporaryDirectory
 import numpy as np
 
 from bflnode.fl.tables.schemas.columns import NumberColumn
-from tests.compat.released import FORMAT_11, Released
 from tests.fl.models.gam_models import schema_of
 from tests.fl.serving.table_files import write_model
-from tests.installation import Installation, build_wheel, create_environment, install_wheel, small_requirements
+from tests.installation import Installation, build_wheel, install_wheel, small_requirements
 
 NAMES = [f"x{index}" for index in range(12)]
 
@@ -41,15 +38,10 @@ def write_inputs(folder: Path, model: str, rows: int) -> None:
             np.savetxt(file, draw.normal(50, 10, (min(10_000, rows - start), len(NAMES))), "%.4f", ",")
 
 
-def install(folder: Path, *, has_release: bool) -> dict[str, Installation]:
+def install(folder: Path) -> dict[str, Installation]:
     own, small = Installation(Path(sys.prefix)), install_wheel(build_wheel(folder), folder, small_requirements())
     small.run("python", "-m", "compileall", "-q", small.site_packages)
-    if not has_release:
-        return {"torch": own, "small": small}
-    release = Released(FORMAT_11, folder / "source-of-release")
-    release.compile()
-    released = create_environment(folder / "release", [release.folder, own.site_packages])
-    return {"release": released, "torch": own, "small": small}
+    return {"torch": own, "small": small}
 
 
 def usage(installation: Installation, arguments: list[str], folder: Path) -> tuple[float, float]:
@@ -70,9 +62,8 @@ def spread(values: list[float]) -> str:
 
 def report(job: str, runs: list[dict[str, tuple[float, float]]]) -> None:
     for name in runs[0]:
-        ratio = f", ratio {spread([run[name][0] / run['release'][0] for run in runs])}" if "release" in runs[0] else ""
         memory = max(run[name][1] for run in runs)
-        print(f"{job}, {name}: CPU {spread([run[name][0] for run in runs])} s{ratio}, {memory:.0f} MiB", flush=True)
+        print(f"{job}, {name}: CPU {spread([run[name][0] for run in runs])} s, {memory:.0f} MiB", flush=True)
 
 
 def main() -> None:
@@ -81,12 +72,11 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=200_000)
     parser.add_argument("--suffix", choices=(".csv", ".json"), default=".csv")
     parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--no-release", action="store_true", help="measure only this checkout")
     options = parser.parse_args()
     with TemporaryDirectory() as temporary:
         folder = Path(temporary)
         write_inputs(folder, options.model, options.rows)
-        installations = install(folder, has_release=not options.no_release)
+        installations = install(folder)
         predict = ["-m", "bflnode.node.cli", "model", "predict", "table.csv", "--model", "model.safetensors", "--force"]
         jobs = {
             "one row": {name: ["-c", ONE_ROW] for name in installations},
@@ -95,9 +85,6 @@ def main() -> None:
         for job, commands in jobs.items():
             turns = range(options.runs)
             report(job, [{key: usage(one, commands[key], folder) for key, one in installations.items()} for _ in turns])
-        outputs = [folder / f"{name}{options.suffix}" for name in ("release", "torch")]
-        if not options.no_release and not filecmp.cmp(*outputs, shallow=False):
-            raise SystemExit("the two versions have written different files")
 
 
 if __name__ == "__main__":

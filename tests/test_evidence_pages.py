@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from benchmarks import evidence_pages, evidence_tables, network, nvflare_deployment, privacy, privacy_audit
 from benchmarks.evidence import STEPS
-from benchmarks.evidence_pages import BLOCKS, DATED, PAGES, content
+from benchmarks.evidence_pages import BLOCKS, DATED, PAGES, VERSIONS, content
 from benchmarks.evidence_runner import DONE, RECORD, read_record, state
 from benchmarks.result_tables import BLOCK, EVIDENCE, written
 
@@ -34,7 +34,7 @@ def test_a_page_has_the_tables_of_the_stored_evidence(path):
 def test_every_block_stands_once_and_every_step_has_a_block():
     found = [block[2] for path in PAGES for block in BLOCK.finditer(path.read_text(encoding="utf-8"))]
 
-    assert sorted(name for name in found if name not in DATED) == sorted(BLOCKS)
+    assert sorted(name for name in found if name not in DATED) == sorted([*BLOCKS, VERSIONS])
     assert {step.name for block in BLOCKS.values() for step in block.steps} == {step.name for step in STEPS}
 
 
@@ -59,6 +59,7 @@ def test_a_block_is_written_once_a_resumed_copy_has_finished_its_steps(tmp_path,
     for name, value in {"EVIDENCE": stored, "PAGES": [page]}.items():
         monkeypatch.setattr(evidence_pages, name, value)
     monkeypatch.setattr(evidence_pages.result_plots, "draw_beside_paper", lambda _: None)
+    monkeypatch.setattr(evidence_pages, "STUDY_RUNS", {})
     monkeypatch.setattr(evidence_pages, "git", lambda *_: 'project.version = "1.2"')
     page.write_text(old := "Before\n<!-- audit -->\nold\n<!-- end -->\nAfter\n")
 
@@ -80,10 +81,12 @@ def test_a_block_is_written_once_a_resumed_copy_has_finished_its_steps(tmp_path,
         "| a row | 0.50 | 0.25 |",
         "| a person with five rows | 0.50 | 0.30 |",
         "",
-        "*Version 1.2, commit HEAD, on 2 cores of Intel X and 2 cores of AMD Y.*",
-        "",
         "<!-- end -->",
         "After",
+    ]
+    assert content(stored, VERSIONS).splitlines()[2:] == [
+        f"| `{AUDITS[1]}` | 1.2 | HEAD | 2 cores of AMD Y |",
+        "| the rest of `privacy` | 1.2 | HEAD | 2 cores of Intel X |",
     ]
 
     write_json(second / RECORD, read_record(second) | {"code": "other"})
@@ -92,11 +95,13 @@ def test_a_block_is_written_once_a_resumed_copy_has_finished_its_steps(tmp_path,
     write_json((third := tmp_path / "third") / RECORD, {"commit": "later", "code": "other", "steps": {}})
     finish(third, AUDITS[1], "Intel(R) X", 0.4)
     assert f"Newly stored steps: {AUDITS[1]}\n" in run(third, "--replace").stdout
-    assert page.read_text().splitlines()[5:9] == [
+    assert page.read_text().splitlines()[5:7] == [
         "| a row | 0.50 | 0.25 |",
         "| a person with five rows | 0.50 | 0.40 |",
-        "",
-        "*Version 1.2, commit HEAD and 1.2, commit later, on 2 cores of Intel X.*",
+    ]
+    assert content(stored, VERSIONS).splitlines()[2:] == [
+        "| the rest of `privacy` | 1.2 | HEAD | 2 cores of Intel X |",
+        f"| `{AUDITS[1]}` | 1.2 | later | 2 cores of Intel X |",
     ]
     page.write_text("<!-- audits -->\n<!-- end -->\n")
     assert "a page has the unknown block audits" in run(first).stderr

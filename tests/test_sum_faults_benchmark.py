@@ -38,14 +38,12 @@ def counts(row: sum_cells.Row) -> tuple[str | float, ...]:
     return tuple(row[name] for name in ("faulty_left_out", "faulty_updates", "honest_left_out", "honest_updates"))
 
 
-def test_the_ledger_leaves_garbage_unpaid_and_expels_its_site_only_in_edition_12(comparison) -> None:
+def test_the_ledger_leaves_garbage_unpaid_and_expels_its_site(comparison) -> None:
     bounded, absent = (comparison.row(comparison.setup, 0, fault, "all") for fault in ("garbage", "absent"))
-    unbounded = comparison.row(replace(comparison.setup, edition=11), 0, "garbage", "all")
 
     assert (bounded["loss"], bounded["faulty_pay"]) == (absent["loss"], 0)
     assert counts(bounded) == (3, 3, 0, OTHER_SITES * ROUNDS)
-    assert (counts(unbounded), unbounded["faulty_pay"]) == ((0, ROUNDS, 0, OTHER_SITES * ROUNDS), pytest.approx(1))
-    assert unbounded["loss"] > 10 > bounded["loss"]
+    assert bounded["loss"] < 10
 
 
 def test_a_masked_task_survives_one_impossible_total_and_has_no_loss_after_two(comparison) -> None:
@@ -85,12 +83,12 @@ def test_missing_data_is_named_before_any_run(folder, tmp_path) -> None:
 def test_a_cell_counts_the_runs_without_a_result(losses, text) -> None:
     runs = pd.DataFrame({"loss": losses, "faulty_pay": [0, 1], "honest_left_out": [1, 2]})
 
-    assert fault_tables.cell(runs) == f"{text} · 0.50 · 3"
+    assert fault_tables.cell(runs) == f"{text} · 0.50 · 3 left out"
 
 
 @pytest.mark.parametrize(("change", "message"), [("fault", "the fault other"), ("kind", "only 1 of 2 runs")])
 def test_no_stored_run_is_dropped_from_the_table(tmp_path, change, message) -> None:
-    run = {"kind": "gam", "sites": "equal", "fault": "x2", "rounds": "all", "edition": 12}
+    run = {"kind": "gam", "sites": "equal", "fault": "x2", "rounds": "all"}
     pd.DataFrame([run]).to_csv(tmp_path / "faults_sums.csv")
     pd.DataFrame([run | {"kind": "mlp", change: "other"}]).to_csv(tmp_path / "faults_updates.csv")
 

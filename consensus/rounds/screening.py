@@ -53,7 +53,7 @@ CLIP_MULTIPLE, REJECT_MULTIPLE = 2, 10
 
 MEDIAN_CLIP_MULTIPLE = Fraction(11, 10)
 """Replaces `CLIP_MULTIPLE` from edition 12, as a multiple of the round's own median norm. A smaller one clips more
-honest updates, and a larger one lets a site above the median size drag the model (`benchmarks.scorecard.clip`)."""
+honest updates, and a larger one lets a site above the median size drag the model."""
 
 PEAK_MULTIPLE = 3
 """Up to this multiple of the peak norm nothing is rejected: a latecomer to a converged task still has much to learn."""

@@ -2,7 +2,7 @@
 
 \b
     python -m benchmarks.scorecard.clip FOLDER
-    python -m benchmarks.scorecard.clip FOLDER factor --runs trial.csv --consortium 'digits-*'
+    python -m benchmarks.scorecard.clip FOLDER faults --runs trial.csv --consortium 'digits-*'
 
 It adds the studies' missing runs to the file of --runs, and prints their tables. The same command resumes after
 Ctrl-C. benchmarks/README.md describes the studies and the figures.

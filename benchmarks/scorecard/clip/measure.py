@@ -1,7 +1,6 @@
 """Scores one run of a study. benchmarks/README.md defines the figures."""
 
 from collections.abc import Sequence
-from contextlib import ExitStack
 from functools import lru_cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -50,10 +49,7 @@ def measure(consortium: Consortium, cell: Cell, rules: Rules, seed: int, folder:
     sites, trained = _prepared(cell.layout, folder, seed)
     settings = {"edition": rules.edition, "seeds": [seed], "task": consortium.task | rules.task}
     settings["training"] = {"device": "cpu"} | consortium.training
-    with TemporaryDirectory() as scratch, ExitStack() as stack:
-        stack.enter_context(patch("os.fsync"))  # no file outlives the run
-        if rules.factor is not None:
-            stack.enter_context(patch("bflnode.consensus.rounds.screening.MEDIAN_CLIP_MULTIPLE", rules.factor))
+    with TemporaryDirectory() as scratch, patch("os.fsync"):  # no file outlives the run
         run = _Run(cell, sites, settings, Path(scratch, "task"), trained)
         rounds = {record.number: run.chain.settled(record.number) for record in run.rounds()}
         return _accuracies(run, cell, sites) | _pay(run, cell, rounds) | _verdicts(run, cell, rounds)

@@ -6,7 +6,7 @@ import pandas as pd
 
 from benchmarks.result_tables import estimate, table
 
-from .studies import CONSORTIA, NEW, NO_FAULT, OLD, RULES, SCALED, Key
+from .studies import CONSORTIA, DEFAULT, NO_FAULT, WIDE, Key
 
 COUNTS = ["honest_updates", "honest_left_out", "honest_clipped", "clipped_rounds"]
 COLUMNS = [*Key._fields, "result", "received", "lowest_pay", "faulty_pay", *COUNTS, "cpu_s", "commit"]
@@ -57,52 +57,29 @@ def _by_rules(runs: pd.DataFrame) -> str:
     )
 
 
-def _scaling_targets(runs: pd.DataFrame, *, by_kind: bool = False) -> str:
-    """The loss from a doubled or tripled update, and its excess over the target.
-
-    The target is 0.5 points with equal sites, and a third of edition 11's loss with unequal ones. Both faults of a
-    seed share their data, so they count as one observation.
-    """
-    pairing, lines = ["consortium", "seed"], []
-    losses = runs[runs["fault"].isin(SCALED)].groupby([*pairing, "rules"])["loss"].agg(["mean", "max"]).reset_index()
-    old = losses.loc[losses["rules"] == OLD, [*pairing, "mean"]].rename(columns={"mean": "old"})
-    paired = losses[losses["rules"] != OLD].merge(old, on=pairing)
-    paired["sites"] = [CONSORTIA[name].sites for name in paired["consortium"]]
-    kinds = [paired.assign(kind=[CONSORTIA[name].kind for name in paired["consortium"]])] * by_kind
-    for (sites, kind, rules), own in pd.concat([paired.assign(kind="all"), *kinds]).groupby(["sites", "kind", "rules"]):
-        excess = own["mean"] - (own["old"] / 3 if sites == "unequal" else 0.5)
-        figures = [estimate(list(values), "z.2f") for values in (own["old"], own["mean"], excess)]
-        lines.append([sites, kind, rules, str(len(own)), *figures, f"{own['max'].max():z.1f}"])
-    return table(["sites", "kind", "rules", "pairs", "loss in edition 11", "loss", "over the target", "worst"], lines)
-
-
-def factor_table(runs: pd.DataFrame) -> str:
-    """All losses are against edition 11 without a fault, so they include the clip's cost to honest sites."""
-    paired = with_losses(runs, OLD)
-    return f"{_by_rules(paired)}\n\n{_scaling_targets(paired)}"
-
-
 def fault_table(runs: pd.DataFrame) -> str:
-    paired = with_losses(runs)
-    return f"{_by_rules(paired)}\n\n{_scaling_targets(paired, by_kind=True)}"
+    return _by_rules(with_losses(runs))
 
 
 def honest_table(runs: pd.DataFrame) -> str:
-    paired, lines = with_losses(runs, OLD), []
+    """All losses are against the wide clip."""
+    paired, lines = with_losses(runs, WIDE), []
     for name, own in [*paired.groupby("consortium", sort=False), ("all", paired)]:
-        old, new = (own[own["rules"] == rules] for rules in (OLD, NEW))
-        rounds = sum(CONSORTIA[one].event.rounds for one in new["consortium"])
-        clipped = [_percent_clipped(old), _percent_clipped(new), f"{new['clipped_rounds'].sum()} of {rounds}"]
-        left_out = [str(old["honest_left_out"].sum()), _left_out(new)]
-        lines.append([name, str(len(new)), _loss(new["loss"]), _loss(new["received_loss"]), *clipped, *left_out])
-    titles = ["consortium", "seeds", "global model's loss", "received models' loss", "clipped in 11", "clipped in 12"]
-    return table([*titles, "rounds with a clip", "left out in 11", "left out in 12"], lines)
+        wide, default = (own[own["rules"] == rules] for rules in (WIDE, DEFAULT))
+        rounds = sum(CONSORTIA[one].event.rounds for one in default["consortium"])
+        clipped = [_percent_clipped(wide), _percent_clipped(default), f"{default['clipped_rounds'].sum()} of {rounds}"]
+        left_out = [str(wide["honest_left_out"].sum()), _left_out(default)]
+        lines.append(
+            [name, str(len(default)), _loss(default["loss"]), _loss(default["received_loss"]), *clipped, *left_out]
+        )
+    titles = ["consortium", "seeds", "global model's loss", "received models' loss", "clipped if wide", "clipped"]
+    return table([*titles, "rounds with a clip", "left out if wide", "left out"], lines)
 
 
 def advice_table(runs: pd.DataFrame) -> str:
     """All losses are against the default settings without a fault."""
     lines = []
-    for names, own in with_losses(runs, NEW).groupby(["consortium", "rules", "fault"]):
+    for names, own in with_losses(runs, DEFAULT).groupby(["consortium", "rules", "fault"]):
         pay = [f"{own[column].mean():.2f}".replace("nan", "-") for column in ("faulty_pay", "lowest_pay")]
         lines.append([*names, str(len(own)), _loss(own["loss"]), _loss(own["received_loss"]), *pay, _left_out(own)])
     titles = ["consortium", "settings", "fault", "seeds", "global model's loss", "received models' loss"]
@@ -119,16 +96,14 @@ def fault_rows(runs: pd.DataFrame) -> pd.DataFrame:
         data=[one.layout.data.partition("-")[0] for one in consortia],
         fault=faulty["fault"].str.removesuffix("-once"),
         rounds=faulty["fault"].str.endswith("-once").map({True: "one", False: "all"}),
-        edition=[RULES[name].edition for name in faulty["rules"]],
     )
-    names = ["kind", "sites", "fault", "rounds", "edition", "data", "seed"]
+    names = ["kind", "sites", "fault", "rounds", "data", "seed"]
     return rows[[*names, "loss", "faulty_pay", "honest_left_out", "honest_updates", "commit"]].sort_values(names)
 
 
 TABLES: dict[str, Callable[[pd.DataFrame], str]] = {
-    "factor": factor_table,
-    "confirmation": factor_table,
     "faults": fault_table,
+    "wide": fault_table,
     "honest": honest_table,
     "advice": advice_table,
 }

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from fractions import Fraction
 from itertools import product
 from typing import Literal, NamedTuple
 
@@ -32,10 +31,9 @@ class Consortium:
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """`factor` replaces `screening.MEDIAN_CLIP_MULTIPLE`."""
+    """A task's edition, and its settings beyond the defaults."""
 
     edition: int = 12
-    factor: Fraction | None = None
     task: dict[str, object] = field(default_factory=dict)
 
 
@@ -48,7 +46,7 @@ class Key(NamedTuple):
     rules: str
 
 
-NO_FAULT, OLD, NEW = "none", "edition 11", "edition 12"
+NO_FAULT, WIDE, DEFAULT = "none", "wide clip", "default"
 SCALED = ("x2", "x3")
 
 FAULTS = {
@@ -57,12 +55,10 @@ FAULTS = {
     **{f"{fault}-once": TimedEvent(fault) for fault in ("x3", "x100", "sign", "noise")},
 }
 
-FACTORS = {f"factor {factor}": Rules(factor=Fraction(factor)) for factor in ("1", "1.1", "1.25", "1.5")}
 _BY_CONTRIBUTION = {"pay": "shapley", "split": {"value": 90, "reputation": 0}}
 RULES = {
-    OLD: Rules(11),
-    NEW: Rules(),
-    **FACTORS,
+    WIDE: Rules(11),  # it clips at twice the usual norm, as joint rounds do
+    DEFAULT: Rules(),
     "multi-krum": Rules(task={"combination": "multi-krum", "screen": "on", **_BY_CONTRIBUTION}),
     "median": Rules(task={"combination": "median", "pay": "shapley"}),
     "strict": Rules(task={"screen": "strict"}),
@@ -128,36 +124,27 @@ def _runs(consortia: Iterable[str], seeds: Iterable[int], faults: Iterable[str],
         yield Key(consortium, seed, fault, name)
 
 
-_TUNED = ("fashion-dominant", "fashion-spread", "digits-unequal")
-_CONFIRMING = ("spoken-equal", "cifar-equal", "cifar-unequal", "fashion-dominant", "fashion-spread")
-_SEEDS, _EDITIONS = (21, 22, 23), (OLD, NEW)
+_SEEDS = (21, 22, 23)
 
 STUDIES = {
-    "factor": [
-        *_runs(["fashion-equal"], range(1, 4), SCALED, (OLD, *FACTORS)),
-        *_runs(_TUNED, range(1, 9), SCALED, (OLD, *FACTORS)),
-    ],
-    "confirmation": [
-        *_runs(_CONFIRMING, _SEEDS, SCALED, (OLD, "factor 1.1", "factor 1.25")),
-        *_runs(["cnn-equal"], _SEEDS[:2], SCALED, (OLD, "factor 1.1", "factor 1.25")),
-    ],
     "faults": [
-        *_runs(_CHEAP, _SEEDS, FAULTS, _EDITIONS),
-        *_runs(["fashion-dominant", "fashion-spread"], _SEEDS, SCALED, _EDITIONS),
-        *_runs(_CNN, _SEEDS[:1], FAULTS, _EDITIONS),
-        *_runs(_CNN, _SEEDS[1:], SCALED, _EDITIONS),
-        *_runs(_PRIVATE, _SEEDS[:2], ("x3", "x100", "sign", "wrong", "noise", "x100-once"), [NEW]),
+        *_runs(_CHEAP, _SEEDS, FAULTS, [DEFAULT]),
+        *_runs(["fashion-dominant", "fashion-spread"], _SEEDS, SCALED, [DEFAULT]),
+        *_runs(_CNN, _SEEDS[:1], FAULTS, [DEFAULT]),
+        *_runs(_CNN, _SEEDS[1:], SCALED, [DEFAULT]),
+        *_runs(_PRIVATE, _SEEDS[:2], ("x3", "x100", "sign", "wrong", "noise", "x100-once"), [DEFAULT]),
     ],
+    "wide": [*_runs(["spoken-equal", "fashion-dominant", "fashion-spread"], _SEEDS, ["x3"], [WIDE])],
     "honest": [
-        *_runs(_UNUSUAL, _SEEDS, (), _EDITIONS),
-        *_runs(_COSTLY, _SEEDS[:1], (), _EDITIONS),
-        *_runs(_SCORECARD, _SEEDS[:1], (), _EDITIONS),
+        *_runs(_UNUSUAL, _SEEDS, (), (WIDE, DEFAULT)),
+        *_runs(_COSTLY, _SEEDS[:1], (), (WIDE, DEFAULT)),
+        *_runs(_SCORECARD, _SEEDS[:1], (), (WIDE, DEFAULT)),
     ],
     "advice": [
-        *_runs(["spoken-equal"], _SEEDS, ("sign", "wrong", "noise", "x3", "x3+count"), (NEW, "multi-krum")),
-        *_runs(["fashion-groups"], _SEEDS, ("sign", "noise", "x3"), (NEW, "strict")),
+        *_runs(["spoken-equal"], _SEEDS, ("sign", "wrong", "noise", "x3", "x3+count"), (DEFAULT, "multi-krum")),
+        *_runs(["fashion-groups"], _SEEDS, ("sign", "noise", "x3"), (DEFAULT, "strict")),
         *_runs(["fashion-groups"], _SEEDS, (), ("multi-krum", "median", "norm-clipping")),
-        *_runs(["spoken-equal", "digits-unequal"], _SEEDS, ("x3", "x3+count"), (NEW, "norm-clipping")),
-        *_runs(["fashion-dominant"], _SEEDS, (), (NEW, "norm-clipping", "multi-krum")),
+        *_runs(["spoken-equal", "digits-unequal"], _SEEDS, ("x3", "x3+count"), (DEFAULT, "norm-clipping")),
+        *_runs(["fashion-dominant"], _SEEDS, (), (DEFAULT, "norm-clipping", "multi-krum")),
     ],
 }

@@ -6,7 +6,7 @@
 
 It prints the failures, and exits with 1 if a cell is worse than its stored run. Finished runs are kept in
 FOLDER/groups/grid/LABEL.csv, so the same command resumes after Ctrl-C. The reference, `clusters = 1`, runs only if it
-is not stored. benchmarks/README.md describes the data, the cells and the figures.
+is not stored. benchmarks/README.md describes the data and the figures.
 """
 
 import gc

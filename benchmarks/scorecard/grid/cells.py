@@ -13,7 +13,7 @@ LATE_ROUND, OUTAGE_ROUND = 6, 7
 ROUNDS_AFTER_OUTAGE = 4
 
 SCALES = {"x2": 2, "x3": 3, "x100": 100}
-"""The faults that multiply an update. Edition 11 passes the first, clips the second, and rejects the third."""
+"""The faults that multiply an update."""
 
 FALSE_COUNT = 10
 """The multiple of its samples that a site with a false count registers: enough for the largest size allowance."""

@@ -9,7 +9,6 @@ from zlib import crc32
 
 import numpy as np
 
-from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.task import Exclusion
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.data.splitting import unit_count
@@ -21,7 +20,6 @@ from .sum_task import BOUNDED, Memo, Setup, Site, SumRun, honest_sites, task_set
 
 Row = dict[str, str | float]
 
-UNBOUNDED_EDITION = 11
 SCALES = {"x100": 100.0, "negated": -1.0, "x2": 2.0, "x3": 3.0, "x100+count": 100.0}
 FAULTS = ("absent", "x100", "garbage", "huge", "variance", "negated", "x2", "x3", "x100+count", "reversed")
 EXACT_FAULTS = ("x100", "huge", "negated", "reversed")
@@ -98,7 +96,6 @@ class Comparison:
             "sites": "natural" if self._data in TABLES else "equal",
             "fault": fault,
             "rounds": duration,
-            "edition": setup.edition,
             "data": self._data,
             "seed": setup.seed,
             "loss": self._reference.points() - run.points(),
@@ -133,10 +130,9 @@ def fault_rows(folder: Path, kind: str, data: str, seed: int) -> Iterator[Row]:
     if kind not in BOUNDED:
         yield from (comparison.row(comparison.setup, position, fault, "all") for fault in EXACT_FAULTS)
         return
-    editions = (UNBOUNDED_EDITION, LATEST_EDITION)
-    for masks, edition, fault, duration in product(("none", "own-noise"), editions, FAULTS, ("all", "one")):
-        if fault != "absent" or (masks, edition) == ("none", LATEST_EDITION):
-            yield comparison.row(replace(comparison.setup, masks=masks, edition=edition), position, fault, duration)
+    for masks, fault, duration in product(("none", "own-noise"), FAULTS, ("all", "one")):
+        if fault != "absent" or masks == "none":
+            yield comparison.row(replace(comparison.setup, masks=masks), position, fault, duration)
 
 
 def negated_rows(folder: Path, kind: str, data: str, seed: int) -> Iterator[Row]:

@@ -6,13 +6,13 @@
 
 \b
 Parts:
-    faults   each fault in all rounds and in one, with and without masks, in editions 11 and 12
+    faults   each fault in all rounds and in one, with and without masks
     negated  negated sums at each site with at least 500 training rows
     honest   tasks without a fault, in situations that strain the bound
     naming   the comparison of the sites, without a fault and with a reversed outcome
 
 The runs of a kind, dataset and seed are stored together, and the same command resumes. Delete the output after a change
-of the code. benchmarks/README.md describes the data and the columns.
+of the code. benchmarks/README.md describes the data and the faults.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -47,7 +47,7 @@ PARTS: Mapping[str, Part] = {
     "naming": Part(naming_rows, ("gam", "linear"), range(200, 240), tuple(EXPORTS)),
 }
 
-FIRST_COLUMNS = "kind sites fault rounds edition data seed loss faulty_pay honest_left_out honest_updates commit"
+FIRST_COLUMNS = "kind sites fault rounds data seed loss faulty_pay honest_left_out honest_updates commit"
 """The columns that the grid's tasks with gradient training have too."""
 
 

@@ -258,7 +258,8 @@ class SiteFinding(TypedDict):
     """A finding about a site's update in one round. A reader should expect further kinds."""
 
     kind: str
-    """Such as `oversized`, `clipped`, `opposed`, `labels`, `sums-norm`, `sums-disagree` or `comparison`."""
+    """For models: `oversized`, `clipped`, `opposed`, `disagrees`, `labels` or `statistics`. For sums: `sums-norm`,
+    `sums-noise`, `sums-counts`, `sums-disagree`, or `comparison` if the sites disagree and none is named."""
     site: str | None
     """The site's account; None for the total of masked sums, and for a finding about no site."""
     round: int

@@ -15,7 +15,7 @@ from bflnode.node.api.site_scores import commonest_step
 from bflnode.node.formatting import listed
 from bflnode.node.tasks.task_file import MICRO, flatten
 
-from .demo import as_demo, with_digits_training
+from .demo import MASKED_TRAINING, as_demo, with_digits_training
 from .demo_summary import Json
 from .folder import TestnetOptions
 
@@ -158,11 +158,13 @@ def _cause_and_step(report: Json) -> tuple[str, str] | None:
         return cause, "leave out --epsilon, which gives up differential privacy"
     if found := _unsuitable_options(report):
         return found
-    if (step := commonest_step(report["models"])[1]) is not None and step["kind"] == "rounds":
+    needs_own_models = report["chain"].get("needs_all_updates") and is_skewed
+    has_levelled_off = needs_own_models and options["rounds"] >= MASKED_TRAINING["rounds"]
+    if (step := commonest_step(report["models"])[1]) is not None and step["kind"] == "rounds" and not has_levelled_off:
         return f"too little training. {step['reason'].rstrip('.')}", f"give --rounds {step['settings']['rounds']}"
     if step is not None and step["kind"] == "architecture":
         return None
-    if report["chain"].get("needs_all_updates") and is_skewed:
+    if needs_own_models:
         cause = "the sites' data differs, but secure aggregation gives all of them the same model"
         return cause, "leave out --secure-aggregation, or give --alpha 0 for sites that are alike"
     if options["rule"] == "paa" and is_skewed:

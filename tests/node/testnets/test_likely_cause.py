@@ -39,6 +39,8 @@ def report_of(options, together=0.5, epsilon=0, step=None, screened=0):
         (report_of({"faulty": 1}, epsilon=2, screened=5), "the noise for epsilon 2", "leave out --epsilon"),
         (report_of({}, step=MORE_ROUNDS), "too little training. Few steps", "give --rounds 30"),
         (report_of(MASKED), "the same model", "leave out --secure-aggregation, or give --alpha 0"),
+        (report_of({**MASKED, "rounds": 15}, step=MORE_ROUNDS), "the same model", "leave out --secure-aggregation"),
+        (report_of({**MASKED, "rounds": 2}, step=MORE_ROUNDS), "too little training", "give --rounds 30"),
         (report_of({"rule": "paa"}), "label skew", "leave out --rule paa"),
         (report_of({"clusters": 4}), "a fixed number of clusters", "leave out --clusters"),
         (report_of({"clusters": 1, "has_planted_groups": True}, step=MORE_ROUNDS), "--clusters 1", "leave out --clu"),

@@ -99,15 +99,16 @@ def likely_cause(report: Json) -> str:
     if gap >= POOR_GAP:
         subject, found = f"the loss of {100 * gap:.1f} points", _cause_and_step(report)
     else:  # the mean can hide that one group suffers
-        poor = [name for name, site in report["models"].items() if "label_warning" in site or _is_worse(site)]
+        poor = [name for name, site in report["models"].items() if _is_poor(site)]
         subject, found = f"the poor fit at {', '.join(poor)}", None
-        if poor and not report["chain"].get("epsilon"):
-            found = _unsuitable_options(report)
+        if poor:
+            found = _cause_and_step(report) if report["chain"].get("epsilon") else _unsuitable_options(report)
     return f"Likely cause of {subject}: {found[0]}. Next step: {found[1]}." if found else ""
 
 
-def _is_worse(site: Json) -> bool:
-    return (found := site.get("verdict")) is not None and found["outcome"] == "worse"
+def _is_poor(site: Json) -> bool:
+    is_worse = (found := site.get("verdict")) is not None and found["outcome"] == "worse"
+    return is_worse or "label_warning" in site or bool(site.get("is_uninformative"))
 
 
 def _unsuitable_options(report: Json) -> tuple[str, str] | None:

@@ -57,6 +57,13 @@ def test_no_cause_is_named_for_a_small_gap_or_without_evidence(report):
     assert likely_cause(report) == ""
 
 
+def test_noise_is_blamed_for_one_useless_model_although_the_mean_hides_it():
+    report = report_of({}, together=0.88, epsilon=2)
+    assert likely_cause(report) == ""
+    report["models"]["node0"]["is_uninformative"] = True
+    assert likely_cause(report).startswith("Likely cause of the poor fit at node0: the noise for epsilon 2")
+
+
 WORSE = {"verdict": {"outcome": "worse", "task_steps": 12, "baseline_steps": 1011}, "next_step": MORE_ROUNDS}
 
 

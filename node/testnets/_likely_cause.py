@@ -113,11 +113,14 @@ def _is_poor(site: Json) -> bool:
 
 def _unsuitable_options(report: Json) -> tuple[str, str] | None:
     """The stated options that keep planted groups from having their own models, or that cut local training short."""
-    flags = _one_model_options(report) if report["options"]["has_planted_groups"] else []
+    has_groups, rounds, epochs = (report["options"][key] for key in ("has_planted_groups", "rounds", "epochs"))
+    flags = _one_model_options(report) if has_groups else []
     causes = []
     if flags:
         causes.append(f"with {listed(flags)}, one global model must fit both the upright and the rotated group")
-    epochs = report["options"]["epochs"]
+    elif has_groups and report["chain"].get("adapts_clusters") and rounds < TestnetOptions().rounds:
+        flags.append(f"--rounds {rounds}")
+        causes.append(f"--rounds {rounds} leaves the groups too few rounds after the clusters have been found")
     verdicts = [site["verdict"] for site in report["models"].values() if site.get("verdict")]
     if any(map(is_too_short, verdicts)) and 2 * epochs <= (default := _default_epochs(report)):
         flags.append(f"--epochs {epochs}")

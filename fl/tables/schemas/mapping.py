@@ -134,7 +134,10 @@ def parse_answers(content: bytes, path: Path) -> Answers:
             elif key == "unit":
                 unit = _text(value)
             else:
-                raise DatasetError(f"unknown key; valid keys are {', '.join([*_READING, *_COLUMNS, 'unit'])}")
+                raise DatasetError(
+                    f"unknown key; valid keys are {', '.join([*_READING, *_COLUMNS, 'unit'])}. If this file is not the "
+                    "table's column mapping, rename it"
+                )
         except DatasetError as error:
             raise DatasetError(f"{path}: {printable(key)}: {error}") from error
     return Answers(Reading(**how_to_read), **about_columns, unit=unit, _text=b"")

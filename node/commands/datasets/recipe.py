@@ -100,7 +100,8 @@ def recipe_new(folder: Path, as_json: bool, is_short: bool = False) -> None:
             file.write(SHORT_TEMPLATE if is_short else TEMPLATE)
     except OSError as error:
         raise CommandError(f"cannot create {path}: {error.strerror}: choose another folder") from error
-    steps = [("check", f"bflnode recipe check {quoted}"), ("run", f"bflnode testnet run --recipe {quoted}")]
+    epochs = "" if is_short else " --epochs 30"  # an own loop has no minimum of steps
+    steps = [("check", f"bflnode recipe check {quoted}"), ("run", f"bflnode testnet run --recipe {quoted}{epochs}")]
     emit({"folder": str(folder), "file": str(path)}, as_json, lambda _: facts([("written", path), *steps]))
 
 

@@ -295,8 +295,8 @@ def _encoder_option() -> click.Option:
 def _model_options() -> list[click.Option]:
     recipe = (
         "Folder with your PyTorch code, Flower app or NVFlare job. Every node approves it and runs it as your user. "
-        "Aggregation defaults to FedAvg if the code has its own training loop, and to prior-rows if it only defines "
-        "build_model."
+        "Aggregation defaults to FedAvg (paa with one cluster) if the code has its own training loop, and to "
+        "prior-rows if it only defines build_model."
     )
     return [
         _encoder_option(),
@@ -492,6 +492,8 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
     typed = flags | assigned
     from_file = _read_task(Path(given.pop("task")), typed, is_founded) if "task" in given else {}
     given |= {key: typed[key] for key in ("encoder", "recipe") if key in typed}
+    if wants_demo:
+        _refuse_misplaced(from_file | typed, "demo")
     has_head_rounds = "encoder" in given and "rounds" in flags  # they select DP-SGD even if they equal the default
     if is_founded or from_file or assigned or flags.keys() & SETTING_FLAGS or has_head_rounds:
         options = TestnetOptions(**given, agreed=nest(from_file | typed))

@@ -89,6 +89,7 @@ def test_successive_tasks_keep_the_demos_data_at_any_size():
         ("up net --demo -v 1", 1, "need 2 to 20 nodes, not 1"),
         ("run --demo --epsilon 2", 1, "leave out --demo or --epsilon"),
         ("run --demo --alpha 0.1", 2, "--alpha cannot be used with --demo"),
+        ("run --demo --set recipe=.", 2, "--recipe cannot be used with --demo"),
         ("up net --demo --data .", 2, "--data cannot be used with --demo"),
     ],
 )

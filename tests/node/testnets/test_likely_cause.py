@@ -80,6 +80,9 @@ WORSE = {"verdict": {"outcome": "worse", "task_steps": 12, "baseline_steps": 101
         ({"epochs": 30, "rule": "paa"}, WORSE, "leave out --epochs."),
         ({"epochs": 1, "has_planted_groups": False}, WORSE, "leave out --epochs."),
         ({"epochs": 1, "clusters": 1}, WORSE, "leave out --clusters and --epochs."),
+        ({"rounds": 4}, WORSE, "leave out --rounds."),
+        ({"rounds": 3, "epochs": 1}, WORSE, "leave out --rounds and --epochs."),
+        ({"rounds": 3, "clusters": 1}, WORSE, "leave out --clusters."),
     ],
 )
 def test_a_sites_poor_fit_is_blamed_on_the_stated_options(options, site, advised, together):

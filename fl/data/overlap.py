@@ -12,6 +12,7 @@ Fingerprints are a sequence of datasets, each in this little-endian layout:
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from itertools import product
 from math import log2
 from typing import Any
 
@@ -20,7 +21,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.support.bulk import sorted_distinct
 
-from .samples import EXACT_TARGET, DatasetError, Shard, input_digests
+from .samples import EXACT_TARGET, DatasetError, LabelledData, Shard, input_digests
 from .splitting import all_records, subkey, unit_hashes
 
 PERMUTATIONS = 1999
@@ -73,6 +74,23 @@ def fingerprints(shard: Shard, key: bytes) -> bytes:
     Records count by their raw digests, which are the same under every encoder, and unless they are embeddings also by
     their inputs, as a second dataset.
     """
+    data, views, bits = _row_hashes(shard, key)
+    units = np.empty(0, dtype=np.uint64) if data.units is None else sorted_distinct(data.units)
+    units = sorted_distinct(unit_hashes(units, subkey(key, "overlap units")))
+    return b"".join(_Dataset(units, _distinct_rows(hashes, bits)).to_bytes() for hashes in views)
+
+
+def units_of_shared_rows(shard: Shard, key: bytes, known: bytes) -> NDArray[np.uint64]:
+    """The `LabelledData.units` of the rows that `known`, under the same key, also has, and not by chance."""
+    data, views, _ = _row_hashes(shard, key)
+    assert data.units is not None, "the caller has checked that the dataset has identifiers"
+    pairs = product(_parse(fingerprints(shard, key)), _parse(known))
+    shared = np.array([row for one, other in pairs for row, _ in _shared_rows(one, other)], np.uint64)
+    return data.units[np.isin(views, shared).any(axis=0)]
+
+
+def _row_hashes(shard: Shard, key: bytes) -> tuple[LabelledData, list[NDArray[np.uint64]], NDArray[np.float64]]:
+    """All records, their keyed hashes in each form that `fingerprints` compares, and their information in bits."""
     data, encoder = all_records(shard), shard.preprocessing.encoder
     if shard.is_table and data.exact is not None:  # its values stand in for the inputs that it lacks
         with np.errstate(over="ignore"):
@@ -84,9 +102,7 @@ def fingerprints(shard: Shard, key: bytes) -> bytes:
     # Different people write the same short text, and an embedding or a tree does not show how likely that is.
     is_text = data.trees is not None or (encoder is not None and encoder.modality == "text")
     bits = np.zeros(len(data)) if is_text else _information_bits(data.inputs.reshape(len(data), -1))
-    units = np.empty(0, dtype=np.uint64) if data.units is None else sorted_distinct(data.units)
-    units, row_key = sorted_distinct(unit_hashes(units, subkey(key, "overlap units"))), subkey(key, "overlap inputs")
-    return b"".join(_Dataset(units, _distinct_rows(unit_hashes(view, row_key), bits)).to_bytes() for view in views)
+    return data, [unit_hashes(view, subkey(key, "overlap inputs")) for view in views], bits
 
 
 def value_fingerprints(values: NDArray[np.uint64], key: bytes | None = None, *, min_distinct: int = 0) -> bytes:

@@ -88,6 +88,8 @@ class PrivacyBudget(PrivacyTold):
     tasks_without_noise: NotRequired[list[str]]
     """Ids of tasks that used data of this budget without differential privacy; the epsilons do not cover them."""
     shared_noise: NotRequired[SharedNoise]
+    is_estimate: NotRequired[bool]
+    """The epsilons include costs that were recovered from the chain, as after a restore, and can be too high."""
 
 
 class PendingTask(TypedDict):

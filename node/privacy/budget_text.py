@@ -55,7 +55,8 @@ def budget_text(found: PrivacyBudget, *, is_brief: bool = False) -> str:
     if found["limit"]:
         left = floor(HUNDRED * (found["left_epsilon"] or 0) + 1e-9) / HUNDRED
         limit = f"the limit is {found['limit']:g}, another task may ask for {left:g}"
-    text = f"{told_text(found)}; {limit}. {MECHANISM}"
+    estimate = " (partly recovered from the chain, and possibly too high)" * found.get("is_estimate", False)
+    text = f"{told_text(found)}{estimate}; {limit}. {MECHANISM}"
     if shared := found.get("shared_noise"):
         text += (
             f". Noise is shared with {', '.join(shared['members'])}: these figures hold unless more than "

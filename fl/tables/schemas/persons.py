@@ -71,6 +71,12 @@ def hash_identifiers(column: Column, missing: tuple[str, ...] = ()) -> NDArray[n
     return column.hashes[missing].copy()
 
 
+def identifiers_of(column: Column, hashes: NDArray[np.uint64]) -> list[str]:
+    """The distinct identifiers of a column that have these hashes, in the file's order."""
+    cells = column.verbatim()
+    return list(dict.fromkeys(cells[row].strip() for row in np.flatnonzero(np.isin(hash_identifiers(column), hashes))))
+
+
 def _hash_batch(cells: Sequence[Cell], tidy_keys: list[str] | None, listed: set[str]) -> NDArray[np.uint64]:
     if tidy_keys is None:
         keys = list(map(identifier_key, cells))

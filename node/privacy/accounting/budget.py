@@ -6,7 +6,7 @@ leaves in the ledger, always in favour of privacy.
 
 from bisect import insort
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import sqrt
 
 from bflnode.fl.data.samples import DatasetError
@@ -46,6 +46,7 @@ class Balance:
             that got data. A founder's member file belongs to the founding task, and is listed, as `NO_TASK`, only
             until a task is.
         has_unprotected_member_file: whether the member file or the founding task's files left without noise.
+        is_estimate: whether `spent` includes costs that only the chain knew.
     """
 
     spent: float
@@ -56,6 +57,7 @@ class Balance:
     limit: float
     unprotected: tuple[str, ...]
     has_unprotected_member_file: bool = False
+    is_estimate: bool = False
 
     @property
     def committed(self) -> float:
@@ -83,14 +85,17 @@ class _Sums:
     Attributes:
         registered: the count, whether it is exact, and the task of each entry with a reservation, ascending.
         unprotected: as in `Balance`.
+        is_estimate: as in `Balance`.
     """
 
     spent: float = 0.0
     counts: float = 0.0
     registered: list[tuple[int, bool, str]] = field(default_factory=list)
     unprotected: dict[str, None] = field(default_factory=dict)
+    is_estimate: bool = False
 
     def add(self, entry: Entry) -> None:
+        self.is_estimate |= entry.event is Event.RECOVERED and bool(entry.cost)
         self.spent += entry.cost or 0.0
         self.counts += (entry.cost or 0.0) if entry.event is Event.COUNT else 0.0
         if entry.reserved:
@@ -99,7 +104,7 @@ class _Sums:
             self.unprotected[entry.task] = None
 
     def copy(self) -> "_Sums":
-        return _Sums(self.spent, self.counts, self.registered.copy(), self.unprotected.copy())
+        return replace(self, registered=self.registered.copy(), unprotected=self.unprotected.copy())
 
 
 class _Totals:
@@ -177,6 +182,7 @@ def balance(store: DatasetStore, context: Context, budget: str, planned: Entry |
             recognised = store.recognise(task.id, task.participant.data_commitment)
             if recognised is None or recognised[1] == budget:
                 if task.is_private:
+                    sums.is_estimate = True
                     spent += unrecorded_cost(task, (*store.ledger.entries(), *extra), store) - _recorded(known)
                     counts += [task.participant.samples] if _is_precise(task.participant.samples, task) else []
                 else:
@@ -197,6 +203,7 @@ def balance(store: DatasetStore, context: Context, budget: str, planned: Entry |
         limit=cost_at(context.limit, delta) if context.limit else float("inf"),
         unprotected=tuple(key for key in sums.unprotected if key != NO_TASK.hex()) or tuple(sums.unprotected),
         has_unprotected_member_file=NO_TASK.hex() in sums.unprotected,
+        is_estimate=sums.is_estimate,
     )
 
 

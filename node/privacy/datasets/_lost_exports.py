@@ -161,8 +161,9 @@ def lost_text(store: DatasetStore, lost: Sequence[LostExport]) -> str:
     )
     return (
         f"this home does not know the persons of {listed(uses)}. Import the export that each one used, oldest first "
-        f"and with its earlier options: {', then '.join(commands)}. If an export is gone, add --confirm-lost to the "
-        "import of a current one; all persons imported so far then count as used"
+        f"and with its earlier options: {', then '.join(commands)}. A backup has no column mappings, so add --answers "
+        "if one applied. If an export is gone, add --confirm-lost to the import of a current one; all persons "
+        "imported so far then count as used"
     ) + unnamed * any(one.budget is None for one in lost)
 
 

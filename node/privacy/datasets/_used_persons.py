@@ -19,15 +19,20 @@ from pydantic import TypeAdapter, ValidationError
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.folder_dataset import stored_folder
-from bflnode.fl.data.overlap import fingerprints, has_units, merged
+from bflnode.fl.data.overlap import fingerprints, has_units, merged, units_of_shared_rows
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.data.splitting import light_records
 from bflnode.fl.dp.row_matching import without_rows
+from bflnode.fl.tables.schemas.persons import identifiers_of
+from bflnode.fl.tables.values.table import Table
 from bflnode.node.config.home import KEY_MODE, HomeError
+from bflnode.node.formatting import listed, printable
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event, Ledger
 from bflnode.storage.durable import is_present, write_durably
 from bflnode.storage.errors import disk_errors
+
+MAX_NAMED_PERSONS = 10
 
 Use = tuple[str, str]
 """A dataset version, and the budget under which a task used it."""
@@ -163,6 +168,21 @@ class UsedPersons:
             ) from error
         # They have not withdrawn, so the column mapping keeps the entries that the next export needs for them.
         return replace(kept, answers=shard.answers), len(set(units[is_used].tolist()))
+
+    def advice_on_equal_records(self, shard: Shard, source: Table | None, known: bytes) -> str:
+        """The remedies if a dataset has records of the fingerprints `known` under other identifiers."""
+        advice = "the identifiers differ there, so give each person the same one in all exports"
+        if source is None or not source.has(shard.unit):
+            return advice
+        units = units_of_shared_rows(self._store.comparable(shard), self.key(), known)
+        if not (names := identifiers_of(source.column(shard.unit), units)):
+            return advice
+        shown, others = names[:MAX_NAMED_PERSONS], names[MAX_NAMED_PERSONS:]
+        shown += [f"{len(others)} more"] * bool(others)
+        return printable(
+            f"{advice}. This concerns {shard.unit} {listed(shown)}. If those are different persons with equal records, "
+            "such as twins, remove their rows from the file"
+        )
 
     def record(self, entry: Entry) -> None:
         """Before a release: add the persons of its dataset version to its budget, unless that is done.

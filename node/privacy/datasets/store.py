@@ -263,7 +263,7 @@ class DatasetStore:
                 stored = replace(stored, shard=kept, used_persons=left_out)
             if pinned:
                 stored = replace(stored, shard=self._pinned_form(name, stored.shard, shard.answers, pinned))
-            self._set_policy(name, policy.model_copy(update={"unit": shard.unit or policy.unit}), stored.shard)
+            self._set_policy(name, policy.model_copy(update={"unit": shard.unit or policy.unit}), stored.shard, source)
             self._replace(name, stored.shard)
         return stored
 
@@ -462,11 +462,11 @@ class DatasetStore:
                     path.parent.mkdir(exist_ok=True)
                     write_seed(path, secrets.token_bytes(32))
 
-    def _set_policy(self, name: str, policy: Policy, shard: Shard | None) -> None:
+    def _set_policy(self, name: str, policy: Policy, shard: Shard | None, source: Table | None = None) -> None:
         before = self.policy(name)
         self._require_unmoved(name, policy.budget)
         if shard is not None:
-            self.require_disjoint(name, policy.budget, shard)
+            self.require_disjoint(name, policy.budget, shard, source)
         if policy != before:
             save_policy(self.home, name, policy)
             note = f"privacy {policy.privacy}; requesters: {', '.join(policy.requesters) or 'any'}"
@@ -496,10 +496,11 @@ class DatasetStore:
         names = (name,) if is_new else (name, "")
         return any(entry.event in (*RELEASES, Event.APPROVED) and entry.dataset in names for entry in entries)
 
-    def require_disjoint(self, name: str, budget: str, shard: Shard) -> None:
+    def require_disjoint(self, name: str, budget: str, shard: Shard, source: Table | None = None) -> None:
         """Refuse records that another budget has used, or that are in one of its datasets.
 
         Shared identifiers are allowed until a task uses them: the gate gives each person to the first budget.
+        With `source`, the dataset's file, a refusal can name the persons whose records match.
         """
         self._require_unmoved(name, budget)
         self.ensure_key()
@@ -519,14 +520,14 @@ class DatasetStore:
             has_identifiers = shared_units(own, theirs) > 0
             remedy = "give --new-persons to leave them out" if has_identifiers else "leave these records out"
             if not has_identifiers and shard.unit and shared_units(theirs, theirs):
-                remedy = "they have other identifiers there, so give each person the same one in all exports"
+                remedy = self.used_persons.advice_on_equal_records(shard, source, theirs)
             elif any(shared_records(own, used[third]) for third in used if third != other):
                 remedy = f"no single budget covers all its records, so {remedy}"
             elif not self._is_used(name):
                 remedy += f", or give --budget {other}" if other else ", or do not declare the dataset disjoint"
+            found = f"{shared} {'person' if has_identifiers else 'record'}{'s' * (shared > 1)} of dataset {name}"
             raise PolicyError(
-                f"{shared} {'persons' if has_identifiers else 'records'} of dataset {name} are also in {place}, which "
-                f"has {budget_name(other)}: {remedy}"
+                f"{found} {'are' if shared > 1 else 'is'} also in {place}, which has {budget_name(other)}: {remedy}"
             )
 
     def of_other_budgets(self, name: str, budget: str) -> dict[str, bytes]:

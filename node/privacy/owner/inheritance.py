@@ -139,7 +139,7 @@ class Relatives:
             PolicyError: a restriction cannot be inherited, and the owner must choose.
         """
         if new.shard is not None and not new_persons:
-            self._store.require_disjoint(name, policy.budget, new.shard)
+            self._store.require_disjoint(name, policy.budget, new.shard, new.table)
         result, own = Inheritance(policy), self._resolved(new, policy)
         # Comparing data is slow, and pointless where there is nothing to inherit.
         matches = {one.name: one.match(new) for one in self.others(name) if self._matters(own, one.name)}

@@ -80,6 +80,8 @@ def budget_json(gate: Gate, context: Context, budget: str) -> chain_types.Privac
         "left_epsilon": floor(1000 * left + 1e-9) / 1000 if context.limit else None,
         "tasks_without_noise": tasks_without_noise(gate.store, context, found),
     }
+    if found.is_estimate:
+        answer["is_estimate"] = True
     masked = (task for task in context.tasks if task.participant and task.profile.offers_shared_noise)
     registrations = ((task, last_registration(gate.ledger.entries(task.key))) for task in masked)
     tasks = (task for task, entry in registrations if entry is None or entry.budget == budget)

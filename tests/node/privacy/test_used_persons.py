@@ -5,6 +5,7 @@ import shutil
 import pytest
 
 from bflnode.fl.data.samples import load_shard
+from bflnode.node.privacy.budget_text import budget_text
 from bflnode.node.privacy.datasets._lost_exports import LostExport, lost_exports, lost_text
 from bflnode.node.privacy.datasets._used_persons import UsedPersons
 from bflnode.node.privacy.owner._binding import choose_dataset
@@ -217,6 +218,29 @@ def test_known_records_under_other_identifiers_are_refused_for_that_reason(site,
     path = site.export(2)
     path.write_text(path.read_text().replace("\nP", "\nN-"))
     assert "give each person the same" in site.refusal("data", "add", "later", path, option)
+
+
+@pytest.mark.parametrize("option", ["--new-persons", "--disjoint"])
+def test_new_persons_with_the_records_of_used_ones_are_named(site, option):
+    first = 1 if option == "--new-persons" else 2
+    twins = [line.replace("P", " T") for line in site.export(1).read_text().splitlines(keepends=True)[6:]]
+    path = site.export(2, first)
+    path.write_text(path.read_text() + "".join(twins))
+    refusal = site.refusal("data", "add", "later", path, option)
+    assert "25 records of dataset later are also in" in refusal
+    assert "This concerns patient T5, T6, T7, T8, T9, T10, T11, T12, T13, T14 and 15 more. If those" in refusal
+    site.add("later", 2, option, first=first)
+    assert site.stored("later") == persons(2, 2)
+
+
+def test_a_restored_budget_says_that_it_is_an_estimate(site):
+    backup = site.backup()
+    site.learn("shard")
+    assert "possibly too high" not in budget_text(site.budget())
+    site.restore(backup)
+    assert "possibly too high" in budget_text(site.budget())
+    site.add("shard", 1)
+    assert "possibly too high" in budget_text(site.budget())
 
 
 def test_the_budget_that_the_lost_tasks_were_charged_to_goes_on(site):

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 import numpy as np
 
 from bflnode.fl.aggregate.batch_statistics import median_statistics
-from bflnode.fl.support._usage import MEDIAN_STATISTICS, Used, record
+from bflnode.fl.support._usage import MEDIAN_STATISTICS, Event, Used, record
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
 _carried: ContextVar[list[Tensors] | None] = ContextVar("carried", default=None)
@@ -44,7 +44,7 @@ def with_median_statistics(model: Tensors, carried: Sequence[Tensors], members: 
     """Replace statistics that a model has from `with_delta` by the median of its members'.
 
     They are recognised by value, because a rule may copy the model. An update that a rule selects whole, as Krum does,
-    has the original arrays, and keeps them.
+    has the original arrays, and keeps them. Edited statistics stay too; it is recorded if they still follow one update.
     """
     for own in carried:
         is_copy = all(name in model and np.array_equal(model[name], tensor) for name, tensor in own.items())
@@ -52,7 +52,23 @@ def with_median_statistics(model: Tensors, carried: Sequence[Tensors], members: 
         if is_copy and not is_selected and (holders := [one for one in members if own.keys() <= one.keys()]):
             record(Used.STEP, MEDIAN_STATISTICS)
             return {**model, **median_statistics(holders, own)}
+    if _is_edited_copy(model, carried, members):
+        record(Used.EVENT, Event.EDITED_STATISTICS)
     return model
+
+
+def _is_edited_copy(model: Tensors, carried: Sequence[Tensors], members: Sequence[Tensors]) -> bool:
+    """Whether a model's statistics differ from some carried ones, by less than half their distance to the median."""
+    names = carried[0].keys()
+    holders = [one for one in members if names <= one.keys()]
+    if not holders or not names <= model.keys():
+        return False
+
+    def distance(other: Tensors) -> float:
+        return sum(float(np.abs(np.subtract(model[name], other[name], dtype=np.float64)).sum()) for name in names)
+
+    nearest = min(distance(own) for own in carried if names <= own.keys())
+    return 0 < nearest < distance(median_statistics(holders, names)) / 2
 
 
 def _is_same(statistics: Tensors, model: Tensors, arrays_of: Tensors | None = None) -> bool:

@@ -36,6 +36,7 @@ class Event(StrEnum):
     BOUNDED = "bounded-weights"
     NON_FINITE = "non-finite-outputs"
     NEGATIVE_VARIANCE = "negative-variance"
+    EDITED_STATISTICS = "edited-statistics"
     NO_BATCH_NORM = "no-batch-norm"
     REESTIMATED_STATISTICS = "reestimated-statistics"
     BFLN_CLUSTERS = "bfln-clusters"

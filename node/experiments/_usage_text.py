@@ -21,6 +21,8 @@ _EVENT_CAUTIONS = {
     Event.NON_FINITE: "a model gave NaN or infinite outputs in {}; those samples count as misclassified",
     Event.NEGATIVE_VARIANCE: "clients received a negative BatchNorm variance in {}; a rule that extrapolates updates "
     "should use delta and with_delta, which leave the statistics out",
+    Event.EDITED_STATISTICS: "aggregate changed a model from with_delta in {}, which therefore kept one client's "
+    "BatchNorm statistics instead of the median; change the vector, and call with_delta last",
     Event.NO_BATCH_NORM: "the model has no BatchNorm, so FedBN was FedAvg in {}",
 }
 

@@ -106,6 +106,28 @@ def test_a_model_from_with_delta_gets_the_median_statistics_of_its_clusters_acce
     assert [one["1.running_var"][0] for one in models] == expected
 
 
+@pytest.mark.parametrize(
+    ("model", "is_cautioned"),
+    [
+        ("{k: v + 1e-6 if v.dtype.kind == 'f' else v for k, v in first.with_delta(first.delta).items()}", True),
+        ("first.with_delta(first.delta + 1e-6)", False),
+        ("first.with_delta(first.delta) and first.tensors", False),
+        ("first.with_delta(first.delta) and gathered.combined([0] * 5)[0]", False),
+    ],
+)
+def test_statistics_that_follow_one_client_after_an_edit_have_a_caution(make, recipe, caplog, model, is_cautioned):
+    rules = f"""{MINE}
+    def aggregate(self, gathered):
+        first = gathered.sent[0]
+        return same_for_all(gathered, {model})
+"""
+
+    folder = run(make(rules, recipe=recipe(), rounds=1, clients=5))
+
+    for text in (caplog.text, report(folder)[0]):
+        assert ("kept one client's BatchNorm statistics" in text) is is_cautioned
+
+
 def test_a_negative_variance_is_named_and_predicts_nothing(make, recipe, caplog):
     answer = "same_for_all(gathered, {k: -v if 'var' in k else v for k, v in gathered.sent[0].tensors.items()})"
 

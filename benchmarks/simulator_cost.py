@@ -72,7 +72,7 @@ def main() -> None:
     parser.add_argument("--pfllib", metavar="CLONE", type=Path, help="a clone of PFLlib's repository")
     parser.add_argument("--pfl", action="store_true", help="also pfl-research, which must be importable")
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
-    parser.add_argument("--seeds", type=int, nargs="+", default=[1, 2, 3])
+    parser.add_argument("--seeds", type=int, nargs="+", default=list(range(1, 11)))
     options = parser.parse_args()
     sides: dict[str, Callable[[Exercise], object]] = {"plain": plain_app.learn}
     sides |= {method: partial(run_ours, method=method) for method in ("fedavg", "paa", "prior-rows")}

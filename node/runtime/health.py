@@ -262,8 +262,9 @@ def _signer(facts: Facts) -> Finding | None:
 
 
 def _no_vote(facts: Facts) -> Finding | None:
-    """This key has been silent for longer than a start explains."""
-    if facts.silence is None or facts.silent_s <= facts.patience_s:
+    """This key has been silent for longer than a start explains, or no block can end its silence."""
+    is_needed = not facts.is_syncing and not is_quorum(facts.total_stake - facts.stake, facts.total_stake)
+    if facts.silence is None or (facts.silent_s <= facts.patience_s and not is_needed):
         return None
     return Finding(Cause.NO_VOTE, "this node", f"this validator follows the chain but is not voting: {facts.silence}")
 

@@ -141,7 +141,10 @@ def _with_swap_hints(columns: Sequence[SchemaColumn], table: Table, rows: NDArra
             return replace(column, rises_with="")
         column = replace(column, rises_with=anchor_of(column, sides) if anchors else "")
         if isinstance(column, CategoryColumn) and _has_two_levels(column):
-            return replace(column, rare=_rare_value(sides, _ascending(column)))
+            # A value that is rare only in the persons' first rows, such as a later year, depends on the file's order.
+            every_row = np.nan_to_num(_ordered(table, column, NOTHING_ANSWERED), nan=NOTHING).astype(np.int64)
+            rare = _rare_value(sides, _ascending(column))
+            return replace(column, rare=rare if rare == _rare_value(every_row, _ascending(column)) else "")
         return column
 
     return tuple(map(hinted, columns))

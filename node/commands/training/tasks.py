@@ -395,6 +395,8 @@ def _emit_and_approve(
             request = replace(agreed.request, choices=replace(agreed.request.choices, dataset=name))
             _approve(gate, context, view, request, as_json=as_json, yes=yes, agreed=agreed)
     except (click.ClickException, HomeError) as error:
+        if answer["task"]["status"] in ENDED:  # the command has resumed an earlier one
+            raise CommandError("the task is over, so nothing was approved: to publish another, add --new") from error
         retry = f"do not publish it again, but use `bflnode task approve {short(task_id)}`"
         raise CommandError(f"{str(error).rstrip('.')}. The task is published: {retry}") from error
     finally:

@@ -125,6 +125,12 @@ def test_a_key_that_may_not_vote_is_said_once_it_lasts_longer_than_a_start() -> 
     assert str(finding).endswith("is not voting: another process signs with this key")
 
 
+def test_a_key_that_may_not_vote_is_said_at_once_if_every_block_needs_it() -> None:
+    silent = replace(WELL, others=OTHERS[:2], silence="the log is new")
+    assert only(silent).cause is Cause.NO_VOTE
+    assert only(replace(silent, is_syncing=True)).cause is Cause.SYNCING
+
+
 def test_an_own_vote_that_is_missing_counts_as_missing_stake() -> None:
     silent = replace(with_others(LATE, away(30)), silence="the log is new", silent_s=60.0)
     assert [finding.cause for finding in diagnose(silent)] == [Cause.NO_VOTE, Cause.NO_QUORUM]

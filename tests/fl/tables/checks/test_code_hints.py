@@ -134,6 +134,17 @@ def test_a_rare_value_may_be_the_majority_or_fill_a_small_site(rate, rows):
     assert checked(table_of(**rare_outcome(1, rate, rows)), drafted(table_of(**rare_outcome(0)), "").schema).fits
 
 
+def test_the_second_year_of_a_panel_is_not_rare_and_its_rows_may_come_first():
+    panel = {
+        "patient_id": np.repeat(np.arange(100, 200), 2),
+        "year": np.tile([1976, 1977], 100),
+        **rare_outcome(0, rows=200),
+    }
+    dictionary = drafted(table_of(**panel), "").schema
+    assert {one.name: one.rare for one in dictionary.columns if one.name in ("year", "y")} == {"year": "", "y": "1"}
+    assert checked(table_of(**{name: values[::-1] for name, values in panel.items()}), dictionary).fits
+
+
 @pytest.mark.parametrize("spell", [dict, in_words])
 @pytest.mark.parametrize("columns", [patients(0, 0.15, 900), rare_outcome(0)], ids=["correlated", "rare"])
 def test_every_kind_of_draft_has_the_same_hints(spell, columns):

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+import trio
 
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.node.commands.training.publish_settings import publish_settings
@@ -107,6 +108,26 @@ async def test_one_command_publishes_and_approves():
     assert "bflnode data add NAME rows.csv" in complaint(unregistered, 1)
     assert json.loads(approved.stdout)["approval"]["dataset"] == "shard", approved.output
     assert "nothing is published, because this site cannot approve the task: it would take" in complaint(refused, 1)
+
+
+@pytest.mark.slow
+async def test_a_resumed_publication_of_a_task_that_has_ended_advises_no_approval(monkeypatch):
+    found(north="--data rows.csv")
+    home = Home(Path("north").absolute())
+    publish = ("task", "publish", "--set", "outcome=died", "--set", "rounds=1", "--name", "risk", "--approve", "--yes")
+    async with running([home], p2p={"port": 0}) as [node]:
+        with monkeypatch.context() as patch:
+            patch.setattr("bflnode.node.commands.console.sending.WAIT_S", 0)
+            assert "still pending" in (await by_command(node, *publish)).stderr
+        with trio.fail_after(60):
+            while (await by_command(node, "task", "show", "risk")).exit_code:
+                await trio.sleep(0.05)
+        assert (await by_command(node, "task", "cancel", "risk", "--yes")).exit_code == 0
+        resumed = await by_command(node, *publish)
+        repeated = await by_command(node, *publish, "--new")
+
+    assert (resumed.exit_code, "to publish another, add --new" in resumed.stderr) == (1, True), resumed.output
+    assert repeated.exit_code == 0, repeated.output
 
 
 def test_a_network_with_a_fixed_outcome_is_the_default_schema_for_that_outcome_only():

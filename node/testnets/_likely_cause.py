@@ -28,6 +28,8 @@ POOR_ACCURACY = 0.5
 RATE_FACTOR = 10
 """A learning rate within this factor of the default is not blamed. Secure aggregation's default is that much higher."""
 
+_DATA_OPTIONS = ("has_planted_groups", "validators", "clients", "dataset", "alpha", "samples")
+
 
 def unscreened_fault(report: Json) -> str:
     """Why a planted fault reached the models, and the remedy; empty if there is none, or if it was screened."""
@@ -91,6 +93,14 @@ def _learnt_nothing(site: Json) -> bool:
 
 def likely_cause(report: Json) -> str:
     """For a partitioned dataset: the cause of a poor result with the next step, or empty."""
+    cause, options, default = _cause(report), report["options"], TestnetOptions()
+    # With an option less, the command can be one that `with_demo_defaults` gives the demo's data.
+    if cause and all(options[key] == getattr(default, key) for key in _DATA_OPTIONS):
+        return f"{cause} With -v {default.validators}, the data stays the same."
+    return cause
+
+
+def _cause(report: Json) -> str:
     if cause := unscreened_fault(report) or unsuitable_rate(report):
         return cause
     if not (sites := report.get("accuracies")):
@@ -100,7 +110,7 @@ def likely_cause(report: Json) -> str:
         subject, found = f"the loss of {100 * gap:.1f} points", _cause_and_step(report)
     else:  # the mean can hide that one group suffers
         poor = [name for name, site in report["models"].items() if _is_poor(site)]
-        subject, found = f"the poor fit at {', '.join(poor)}", None
+        subject, found = f"the aggregated model's poor fit at {', '.join(poor)}", None
         if poor:
             found = _cause_and_step(report) if report["chain"].get("epsilon") else _unsuitable_options(report)
     return f"Likely cause of {subject}: {found[0]}. Next step: {found[1]}." if found else ""
@@ -157,8 +167,7 @@ def _cause_and_step(report: Json) -> tuple[str, str] | None:
     options = report["options"]
     is_skewed = bool(options["alpha"]) and not options["has_planted_groups"]
     if epsilon := report["chain"].get("epsilon"):
-        skew = " Label skew widens the gap, which --alpha 0 shows" * is_skewed
-        cause = f"the noise for epsilon {epsilon:g}, which the local-only models do not have.{skew}".rstrip(".")
+        cause = f"the noise for epsilon {epsilon:g}, which the local-only models do not have"
         return cause, "leave out --epsilon, which gives up differential privacy"
     if found := _unsuitable_options(report):
         return found
@@ -173,7 +182,7 @@ def _cause_and_step(report: Json) -> tuple[str, str] | None:
         return cause, "leave out --secure-aggregation, or give --alpha 0 for sites that are alike"
     if options["rule"] == "paa" and is_skewed:
         cause = "label skew. PAA's cluster models ignore a site's class rates, which its local-only model learns"
-        return cause, "leave out --rule paa, or give --demo for sites that form groups"
+        return cause, "leave out --rule paa, or give --demo, without --alpha, for sites that form groups"
     if not report["chain"].get("adapts_clusters") and options["clusters"] > 1 and is_skewed:
         return "a fixed number of clusters separates sites that form no groups", "leave out --clusters"
     return None

@@ -140,7 +140,7 @@ def screening_lines(
             outlying_statistics=kinds[STATISTICS],
             failed_label_checks=kinds[LABELS],
             findings=tuple(one.to_json() for one in findings),
-            remarks=_remarks(findings, name, is_faulty=name in faulty_names(testnet)),
+            remarks=_remarks(findings, name, testnet),
             fees=earnings.aggregator + earnings.centre,
             unpenalised=unpenalised[account],
         )
@@ -148,9 +148,11 @@ def screening_lines(
     return tuple(lines)
 
 
-def _remarks(findings: Sequence[SiteFinding], name: str, *, is_faulty: bool) -> tuple[str, ...]:
+def _remarks(findings: Sequence[SiteFinding], name: str, testnet: Testnet) -> tuple[str, ...]:
     """The latest finding of each kind. A node that `--faulty` has configured needs no remedy."""
     latest = list({one.kind: one for one in findings}.values())
     texts = [f"In round {one.round}, {one.subject(lambda _: name)} {predicate([one])}." for one in latest]
-    remedies = () if is_faulty else dict.fromkeys(f"Remedy: {one.remedy}." for one in latest if one.remedy)
-    return (*texts, *remedies)
+    remedies = {one.kind: f"Remedy: {one.remedy}." for one in latest if one.remedy}
+    if LABELS in remedies and not testnet.options.is_founded:
+        remedies[LABELS] = "The nodes have parts of one dataset, with the same labels, so that was a false alarm."
+    return (*texts, *(() if name in faulty_names(testnet) else dict.fromkeys(remedies.values())))

@@ -42,9 +42,12 @@ def counts_text(samples: SampleCounts, options: Json, *, is_brief: bool = False)
         uses = f"{train:,} for training" + f", {held:,} for validation" * bool(held) + f" and {test:,} for testing"
         return f"{Path(source).name}: {train + held + test:,} samples, {uses}. The {len(sites)} sites are {parts}."
     total = train + test + sum(spares) + samples["held_out"]
+    uses = f"train on {train:,} of {total:,} samples, and test on {test:,}"
+    if options.get("agreed", {}).get("epsilon"):
+        uses = f"hold {train + test:,} of {total:,} samples, and each draws its own test set"
     text = (
-        f"The nodes train on {train:,} of {total:,} samples, and test on {test:,}. {len(spares)} spare shards for "
-        f"guests hold {sum(spares):,}, and {samples['held_out']:,} are held out for the whole network."
+        f"The nodes {uses}. {len(spares)} spare shards for guests hold {sum(spares):,}, and "
+        f"{samples['held_out']:,} are held out for the whole network."
     )
     return text + " Without --dataset, --data uses all." * (options["dataset"] in ("imagefolder", "npz"))
 

@@ -56,6 +56,7 @@ def following_advice(options, text):
     step = re.search(r"Next step: (leave out|give) (--[a-z-]+)( \d+)?", text)
     assert step, text
     kept = re.sub(rf"{step[2]}( [^-]\S*)?", "", " ".join(options)).split()
+    kept += ["-v", "5"] * ("With -v 5, the data stays the same" in text and "-v" not in kept)
     return kept if step[1] == "leave out" else [*kept, step[2], step[3].strip()]
 
 

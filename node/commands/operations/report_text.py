@@ -80,7 +80,7 @@ def _with_cause(report: dict[str, Any]) -> tuple[dict[str, Any], str]:
     cause = unscreened_fault(report) if has_own_data else likely_cause(report)
     if not (cause or is_mismatch_the_cause(report)):
         return report, ""
-    if cause and cause == unsuitable_rate(report):  # the groups' models are as useless as the result
+    if not has_own_data and unsuitable_rate(report):  # the groups' models are as useless as the result
         chain = report["chain"]
         remarks = [text for text in chain.get("remarks", ()) if text not in chain.get("group_cautions", ())]
         report = {**report, "chain": {**chain, "remarks": remarks}}
@@ -360,7 +360,9 @@ def _mean_gain_text(report: dict[str, Any]) -> str:
     counts = ", ".join(f"{outcome} at {count} node{'s' * (count > 1)}" for outcome, count in outcomes.most_common())
     peak = max((line["control_accuracy"] or 0 for line in report["rounds"] if not line.get("task")), default=0)
     overfit = f" Alone peaked at {percent(peak)}." * (round(peak, 3) > round(alone, 3))
-    return _gain_text(together, alone, report["options"]) + f" Training together is {counts}." * bool(counts) + overfit
+    gain = _gain_text(together, alone, report["options"])
+    gain += " Together means each node's best federated model." * (not report["options"].get("has_planted_groups"))
+    return gain + f" Training together is {counts}." * bool(counts) + overfit
 
 
 def _samples_per_node(options: dict[str, Any]) -> int:

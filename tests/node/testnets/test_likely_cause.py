@@ -6,8 +6,13 @@ import pytest
 
 from bflnode.node.api.site_scores import common_next_step, site_warnings, steps_cautions
 from bflnode.node.commands.operations.report_text import _mean_gain_text, _with_cause
+from bflnode.node.state._round_findings import LABELS
+from bflnode.node.state._site_findings import SiteFinding
 from bflnode.node.testnets._likely_cause import likely_cause, without_suspicions
+from bflnode.node.testnets.faulty_nodes import _remarks
+from bflnode.node.testnets.folder import Testnet as Network
 from bflnode.node.testnets.folder import TestnetOptions as Options
+from bflnode.node.testnets.trial_summary import counts_text
 
 MASKED = {"agreed": {"secure_aggregation": True}}
 MORE_ROUNDS = {"kind": "rounds", "settings": {"rounds": 30}, "reason": "Few steps.", "caution": ""}
@@ -61,7 +66,7 @@ def test_noise_is_blamed_for_one_useless_model_although_the_mean_hides_it():
     report = report_of({}, together=0.88, epsilon=2)
     assert likely_cause(report) == ""
     report["models"]["node0"]["is_uninformative"] = True
-    assert likely_cause(report).startswith("Likely cause of the poor fit at node0: the noise for epsilon 2")
+    assert likely_cause(report).startswith("Likely cause of the aggregated model's poor fit at node0: the noise")
 
 
 WORSE = {"verdict": {"outcome": "worse", "task_steps": 12, "baseline_steps": 1011}, "next_step": MORE_ROUNDS}
@@ -78,7 +83,8 @@ WORSE = {"verdict": {"outcome": "worse", "task_steps": 12, "baseline_steps": 101
         ({"epochs": 10, "agreed": {"training": {"epochs": 10}}}, WORSE, "leave out --epochs."),
         ({"epochs": 1}, WORSE, "leave out --epochs."),
         ({"epochs": 30, "rule": "paa"}, WORSE, "leave out --epochs."),
-        ({"epochs": 1, "has_planted_groups": False}, WORSE, "leave out --epochs."),
+        ({"epochs": 1, "has_planted_groups": False}, WORSE, "leave out --epochs. With -v 5, the data stays the same."),
+        ({"epochs": 1, "has_planted_groups": False, "validators": 6}, WORSE, "leave out --epochs."),
         ({"epochs": 1, "clusters": 1}, WORSE, "leave out --clusters and --epochs."),
         ({"rounds": 4}, WORSE, "leave out --rounds."),
         ({"rounds": 3, "epochs": 1}, WORSE, "leave out --rounds and --epochs."),
@@ -97,7 +103,7 @@ def test_a_sites_poor_fit_is_blamed_on_the_stated_options(options, site, advised
 def test_default_epochs_are_not_blamed(options):
     report = report_of(options)
     report["models"]["node0"] |= WORSE
-    assert likely_cause(report).endswith("Next step: give --rounds 30.")
+    assert "Next step: give --rounds 30." in likely_cause(report)
 
 
 def test_a_named_cause_replaces_only_the_sites_guesses():
@@ -135,7 +141,7 @@ def test_an_unusual_learning_rate_is_blamed_if_no_model_learns(rate, alone, word
     report["models"]["node0"] |= {"is_uninformative": True, "scores": scores, "warnings": ["Use the group's model."]}
     shown, cause = _with_cause(report)
     if words:
-        assert cause.endswith(f"the learning rate {words}. Next step: leave out --learning-rate.")
+        assert f"the learning rate {words}. Next step: leave out --learning-rate." in cause
         assert (shown["chain"]["remarks"], site_warnings(shown["models"])) == (remarks[:1], [])
     else:
         assert (shown, cause) == (report, "")
@@ -146,3 +152,17 @@ def test_a_difference_is_called_insignificant_only_after_a_test(obstacle, words)
     report = report_of({})
     report["models"]["node0"]["verdict"] = {"outcome": "cannot tell", "obstacle": obstacle}
     assert _mean_gain_text(report).endswith(f"Training together is {words} at 1 node.")
+
+
+def test_the_counts_of_a_private_task_name_no_split_that_it_replaces():
+    samples = {"sites": {"node0": [80, 20]}, "spares": [], "held_out": 50}
+    plain, private = (counts_text(samples, asdict(Options(agreed=agreed))) for agreed in ({}, {"epsilon": 1}))
+    assert plain.startswith("The nodes train on 80 of 150 samples, and test on 20.")
+    assert private.startswith("The nodes hold 100 of 150 samples, and each draws its own test set.")
+
+
+@pytest.mark.parametrize(("source", "blames_labels"), [({}, False), ({"sites": "hospitals"}, True)])
+def test_labels_are_blamed_only_where_sites_can_have_different_ones(tmp_path, source, blames_labels):
+    finding = SiteFinding(kind=LABELS, site="ab", round=3, summary="failed the check", remedy="correct the labels")
+    *_, last = _remarks([finding], "node2", Network(tmp_path, Options(**source), ("node2",)))
+    assert ("correct the labels" in last, "false alarm" in last) == (blames_labels, not blames_labels)

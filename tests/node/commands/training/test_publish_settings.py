@@ -6,8 +6,8 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-import trio
 
+from bflnode.consensus.store.tables import all_tasks
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.node.commands.training.publish_settings import publish_settings
 from bflnode.node.config.home import Home
@@ -15,6 +15,7 @@ from bflnode.node.operations.quote import plan_text
 from bflnode.node.tasks.builder import OrderError
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
 from tests.node.command_line import complaint, read, run
+from tests.node.networks import eventually
 from tests.node.nodes import by_command, running
 from tests.node.stored_homes import home_of
 
@@ -119,9 +120,7 @@ async def test_a_resumed_publication_of_a_task_that_has_ended_advises_no_approva
         with monkeypatch.context() as patch:
             patch.setattr("bflnode.node.commands.console.sending.WAIT_S", 0)
             assert "still pending" in (await by_command(node, *publish)).stderr
-        with trio.fail_after(60):
-            while (await by_command(node, "task", "show", "risk")).exit_code:
-                await trio.sleep(0.05)
+        await eventually(lambda: len(all_tasks(node.chain.tree)) == 2)
         assert (await by_command(node, "task", "cancel", "risk", "--yes")).exit_code == 0
         resumed = await by_command(node, *publish)
         repeated = await by_command(node, *publish, "--new")

@@ -144,7 +144,7 @@ install-dev: $(VENV)/.installed-dev $(VENV)/.installed-flower $(VENV)/.installed
 view: $(VENV)/.installed-dev  ## links that let mypy and editors see the packages under their installed names
 	@mkdir -p build/view/bflnode
 	@for package in node consensus fl storage; do ln -sfn ../../../$$package build/view/bflnode/$$package; done
-	@for module in package/*.py package/_compat; do ln -sfn ../../../$$module build/view/bflnode/; done
+	@for module in package/*.py; do ln -sfn ../../../$$module build/view/bflnode/; done
 	@ln -sfn "$$($(BIN)/python -c 'import importlib.util; print(importlib.util.find_spec("trio").submodule_search_locations[0])')" build/view/trio
 
 clean:  ## remove .venv, caches and build outputs

@@ -5,7 +5,7 @@ This folder cannot be named `bflnode`: from the checkout's root, Python would lo
 
 from typing import TYPE_CHECKING
 
-from . import _compat, _libp2p_import
+from . import _libp2p_import
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 
 __all__ = ["__version__", "load_model"]
 
-_compat.install()
 _libp2p_import.install()
 
 if TYPE_CHECKING:

@@ -11,7 +11,13 @@ import secrets
 
 import pytest
 
-MODULES = ("config.home", "privacy.store", "privacy.gate", "privacy.masking", "privacy.metric_reports")
+MODULES = (
+    "config.home",
+    "privacy.datasets.store",
+    "privacy.gate",
+    "privacy.outputs.masking",
+    "privacy.outputs.metric_reports",
+)
 MODULES += ("testnets.one_dataset", "testnets.holdout.validation")
 UNPATCHED = secrets.token_bytes
 

@@ -19,9 +19,9 @@ import click
 import httpx
 from click.testing import CliRunner
 
-from bflnode.node.rpc.client import RpcClient
-from bflnode.node.rpc.refusals import RpcError
-from bflnode.node.verbs.options import Root
+from bflnode.node.api.client import RpcClient
+from bflnode.node.api.errors import RpcError
+from bflnode.node.commands.console.options import Root
 from tests.node.command_line import read, run
 from tests.waiting import DEADLINE_S
 

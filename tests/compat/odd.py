@@ -11,11 +11,11 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.consensus.task import Combination, Rule, Weighting
-from bflnode.consensus.transaction import Slot
-from bflnode.consensus.types import BlobId
-from bflnode.fl.architectures import architecture
-from bflnode.fl.weights import Tensor, parse, serialize
+from bflnode.consensus.chain.specification import Combination, Rule, Weighting
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.tensors.weights import Tensor, parse, serialize
 from tests.node import learning_chain
 from tests.node.stored_homes import home_with, learning_keys
 

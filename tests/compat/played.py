@@ -13,12 +13,13 @@ from itertools import islice
 from pathlib import Path
 from random import Random
 
-from bflnode.consensus.duties import AttestTo, Duty, FetchAndVote, RevealModel, Train
+from bflnode.consensus.chain.specification import ProbeMode, Weighting
+from bflnode.consensus.chain.task import Phase, TaskStatus
+from bflnode.consensus.chain.transaction import Fault, Slot, Transaction
+from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.ledger import next_deadline_ms
-from bflnode.consensus.tables import SETTLED, all_tasks, current_round, current_validators
-from bflnode.consensus.task import Phase, ProbeMode, TaskStatus, Weighting
-from bflnode.consensus.transaction import Fault, Slot, Transaction
-from bflnode.consensus.types import BlobId, Hash
+from bflnode.consensus.rounds.duties import AttestTo, Duty, FetchAndVote, RevealModel, Train
+from bflnode.consensus.store.tables import SETTLED, all_tasks, current_round, current_validators
 from tests.consensus.harness import Harness, blob
 from tests.consensus.setups import OUTSIDER, SPECIFICATION, make_setup
 from tests.node.stored_homes import home_of

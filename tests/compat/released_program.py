@@ -16,10 +16,10 @@ from urllib.request import ProxyHandler, Request, build_opener
 import numpy as np
 import torch
 
-from bflnode.consensus.genesis import parse_genesis
-from bflnode.consensus.keys import account_text, parse_account
-from bflnode.fl.architectures import architecture
-from bflnode.fl.samples import as_float, load_shard
+from bflnode.consensus.chain.genesis import parse_genesis
+from bflnode.consensus.codec.keys import account_text, parse_account
+from bflnode.fl.data.samples import as_float, load_shard
+from bflnode.fl.models.architectures import architecture
 
 FOLDER = Path(sys.argv[1])
 NET = FOLDER / "net"

@@ -20,7 +20,7 @@ from typing import Annotated, Any, NewType, get_args, get_origin
 import click
 
 from bflnode.node.cli import bflnode
-from bflnode.node.configuration import Configuration
+from bflnode.node.config.settings import Configuration
 from bflnode.node.experiments.file import Experiment
 
 from .comparison import changes

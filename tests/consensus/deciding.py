@@ -4,7 +4,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from bflnode.consensus.chain.transaction import Action, ActionKind, Approval, Decide, Transaction
-from bflnode.consensus.governance.decisions import decision_payload, electorate
+from bflnode.consensus.governance.decisions import decision_payload
+from bflnode.consensus.governance.votes import electorate
 from bflnode.consensus.store.membership import governance
 from tests.consensus.harness import Harness
 from tests.consensus.setups import make_keys

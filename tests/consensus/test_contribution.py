@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode._compat.names.shapley import Game, exact
 from bflnode.consensus.chain.terms import LOSS_BYTES
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.contribution import (
@@ -22,6 +21,7 @@ from bflnode.consensus.economy.contribution import (
     unpacked,
     worth,
 )
+from tests.shapley import exact_values
 
 START = 50_000_000
 """The loss of nobody's model."""
@@ -41,8 +41,8 @@ class PairedRound:
         return sum(self.alone[player] for player in inside) + together
 
     def shapley_values(self) -> dict[AccountId, float]:
-        game = Game(len(self.players), lambda members: [self.gain(one) for one in members])
-        return dict(zip(self.players, map(float, exact(game).values), strict=True))
+        worth = [self.gain(mask) for mask in range(1 << len(self.players))]
+        return dict(zip(self.players, exact_values(len(self.players), worth), strict=True))
 
 
 def people(count: int) -> RoundPlayers:

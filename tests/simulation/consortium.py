@@ -14,7 +14,8 @@ from bflnode.consensus.chain.terms import BFLN_TERMS, Election
 from bflnode.consensus.chain.transaction import Action, ActionKind, Approval, Decide, sign_transaction
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.consensus.governance.decisions import decision_payload, electorate, stakes_after
+from bflnode.consensus.governance.decisions import decision_payload, stakes_after
+from bflnode.consensus.governance.votes import electorate
 from bflnode.consensus.store.membership import DECISIONS, REMOVED, governance
 from bflnode.consensus.store.supply import money
 from bflnode.consensus.store.tables import ACCOUNTS, TASKS, all_tasks, current_validators, running_rounds

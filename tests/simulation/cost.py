@@ -16,7 +16,8 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.tables import SETTLED
 from bflnode.consensus.tendermint.collection import COLLECTED_FROM
 from bflnode.fl.models.architectures import architecture
-from bflnode.node.bft.driver import COMPANY_S, LONGEST_COMPANY
+from bflnode.node.bft.batching import COMPANY_S
+from bflnode.node.bft.driver import LONGEST_COMPANY
 from bflnode.node.bft.transaction_relay import LEADERS
 
 from .disk import simulated_system

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import numpy as np
 
+from bflnode.consensus.chain.label_grades import label_verdicts
 from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.rounds.cluster_choice import choose_clusters
-from bflnode.consensus.rounds.label_check import label_verdicts
 from bflnode.consensus.rounds.screening import judge
 from bflnode.consensus.store.task_tables import ClusterHistory
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish

@@ -11,8 +11,8 @@ from bflnode.consensus.chain.transaction import Action, ActionKind, AdmitBody, A
 from bflnode.consensus.codec.encoding import encode
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, Hash
-from bflnode.consensus.governance.decisions import electorate
 from bflnode.consensus.governance.upgrade import upgrade_payload
+from bflnode.consensus.governance.votes import electorate
 from bflnode.consensus.store.membership import governance, is_served, pool_amount
 from bflnode.consensus.store.tables import Unbonding
 from tests.consensus.deciding import RETIRE, decision, grant, member, new_actor, removal, replace_key

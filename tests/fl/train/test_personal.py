@@ -16,8 +16,9 @@ from bflnode.fl.models.networks import get_tensors, load_classifier
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train import personal
 from bflnode.fl.train.augmentation import shift_images, uses_shifts
+from bflnode.fl.train.clipping import LARGEST_RECEIVED
 from bflnode.fl.train.fitting import Fit, SmoothedCrossEntropy, TrainingConfig, TrainingError, fit, fit_all
-from bflnode.fl.train.local import LARGEST_RECEIVED, measure
+from bflnode.fl.train.local import measure
 from bflnode.fl.train.personal import MovingAverage, personalise
 from bflnode.fl.train.prior import with_prior
 

@@ -17,12 +17,7 @@ from bflnode.fl.recipes.runner.local_tensors import size_in_memory
 from bflnode.node.daemon import _started, _write_address_file
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties import baseline_schedule
-from bflnode.node.duties.baseline_schedule import (
-    DEFERRED_OVERDUE_S,
-    MAX_POLL_GAP_S,
-    WAITING_POLLS,
-    BaselineSchedule,
-)
+from bflnode.node.duties.baseline_schedule import DEFERRED_OVERDUE_S, MAX_POLL_GAP_S, WAITING_POLLS, BaselineSchedule
 from bflnode.node.duties.final_scoring import FinalScorer
 from bflnode.node.duties.local_baseline import Controls
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds

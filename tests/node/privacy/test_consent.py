@@ -13,12 +13,12 @@ from bflnode.fl.data.splitting import all_records
 from bflnode.fl.formulas.terms import Condition, Factor
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
+from bflnode.node.privacy.budget_text import cost_text
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure import consent as rules
 from bflnode.node.privacy.disclosure.filters import filter_objections
 from bflnode.node.privacy.disclosure.objections import site_rules
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.guarantee import cost_text
 from bflnode.node.privacy.owner.enrolment import Consent, approve, candidates, reject
 from bflnode.node.privacy.owner.overview import offer, pending_tasks
 from bflnode.node.privacy.owner.report import signed_report

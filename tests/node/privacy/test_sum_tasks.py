@@ -15,12 +15,13 @@ from bflnode.fl.sums.newton_budget import budget_share
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.ring import LIMIT, total
 from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic
-from bflnode.node.commands.datasets.data_inheritance import exact_sums_warnings
+from bflnode.node.privacy.budget_text import cost_text
 from bflnode.node.privacy.disclosure.analysed_rows import rows_used
-from bflnode.node.privacy.guarantee import budget_text, cost_text, epsilons_told, privacy_text, unconditional_epsilon
+from bflnode.node.privacy.guarantee import budget_text, epsilons_told, privacy_text, unconditional_epsilon
 from bflnode.node.privacy.held import HeldFiles, own_model_path
 from bflnode.node.privacy.owner.enrolment import Consent, approve, register
 from bflnode.node.privacy.owner.findings import findings
+from bflnode.node.privacy.owner.importing import exact_sums_warnings
 from bflnode.node.privacy.owner.overview import budget_json, offer, privacy_status
 from bflnode.node.privacy.owner.report import signed_report
 from bflnode.node.privacy.policy import Policy, PolicyError

@@ -6,10 +6,10 @@ import pytest
 
 from bflnode.fl.sums.analyses.report import findings
 from bflnode.fl.tables.views.roles import offered
-from bflnode.node.commands.datasets.data_inheritance import exact_sums_warnings, pinned_table
 from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.datasets.withdrawing import withdraw
 from bflnode.node.privacy.owner.enrolment import Consent, usable_datasets
+from bflnode.node.privacy.owner.importing import exact_sums_warnings, pinned_table
 from bflnode.node.privacy.owner.query import task_query
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.stewardship import approvals

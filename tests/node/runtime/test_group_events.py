@@ -15,7 +15,7 @@ from bflnode.fl.simulation.population import load_data
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.testnets.homes import load_testnet
+from bflnode.node.testnets.folder import load_testnet
 from tests.compat.test_frozen_consortium import assert_reexecuted
 from tests.node.command_line import read, run
 from tests.node.duties.test_own_models import write_recipe

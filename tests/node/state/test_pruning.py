@@ -31,7 +31,8 @@ from bflnode.node.audit.verify import verify_chain
 from bflnode.node.state import retention as retention_rules
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.journal import CURVE_POINTS, Journal, RoundEntry, thinned
-from bflnode.node.state.pruning import DOUBT_MS, Pruned, Pruner, Retention, Step, no_step
+from bflnode.node.state.pruning import Pruned, Pruner, Retention, Step, no_step
+from bflnode.node.state.retention import DOUBT_MS
 from bflnode.storage.blob_store import Quota, StoredBlob
 from bflnode.storage.errors import QuotaError
 from tests.consensus.economy.ended import QUICK_TERMS, make_work, put_ended

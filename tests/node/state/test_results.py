@@ -25,8 +25,9 @@ from bflnode.consensus.store.tables import (
 from bflnode.consensus.store.task_tables import MAX_REMEMBERED_TASKS
 from bflnode.node.state import pruning
 from bflnode.node.state.journal import Journal
-from bflnode.node.state.pruning import DOUBT_MS, Pruner
+from bflnode.node.state.pruning import Pruner
 from bflnode.node.state.results import kept_result
+from bflnode.node.state.retention import DOUBT_MS
 from bflnode.node.state.served_task import write_choice
 from bflnode.node.sync import result_fetcher
 from bflnode.storage.blob_store import BlobStore

@@ -30,9 +30,9 @@ MANIFEST = manifest_of([DATA])
 RELEASED_NODE = """
 import sys, trio
 from pathlib import Path
-from bflnode.node.configuration import load_configuration
-from bflnode.node.home import Home
-from bflnode.node.node import open_node
+from bflnode.node.config.settings import load_configuration
+from bflnode.node.config.home import Home
+from bflnode.node.runtime.node import open_node
 
 async def main(home, address, blob):
     async with open_node(home, load_configuration(home, {"p2p": {"persistent_peers": (address,)}})) as node:

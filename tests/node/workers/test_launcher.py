@@ -242,7 +242,7 @@ def test_a_launcher_of_another_container_starts_nothing_whose_id_would_be_anothe
     program = """
 import sys
 from pathlib import Path
-from bflnode.node.workers.launcher import LauncherClient
+from bflnode.node.workers.launcher_client import LauncherClient
 LauncherClient(Path(sys.argv[1])).start_worker(["socket"], Path(sys.argv[2]))
 """
     command = in_container(sys.executable, "-c", program, str(launcher.client.socket_path), str(tmp_path / "log"))

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 import trio
 
+from bflnode._compat.names.node.audit_sum_audit import SumAudit
 from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext
 from bflnode.consensus.chain.specification import Similarity
 from bflnode.consensus.chain.task import Aggregation
@@ -14,7 +15,6 @@ from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.consensus.store.tables import SETTLED
 from bflnode.fl.sums.ring import SpoiltSumError
 from bflnode.node.audit.reexecution import FaultError, RoundAudit
-from bflnode.node.audit.sum_audit import SumAudit
 from bflnode.node.workers.round_schemes import RoundInputs, WrongOutput, WrongSimilarity, round_scheme
 from bflnode.node.workers.worker_protocol import (
     MatrixJob,

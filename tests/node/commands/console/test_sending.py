@@ -9,9 +9,9 @@ from bflnode.consensus.chain.transaction import TaskPublish, Transaction, Transf
 from bflnode.node.api.errors import RpcError
 from bflnode.node.commands.console import sending
 from bflnode.node.commands.console.options import CommandError
-from bflnode.node.commands.console.unconfirmed import attempts_at, is_unconfirmed
 from bflnode.node.config.home import make_home
 from bflnode.node.rpc.server import NOT_FOUND
+from bflnode.node.state.unconfirmed import attempts_at, is_unconfirmed
 from tests.consensus.economy.contract_harness import ORDER, TERMS
 
 CHAIN, TRANSFER = "00" * 32, Transfer(bytes(32), 5)

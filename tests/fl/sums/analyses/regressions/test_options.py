@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
+from bflnode._compat.names.commands.training_propensity import with_propensity_models
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.sums.analyses import analysis_engine
 from bflnode.fl.sums.analyses.fitting import Fit, iterate
@@ -12,7 +13,6 @@ from bflnode.fl.sums.analyses.likelihoods import Likelihood
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.tables.checks.changes import REPEATED
 from bflnode.node.commands.console.options import CommandError
-from bflnode.node.commands.training.propensity import with_propensity_models
 from bflnode.node.tasks.plans import plan_of
 from bflnode.node.tasks.task_file import TaskSettings
 from tests.fl.sums.analyses.clinical import PlannedStudy, read

@@ -1,3 +1,0 @@
-"""Retired names of `bflnode.fl.serving.export`."""
-
-FORMATS = ("torch", "onnx")

@@ -1,1 +1,0 @@
-"""Retired definitions of `node`."""

@@ -42,13 +42,7 @@ from bflnode.consensus.store.tables import ACCOUNTS, PREVIOUS_VALIDATORS, VALIDA
 from bflnode.consensus.store.tree import Changes, StateReader, StateTree
 
 from ._scan import scan_backwards, scan_prefix, scan_range
-from .block_pruning import BALANCE as BALANCE
-from .block_pruning import BLOCK as BLOCK
-from .block_pruning import BY_ID as BY_ID
-from .block_pruning import BY_TRANSACTION as BY_TRANSACTION
-from .block_pruning import COMMIT as COMMIT
-from .block_pruning import HEADER as HEADER
-from .block_pruning import delete_blocks, stored_heights
+from .block_pruning import BALANCE, BLOCK, BY_ID, BY_TRANSACTION, COMMIT, HEADER, delete_blocks, stored_heights
 from .errors import CorruptStore, MissingError, StorageError
 from .failpoints import Operation, after, before
 from .frozen_state import STATE, FrozenState

@@ -176,15 +176,12 @@ class Task(Record):
         escrow: Amount,
         time_ms: int,
         approval_ms: int = 0,
-        rotates_queue: bool = False,
-        keeps_clusters: bool = False,
-        rules: Rules | None = None,
+        rules: Rules,
     ) -> Self:
         """A task that nobody takes part in yet, and that waits from now on.
 
-        The task keeps some flags of the chain's `rules` to its end. Released programs pass those flags instead.
+        The task keeps some flags of the chain's `rules` to its end.
         """
-        rules = rules or Rules(rotates_queue=rotates_queue, keeps_clusters=keeps_clusters)
         return cls(
             id=task,
             number=number,

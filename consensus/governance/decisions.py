@@ -49,7 +49,6 @@ from bflnode.consensus.validators.staking import choose_validators, refresh_vali
 from .admissions import is_admission, valid_number
 from .succession import STOPPABLE, remove_account, retire_validator, stop_task
 from .votes import OFFERS, decision_votes, gives_vote, members_after, tally
-from .votes import electorate as electorate
 
 _FIELDS: Mapping[ActionKind, tuple[str, ...]] = {
     ActionKind.ADD_MEMBER: ("account", "amount", "name"),

@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Self, TypeVar
 
 from bflnode.fl.support.characters import is_printable
-from bflnode.fl.tensors.sketch import FINGERPRINT_SUMS as FINGERPRINT_SUMS
+from bflnode.fl.tensors.sketch import FINGERPRINT_SUMS
 from bflnode.fl.tensors.weights import MAX_DIMENSIONS, MAX_FILE_SIZE, MAX_TENSORS, DType, TensorSpec, TensorTable
 
 from ._input_record import InputRecord
@@ -165,11 +165,6 @@ class ModuleSpec:
         """From the fields by name, with lists for tuples."""
         values: dict[str, Any] = {name: tuple(one) if isinstance(one, list) else one for name, one in fields.items()}
         return cls(**values)
-
-    @property
-    def head_name(self) -> str:
-        """The head's path for `torch.nn.Module.get_submodule`; empty if the model is a bare `Linear` or has no head."""
-        return self.head[0].rpartition(".")[0] if self.head else ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -16,7 +16,6 @@ from numpy.typing import NDArray
 from bflnode.fl.data.manifest import ANY_VERSION
 from bflnode.fl.data.samples import printable
 
-from ._pixels import GREY_MODES as GREY_MODES
 from ._pixels import MAX_IMAGE_PIXELS as MAX_IMAGE_PIXELS
 from ._pixels import MODES as MODES
 from ._pixels import PARSER_FAILURES as PARSER_FAILURES

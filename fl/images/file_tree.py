@@ -55,11 +55,6 @@ class File:
     content: bytes = b""
     fault: str = ""
 
-    @property
-    def is_image(self) -> bool:
-        """Whether it is called like an image that can be read."""
-        return _is_image(self.path)
-
 
 def list_files(path: Path) -> tuple[list[PurePosixPath], list[PurePosixPath]]:
     """The sorted paths of the images, including DICOM files of any name, and of the other files; see `files_of`."""

@@ -19,7 +19,6 @@ from bflnode.fl.support.extensions import RULE_MODULE_PREFIX, entry_points
 
 from ._bfln import Bfln
 from ._own_hooks import refuse_hidden_hooks
-from ._settings import KINDS as KINDS
 from ._settings import SettingError, converted
 from ._wang import Wang
 from .controls import Centralised, LocalOnly

@@ -14,8 +14,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import LabelledData, Labels
 
-from .intervals import CONFIDENT as CONFIDENT
-from .intervals import accuracy_variance
+from .intervals import CONFIDENT, accuracy_variance
 
 MAX_SAMPLE_LOSS = 36.0
 """Nats one sample can lose at most, as in scikit-learn's `log_loss`: one class that a model excludes, or one hostile

@@ -22,8 +22,7 @@ from bflnode.fl.tables.schemas.columns import NumberColumn, SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
 
 from ._graph_inputs import cubic_kernel, rounded_product
-from .program import ABOUT as ABOUT
-from .program import EXAMPLES, Signature, exported_file
+from .program import ABOUT, EXAMPLES, Signature, exported_file
 
 TOKENIZER = "tokenizer.json"
 

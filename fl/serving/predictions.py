@@ -17,7 +17,6 @@ from numpy.typing import NDArray
 from bflnode.fl.data.text_flags import text_notes
 from bflnode.fl.scoring.decision_rule import Prediction
 from bflnode.fl.support._json_text import list_chunks
-from bflnode.fl.support.spreadsheet import FORMULA_STARTS as FORMULA_STARTS
 from bflnode.fl.support.spreadsheet import inert_column, inert_row
 from bflnode.fl.support.text_file import atomic_text
 from bflnode.fl.tables.schemas.columns import NumberColumn, text_of

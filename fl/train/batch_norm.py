@@ -31,24 +31,6 @@ def recalibrate_on(
         estimate_statistics(module, forward, load_batches(samples, order, next(module.parameters()).device))
 
 
-def recalibrate(
-    module: nn.Module, forward: Callable[[NDArray[np.int64]], object], samples: int, batch_size: int, seed: int
-) -> None:
-    """Replace the running statistics by the mean of the batch statistics under the present weights.
-
-    Unlike `torch.optim.swa_utils.update_bn`, this takes any forward pass and keeps the step counters.
-
-    Args:
-        module: changed in place; nothing happens if it has no BatchNorm layer. Frozen layers stay as they are.
-        forward: runs the module on the training samples with these indices.
-        samples: size of the training data.
-        batch_size: of training. Single samples are trained with the running statistics, which then stay.
-        seed: chooses the samples.
-    """
-    if order := calibration_order(module, samples, batch_size, seed):
-        estimate_statistics(module, forward, order)
-
-
 def calibration_order(
     module: nn.Module, samples: int, batch_size: int, seed: int, *, normalises_single_samples: bool = False
 ) -> list[NDArray[np.int64]]:

@@ -26,20 +26,19 @@ from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluate_
 from bflnode.fl.support.devices import DeviceUse, gpu_error
 from bflnode.fl.tensors.weights import Tensors, parse, serialize
 
-from .clipping import LARGEST_RECEIVED as LARGEST_RECEIVED
 from .clipping import bounded
 from .clipping import clipped as clipped
 from .fine_tuning import own_model
 from .fitting import (
     DivergenceError,
     Losses,
+    Objective,
     ProgressCallback,
     TrainingConfig,
     TrainingError,
     diverged,
     together,
 )
-from .fitting import Objective as Objective
 from .personal import MovingAverage
 from .prior import WithPrior, with_site_rates
 from .site_round import SiteRound

@@ -24,7 +24,6 @@ from bflnode.fl.tensors.weights import Tensors
 from .batch_norm import calibration_order, estimate_statistics
 from .fine_tuning import MAX_SAMPLES
 from .fitting import TrainingConfig, follows_pytorch
-from .interpolation import DECAY as DECAY
 from .interpolation import between, continued_average
 from .prior import WithPrior
 

@@ -71,20 +71,13 @@ from bflnode.node.state.recovery import WATCHED_PART, LostHistory, why_silent
 from bflnode.storage.failpoints import Operation, after, before
 from bflnode.storage.signer_wal import SignerWal
 
-from .batching import COMPANY_S, LONGEST_COMPANY, collect_batch  # noqa: F401 - COMPANY_S was released here
+from .batching import LONGEST_COMPANY, collect_batch
 from .callbacks import Outlets
 from .late_precommits import PATIENCE_MS, DecidedVotes
 from .mempool import Mempool, by_priority
 from .message_filter import LatePrecommit, MessageFilter, ProposalChecks
 from .quorum_wait import SHARE_FOR_GONE, Gathering, is_in_vain
-from .status_exchange import (  # noqa: F401 - the constants are as released, importable from here
-    ANSWER_PAUSE_S,
-    ANSWERED_PROPOSALS,
-    ANSWERED_VOTES,
-    ANSWERS,
-    BUSY_STATUS_PEERS,
-    BUSY_STATUS_S,
-    IDLE_STATUS_S,
+from .status_exchange import (
     Statuses,
 )
 

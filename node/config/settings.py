@@ -37,7 +37,6 @@ from .home import Home, HomeError, expanded
 from .notification_settings import Notifications
 from .proxy import DISABLED, HOST, parse_proxy
 from .toml_editing import edited_toml
-from .toml_file import MAX_SHOWN as MAX_NAME_SHOWN  # noqa: F401 - as released, importable from here
 from .toml_file import Table, first_fault, parse_table, read_bytes
 
 Port = Annotated[int, Field(ge=0, le=65_535)]

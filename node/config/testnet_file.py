@@ -9,11 +9,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from ._testnet_homes import MAX_FILE_BYTES, read_testnet_file
+from ._testnet_homes import read_testnet_file
 from .default_home import DEFAULT_TESTNET, LAST_TESTNET
 from .home import Home, HomeError, expanded
-
-MAX_TESTNET_FILE_BYTES = MAX_FILE_BYTES
 
 LAUNCHER_SOCKET = "launcher.sock"
 

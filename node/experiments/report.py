@@ -18,7 +18,6 @@ from bflnode.node.reports.result_table import ResultTable
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import from_os_error
 
-from . import _report_figures, _report_tables
 from ._comparison import Comparison, compare, comparison_records
 from ._report_figures import REWARDS_PREFIX, draw_figures, require_matplotlib
 from ._report_markup import markdown_text, to_latex, to_markdown
@@ -35,12 +34,6 @@ TITLES = {
     "post": "POST: accuracy on a client's local test set after local training, before aggregation",
     "global": "GLOBAL: accuracy on the global test set, mean over clients",
 }
-
-MEBIBYTE = _report_tables.MEBIBYTE
-
-SIZE_INCHES = _report_figures.SIZE_INCHES
-
-DOTS_PER_INCH = _report_figures.DOTS_PER_INCH
 
 
 def write_report(

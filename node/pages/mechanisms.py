@@ -4,7 +4,7 @@ from collections.abc import Callable, Container
 from dataclasses import dataclass
 
 from bflnode.node.api.learning_types import NO_CLIENT, Timeline, TimelineCell
-from bflnode.node.formatting import natural_order as natural_order
+from bflnode.node.formatting import natural_order
 
 COLOURS = 8
 """The cluster colours in page.css."""

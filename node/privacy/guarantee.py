@@ -47,21 +47,14 @@ from bflnode.node.api.chain_types import PrivacyTold
 from bflnode.node.state.journal import RoundEntry
 
 from .budget_text import APPROVALS as APPROVALS
-from .budget_text import HUNDRED as HUNDRED
 from .budget_text import MECHANISM as MECHANISM
 from .budget_text import MODEL_RISK as MODEL_RISK
-from .budget_text import RELATION
+from .budget_text import RELATION, picks_text
 from .budget_text import SITE_FIGURES as SITE_FIGURES
 from .budget_text import budget_text as budget_text
-from .budget_text import cost_text as cost_text
-from .budget_text import picks_text as picks_text
-from .budget_text import told_text as told_text
 
 METRIC_SHARE = 0.2
 """The part of each round's privacy loss that pays for the report on its global model. Updates get 12 % more noise."""
-
-MARGIN = 1e-6
-"""What rounding may add to an epsilon: a task that asks for all that is allowed may have it."""
 
 
 @dataclass(frozen=True, slots=True)

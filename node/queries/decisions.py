@@ -1,6 +1,6 @@
 """The consortium's members and decisions, and the dry run of a draft, as JSON-ready values."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
 from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.transaction import MAX_TRANSACTION_BYTES, ActionKind, Decide
@@ -31,13 +31,11 @@ from bflnode.consensus.store.membership import (
     voting_members,
 )
 from bflnode.consensus.store.tables import ACCOUNTS, current_rules, current_validators, stake_of
-from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import BlockContext, Workspace
 from bflnode.consensus.validators.staking import choose_validators
 from bflnode.node.api import decision_types
 from bflnode.node.api.errors import ParameterError
 from bflnode.node.formatting import listed, percent, short
-from bflnode.node.runtime.member_names import chain_names
 from bflnode.node.state.decision_file import (
     FAULT_TOLERANT,
     FEW_VALIDATORS,
@@ -85,11 +83,6 @@ def decisions(inspector: Inspector) -> decision_types.Decisions:
         "removed": [account_text(AccountId(key)) for key, _ in REMOVED.scan(state)],
         "decisions": [_decision_json(inspector, record) for record in applied],
     }
-
-
-def display_names(state: StateReader, own: Mapping[str, str]) -> Mapping[str, str]:
-    """Each name's account, from decisions and the owner's names, which take precedence. Names pass to heirs."""
-    return chain_names(state, {}).merged(own)
 
 
 def _decision_json(inspector: Inspector, record: AppliedDecision) -> decision_types.Decision:

@@ -58,7 +58,7 @@ from bflnode.node.audit.statement import StatementCache
 from bflnode.node.config.account_labels import with_names
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import SHORT_ID, hex_digits
-from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, public_json
+from bflnode.node.privacy.guarantee import epsilons_told, exposure, public_json
 from bflnode.node.reports.statement import Statement
 from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
@@ -223,10 +223,6 @@ class Inspector:
         with self._counting:
             self._rounds.update(self._state, lambda task: rounds_ended(self._state, task))
             return sum(self._rounds.values.values())
-
-    def status_and_exposure(self) -> tuple[chain_types.ChainStatus, Exposure]:
-        """The status, and this account's privacy loss by the journal and the chain."""
-        return self.status(), exposure(self._state, self.account_id, self._sources.journal.entries())
 
     def head(self) -> chain_types.Head:
         """The last block; height 0 is the genesis. Of a block that the chain starts from only the state is here."""

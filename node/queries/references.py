@@ -7,8 +7,7 @@ from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.config.account_names import matching_accounts, named_account
-from bflnode.node.formatting import MIN_PREFIX as MIN_PREFIX
-from bflnode.node.formatting import hex_digits, moment, short, task_label, task_title
+from bflnode.node.formatting import MIN_PREFIX, hex_digits, moment, short, task_label, task_title
 
 MAX_LISTED_TASKS = 4
 """Tasks that the one-line error about an ambiguous reference lists."""

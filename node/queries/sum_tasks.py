@@ -13,11 +13,6 @@ SPOILT = (
 )
 
 
-def method_name(task: Task) -> str:
-    """`gradient`, `newton`, or the name of an analysis, as in a task file."""
-    return profile_of(task).method
-
-
 def strategy_text(task: Task) -> str:
     """How a task aggregates, in a few words."""
     profile = profile_of(task)

@@ -8,13 +8,9 @@ from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 
 from . import noisy_tables
 from .cautions import notes_of
-from .result_table import Record, flat_record
-from .result_table import ResultTable as ResultTable
-from .result_text import MAX_DECIMALS as MAX_DECIMALS
-from .result_text import SMALLEST_P as SMALLEST_P
-from .result_text import curve_label as curve_label
+from .result_table import Record, ResultTable, flat_record
+from .result_text import curve_label, number_text
 from .result_text import effect_texts as effect_texts
-from .result_text import number_text as number_text
 from .result_text import p_text as p_text
 from .study_tables import plan_tables as plan_tables
 from .study_tables import study_tables

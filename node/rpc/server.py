@@ -36,6 +36,8 @@ from starlette.routing import Route
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.node.api.errors import (
     FORBIDDEN,
+    INVALID_PARAMS,
+    METHOD_NOT_FOUND,
     NOT_FOUND,
     REFUSED,
     STORAGE_FAILED,
@@ -44,8 +46,6 @@ from bflnode.node.api.errors import (
     InspectionError,
     ParameterError,
 )
-from bflnode.node.api.errors import INVALID_PARAMS as INVALID_PARAMS
-from bflnode.node.api.errors import METHOD_NOT_FOUND as METHOD_NOT_FOUND
 from bflnode.node.bft.rejection_text import refusal_message
 from bflnode.node.config.home import HomeError
 from bflnode.node.pages.forms import USER

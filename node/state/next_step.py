@@ -27,8 +27,8 @@ from bflnode.fl.sums.ring import size_bytes
 from bflnode.fl.sums.trees.engine import MAX_VECTOR_BYTES
 from bflnode.fl.sums.trees.layout import Layout
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.api.comparison_text import baseline, is_too_short, is_withheld
-from bflnode.node.api.learning_types import BestAlone, JournalEntry
+from bflnode.node.api.comparison_text import is_too_short, is_withheld
+from bflnode.node.api.learning_types import JournalEntry
 from bflnode.node.api.named_metrics import format_metric, stage_metrics
 from bflnode.node.api.site_model_types import NextStep, SiteModels, Verdict
 from bflnode.node.task_profile import Personalisation, profile_of
@@ -94,12 +94,6 @@ class FinishedTask:
     def network(self) -> str:
         """The architecture's name."""
         return self.task.specification.architecture.partition("/")[0]
-
-    @property
-    def fitted_baseline(self) -> BestAlone | None:
-        """The baseline of a table or a private head, from the last round that has one. No advice depends on it."""
-        found = (baseline(one) for entry in reversed(self.curve) if (one := entry.get("comparison")))
-        return next(filter(None, found), None)
 
 
 def finished_task(

@@ -48,11 +48,7 @@ from bflnode.storage.errors import StorageError
 from .chain import Chain
 from .journal import Journal, RoundEntry
 from .results import KeptResult, kept_result
-from .retention import DOUBT_MS as DOUBT_MS
-from .retention import NEEDED_ROUNDS as NEEDED_ROUNDS
-from .retention import Ended
-from .retention import Retention as Retention
-from .retention import Use as Use
+from .retention import NEEDED_ROUNDS, Ended, Retention
 from .served_task import read_choice, served_task
 
 _log = logging.getLogger(__name__)

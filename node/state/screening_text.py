@@ -4,15 +4,6 @@ from bflnode.consensus.chain.screen_records import CONFUSED, ScreenedUpdate
 from bflnode.consensus.chain.task import LearningRound, SettledRound
 from bflnode.consensus.rounds.label_check import label_report
 from bflnode.consensus.rounds.screening import verdicts_of
-from bflnode.consensus.store.tree import StateTree
-
-from ._round_findings import update_findings
-from ._site_findings import predicate
-
-
-def screening_text(found: LearningRound | SettledRound, update: ScreenedUpdate) -> str:
-    """What screening did to an update and why, as the end of a sentence about it; empty if it found nothing."""
-    return predicate(update_findings(StateTree(), found, update))
 
 
 def label_report_text(found: LearningRound | SettledRound, position: int) -> str:

@@ -15,8 +15,7 @@ from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS, OTHER_SITE
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner._binding import choose_dataset
 from bflnode.node.privacy.owner.enrolment import Consent, approval_entry, candidates, usable_datasets
-from bflnode.node.privacy.owner.risk_list import EXACT as EXACT
-from bflnode.node.privacy.owner.risk_list import Risk as Risk
+from bflnode.node.privacy.owner.risk_list import EXACT, Risk
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Entry
 

@@ -21,7 +21,6 @@ from typing import Any
 
 from . import source_lookup as lookup
 from .errors import SettingsError
-from .recipe_values import MAX_CONSTANT_LENGTH as MAX_CONSTANT_LENGTH
 from .recipe_values import (
     MAX_TABLE_SIZE,
     RecordsError,

@@ -15,8 +15,7 @@ from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.default_home import DEFAULT_HOME
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.recipes import shared_trials
-from bflnode.node.operations.task_defaults import DEFAULT_REWARD as DEFAULT_REWARD
-from bflnode.node.operations.task_defaults import default_dictionary
+from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks.task_file import merge_settings, setting_schemas

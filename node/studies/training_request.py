@@ -38,7 +38,6 @@ from bflnode.storage.errors import disk_errors
 from .draft_data import draft_data, readable_paths
 from .errors import PublicationError, SettingsError, translated
 from .own_code import CODE_KEYS, own_code
-from .own_code import RECIPE_FUNCTIONS as RECIPE_FUNCTIONS
 from .own_loop import check_loop
 from .publication import HASH_DIGITS, Request
 from .repeats.call import Call, CallRecords

@@ -11,9 +11,6 @@ from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings
 from .folder import SPARE_SHARDS, TestnetOptions
 from .task import task_settings
 
-TRAINING_SAMPLES = 240
-"""Thirty digits for each of five nodes and three spare shards. With all digits, training alone is as accurate."""
-
 MIN_DEMO_NODES, MAX_DEMO_NODES = 2, 20
 """One node per group, and the size of BFLN's evaluation. More nodes would leave too few of the digits for testing."""
 

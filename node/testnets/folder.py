@@ -20,9 +20,7 @@ from bflnode.fl.support.cores import usable_cores
 from bflnode.node.config.default_home import LAST_TESTNET
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.memory import memory_limits
-from bflnode.node.config.testnet_file import LAUNCHER_SOCKET as LAUNCHER_SOCKET
-from bflnode.node.config.testnet_file import MAX_TESTNET_FILE_BYTES as MAX_TESTNET_FILE_BYTES
-from bflnode.node.config.testnet_file import node_home, open_testnet_file
+from bflnode.node.config.testnet_file import LAUNCHER_SOCKET, node_home, open_testnet_file
 from bflnode.node.config.testnet_notes import save_notes, with_notes, without_notes
 from bflnode.node.tasks.task_file import DEFAULTS, STANDARD_TASK
 from bflnode.node.tasks.venues import TESTNET

@@ -105,11 +105,6 @@ def strategy_of(specification: TaskSpecification) -> Strategy:
     return STRATEGIES[choice_name(specification.rule.name)]
 
 
-def has_prior(specification: TaskSpecification) -> bool:
-    """Whether clients train, and predict for themselves, with their label prior."""
-    return strategy_of(specification).has_prior
-
-
 def stored_memory(blobs: "BlobStore", last: "SettledClient | None", terms: Terms | None) -> "Memory | None":
     """The model that a client revealed in its last round, if its files are stored. Blocks on the disk."""
     from bflnode.fl.train.interpolation import MEMORY

@@ -58,7 +58,6 @@ class Lane(Enum):
     STATISTICS = auto()
     VALUATION = auto()
     VALIDATION = auto()
-    BASELINE = auto()  # released, but no job uses it
 
 
 _LANES: dict[type, Lane] = {

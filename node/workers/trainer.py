@@ -46,7 +46,6 @@ from .worker_protocol import (
     SiteScoreJob,
     StopRecipe,
     TrainJob,
-    TrainResult,
     UnsettledJob,
     WarmUpJob,
     WorkerMessage,
@@ -178,10 +177,6 @@ class JobRunner(ABC):
             TrainerError: the process couldn't be started, or crashed during the job.
         """
         return cast(Answer, await self._execute(job, on_progress))
-
-    async def run_baseline(self, job: TrainJob, background: "JobRunner", deadline_s: float) -> TrainResult:  # noqa: ARG002 - for the pool
-        """Train a local-only baseline, normally in the background. Its task gives a round's training `deadline_s`."""
-        return await background.run(job)
 
     @abstractmethod
     def status(self) -> TrainerStatus:

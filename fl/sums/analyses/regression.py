@@ -22,16 +22,14 @@ from .fitting import Fit, in_original_units
 from .layout import Layout, Parts, Sums
 from .limits import MAX_TERMS, ROWS_PER_TERM
 from .regressions import _site_check
-from .regressions.balance import MAX_WEIGHT_SHARE as MAX_WEIGHT_SHARE
-from .regressions.balance import Balance
+from .regressions.balance import MAX_WEIGHT_SHARE, Balance
 from .regressions.diagnostics import cox_diagnostics, term_groups
 from .regressions.disclosure import Disclosure
-from .regressions.families import Family as Family
+from .regressions.families import Family
 from .regressions.generalised import linear_predictor
 from .regressions.mixed import RandomIntercepts, RestrictedLikelihood
 from .regressions.persons import person_totals, weight_unit
 from .regressions.sample import Sample
-from .regressions.solvers import MIN_RESIDUAL as MIN_RESIDUAL
 from .regressions.solvers import LeastSquares, Newton, Solution, Solver, within_range
 from .rows import Rows, Selection, propensity_task
 from .state import AnalysisError, ObjectionError, State, Status

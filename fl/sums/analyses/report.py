@@ -22,10 +22,7 @@ from .known_faults import version_2_notes
 from .limits import MIN_CELL
 from .regression import Regression
 from .regressions.balance_report import add_balance
-from .regressions.inference import MAX_EXPONENT as MAX_EXPONENT
-from .regressions.inference import NORMAL_QUANTILE as NORMAL_QUANTILE
-from .regressions.inference import UPPER_QUANTILE as UPPER_QUANTILE
-from .regressions.reporting import EVENTS_PER_TERM as EVENTS_PER_TERM
+from .regressions.inference import NORMAL_QUANTILE
 from .regressions.reporting import add_estimates, model_options
 from .results import (
     Bin,

@@ -16,9 +16,7 @@ from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, Sche
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensor
 
-from .grid import CELLS_PER_SCALE as CELLS_PER_SCALE
-from .grid import GRID_OFFSET as GRID_OFFSET
-from .grid import cell_edges, logarithm
+from .grid import CELLS_PER_SCALE, GRID_OFFSET, cell_edges, logarithm
 from .layout import CELLS, Layout, cell_count
 from .splits import MIN_LEAF_ROWS, whole_counts
 

@@ -13,7 +13,6 @@ from bflnode.node.api.record_text import chain_facts, setting_facts
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_labels import named_account
 from bflnode.node.formatting import duration, moment, natural_order, plain_tokens, short, task_title
-from bflnode.node.operations.quote import BY_CLUSTERS as BY_CLUSTERS
 from bflnode.node.operations.quote import PARTS, Plan, division_text, plan_text
 from bflnode.node.reports._bars import bars_text
 from bflnode.node.reports.statement import (

@@ -15,10 +15,7 @@ from bflnode.node.stewardship.descriptions import policy_facts as policy_facts
 from .approval import open_gate, refusals, require_dataset
 
 if TYPE_CHECKING:
-    from bflnode.fl.data.samples import Shard
     from bflnode.node.config.home import Home
-    from bflnode.node.privacy.context import Context
-    from bflnode.node.privacy.gate import Gate
     from bflnode.node.privacy.policy import Policy
 
 POLICY_OPTIONS = (
@@ -143,21 +140,6 @@ def changed_policy(
             raise CommandError(f"--budget: there is no dataset {budget!r}: `bflnode data list` shows them")
         changes["budget"] = store.policy(budget).budget
     return store.policy(name).model_copy(update=changes)
-
-
-def inherited_policy(
-    gate: "Gate", context: "Context", shard: "Shard", policy: "Policy", *, has_requesters: bool
-) -> "Policy":
-    """The policy of a new dataset, with the restrictions of stored datasets that have some of the same records."""
-    from bflnode.fl.dp.people import People
-    from bflnode.node.privacy.owner.inheritance import Relatives
-    from bflnode.node.privacy.policy import PolicyError
-
-    chosen = chosen_fields({"privacy": policy.privacy, "requesters": has_requesters or None})
-    try:
-        return Relatives(gate, context).inherit("", People(shard), policy, chosen).policy
-    except PolicyError as error:
-        raise CommandError(str(error)) from error
 
 
 def chosen_fields(given: dict[str, Any]) -> set[str]:

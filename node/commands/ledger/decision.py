@@ -23,8 +23,7 @@ from bflnode.node.commands.console.output import emit, facts, notify, printable,
 from bflnode.node.commands.console.sending import hand_in, new_option, require_running, sending_options, show_resumed
 from bflnode.node.formatting import moment, percent, short
 
-from .decision_actions import EQUAL as EQUAL
-from .decision_actions import drafted_actions
+from .decision_actions import EQUAL, drafted_actions
 from .joint_approval import find_admissions, grouped_codes, resolved_warnings, show_outcomes
 from .sent_decision import (
     AlreadyAppliedError,

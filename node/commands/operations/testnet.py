@@ -1,9 +1,9 @@
 """The `bflnode testnet` commands, which run a whole network on this machine."""
 
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -30,8 +30,6 @@ from .debug import log_options, print_logs
 
 if TYPE_CHECKING:
     from bflnode.node.testnets.processes import NodeStatus
-
-Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 @click.group(

@@ -140,16 +140,6 @@ def refuse_recipe(found: "learning_types.Model", action: str) -> None:
         )
 
 
-def class_names(path: Path) -> dict[int, str]:
-    """Names of the classes, from the node's own data where it has some."""
-    from bflnode.fl.data.samples import DatasetError, load_shard
-
-    try:
-        return dict(enumerate(load_shard(path, exact=False).train.class_names))
-    except DatasetError:
-        return {}
-
-
 def description(home: "Home", found: "learning_types.Model") -> "ModelDescription":
     """What a program needs to use the chosen model; its classes are called as the task or this node's data say."""
     from bflnode.node.commands.datasets.data import data_sets

@@ -29,7 +29,6 @@ from bflnode.node.commands.proofs.proof import ANCHOR_KEYS, show_check_command, 
 from bflnode.node.wait_notices import FIRST_LINE_S
 
 from ._model_code import no_code_option
-from ._task_wait import POLL_S as POLL_S
 from ._task_wait import wait_for_end, wait_through_restarts
 
 if TYPE_CHECKING:

@@ -104,10 +104,6 @@ class AnswerStatus(IntEnum):
     FAILED = 2
 
 
-Status = AnswerStatus
-"""As released; `consensus.tendermint.messages` has another one."""
-
-
 @dataclass(slots=True)
 class Traffic:
     """Counters of a network since it was opened."""

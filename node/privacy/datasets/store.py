@@ -223,20 +223,6 @@ class DatasetStore:
             unit=found.unit,
         )
 
-    def add(self, name: str, shard: Shard, policy: Policy | None = None, *, is_private: bool = False) -> Shard:
-        """Store a dataset, or replace it, and return it as stored.
-
-        As with `data add`, it inherits the restrictions of datasets with the same people, except in the fields that
-        `policy` sets, and people who have withdrawn are left out. Warnings are logged. Only users' programs call this:
-        the product calls `store_dataset`.
-        """
-        from bflnode.node.privacy.owner.direct_import import import_shard  # which compares the datasets of a store
-
-        stored, warnings = import_shard(self, name, shard, policy, is_private=is_private)
-        for warning in warnings:
-            _log.warning("%s", warning)
-        return stored
-
     def save(
         self,
         name: str,

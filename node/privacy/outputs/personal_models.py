@@ -33,7 +33,6 @@ from .stored_models import DamagedModelError as DamagedModelError
 from .stored_models import StoredModel as StoredModel
 from .stored_models import latest_model as latest_model
 from .stored_models import model_path
-from .stored_models import read_latest_model as read_latest_model
 from .stored_models import stored_models as stored_models
 
 

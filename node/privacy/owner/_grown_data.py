@@ -14,9 +14,6 @@ from bflnode.node.privacy.gate import Gate
 from bflnode.node.state._round_findings import GROWTH_REMEDY
 from bflnode.node.state.privacy_ledger import Event
 
-UNKNOWN_EPSILON_MILLI = 2000
-"""For an import that cannot read the chain: the default of tasks on tables. No epsilon allows fewer persons."""
-
 
 def growth_warnings(gate: Gate, context: Context, name: str) -> Iterator[str]:
     """After an import: the open tasks that may now leave this site out.
@@ -39,20 +36,6 @@ def growth_warnings(gate: Gate, context: Context, name: str) -> Iterator[str]:
                 effect = "spoil its rounds for all sites" if is_hidden else "be left out unpaid, or expelled"
                 subject = f"task {task.specification.name!r} ({task.key[:12]})"
                 yield _warning(name, persons, subject, registration.count, f"This site may {effect}")
-
-
-def ledger_growth_warnings(gate: Gate, name: str) -> Iterator[str]:
-    """`growth_warnings` without the chain, for private tasks whose reserved budget the ledger shows as unspent."""
-    entries = gate.ledger.entries()
-    registrations = {one.task: one for one in entries if one.event is Event.REGISTRATION}
-    for task, registration in registrations.items():
-        spent = sum(one.cost or 0.0 for one in entries if one.task == task and one.event is Event.MODEL)
-        if registration.dataset != name or not spent < 0.99 * registration.reserved:
-            continue
-        persons = summary(gate.store.path(name)).units
-        if persons > max_persons(registration.count, UNKNOWN_EPSILON_MILLI):
-            effect = "If that task is still open and bounds its sums, this site may be left out"
-            yield _warning(name, persons, f"task {task[:12]}", registration.count, effect)
 
 
 def _warning(name: str, persons: int, task: str, count: int, effect: str) -> str:

@@ -26,7 +26,6 @@ from bflnode.node.p2p.network import TransportError
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import serve
 from bflnode.node.runtime.node import Node, open_node
-from bflnode.node.state.served_notice import changed_model_notice
 from bflnode.node.sync.state_sync import sync_state
 from bflnode.node.testnets.folder import share_of_cores
 from bflnode.storage import failpoints
@@ -81,7 +80,6 @@ async def run_node(home: Home, configuration: Configuration, announce: Callable[
             try:
                 FILE_LOGGER.info(_UP, started.name, ", ".join(started.addresses), started.rpc)
                 announce(started)
-                _warn_of_changed_model(node, home)
                 nursery.start_soon(node.run)
                 nursery.start_soon(run_notifications, node, RpcMethods(node, address).call, address)
                 if home.is_in_testnet():
@@ -122,12 +120,6 @@ async def _unless_stopped(signals: AsyncIterator[int], work: Awaitable[None]) ->
         is_done = True
         nursery.cancel_scope.cancel()
     return is_done
-
-
-def _warn_of_changed_model(node: Node, home: Home) -> None:
-    with suppress(HomeError):  # the first request for a model reports an unreadable choice
-        if notice := changed_model_notice(node.chain.genesis, node.chain.tree, node.key.account, home):
-            _log.warning("%s", notice)
 
 
 def _started(node: Node, rpc_address: str) -> Started:

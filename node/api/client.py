@@ -13,7 +13,6 @@ from bflnode.node.http_session import REQUEST_ERRORS, HttpSession, parse_url, re
 from .chain_types import Snapshot
 from .errors import InspectionError, RpcError, UnreachableError
 from .methods import Questions
-from .task_kinds import complete_answer
 
 TIMEOUT_S = 10.0
 """A node that is busy with a large block answers within a second; one that takes longer is stuck."""
@@ -99,7 +98,7 @@ class RpcClient(Questions):
         self._http = HttpSession(url, CONNECT_TIMEOUT_S, token)
 
     def call(self, method: str, *, timeout_s: float | None = TIMEOUT_S, **params: Any) -> Any:
-        """Ask a method. The answer of an older node gets the keys of `task_kinds.complete_answer`.
+        """Ask a method.
 
         Args:
             method: its name.
@@ -125,7 +124,7 @@ class RpcClient(Questions):
             case {"error": {"code": int(code), "message": str(message), **details}}:
                 raise RpcError(code, message, details.get("data"))
             case {"result": result}:
-                return complete_answer(method, result)
+                return result
         text = content.decode(errors="replace").strip()[:200]
         raise UnreachableError(f"{without_password(self._url)} answers {status} ({text}): is that a bflnode?")
 

@@ -1,11 +1,6 @@
-"""A task's kind in JSON: the consequences that answers carry, and the released keys that name the kind itself.
+"""A task's kind in JSON: the consequences that answers carry, and the released keys that name the kind itself."""
 
-Commands and templates read only the consequences. Nodes before 0.4 do not send them, so `complete_answer` derives them
-from the released keys as an answer arrives. Those nodes know no newer kinds of task, so the derivation is final.
-Every query imports this module for `complete_answer`, so the task model is imported only where it is used.
-"""
-
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from .learning_types import Consequences
@@ -75,44 +70,3 @@ def derive_consequences(answer: Mapping[str, Any]) -> Consequences:
         "trains_locally": method == "gradient",
         "scores_after_round": method == "newton",
     }
-
-
-def complete_answer(method: str, answer: Any) -> Any:
-    """The answer to a JSON-RPC method, with the consequences that an older node has left out."""
-    match method, answer:
-        case "tasks", list():
-            return [_completed(line, derive_consequences) for line in answer]
-        case "account", {"tasks": list(tasks)}:
-            return {**answer, "tasks": [_completed(task, _derive_count) for task in tasks]}
-        case "task", _:
-            return _completed(answer, _derive_task)
-        case "model" | "result", _:
-            return _completed(answer, _derive_model)
-        case "round", _:
-            return _completed(answer, _derive_count)
-    return answer
-
-
-def _completed(answer: Any, derive: Callable[[Mapping[str, Any]], Mapping[str, Any]]) -> Any:
-    is_older = isinstance(answer, dict) and "publishes_count" not in answer
-    return {**answer, **derive(answer)} if is_older else answer
-
-
-def _derive_count(answer: Mapping[str, Any]) -> dict[str, Any]:
-    return {"publishes_count": not answer.get("is_analysis")}
-
-
-def _derive_task(answer: Mapping[str, Any]) -> dict[str, Any]:
-    colluders = answer["terms"]["sums"].get("colluders", 1) if answer.get("secure_aggregation") else None
-    return {**derive_consequences(answer), "colluders": colluders}
-
-
-def _derive_model(answer: Mapping[str, Any]) -> dict[str, Any]:
-    from bflnode.node.task_profile import choose_personalisation
-
-    personalisation = choose_personalisation(
-        is_newton=answer.get("method") == "newton",
-        is_private=answer.get("is_private", False),
-        has_prior=answer.get("has_prior", False),
-    )
-    return {**derive_consequences(answer), "personalisation": personalisation.value}

@@ -32,17 +32,13 @@ OVERDUE_S = 60.0
 DEFERRED_OVERDUE_S = 3600.0
 """The same for a deferred baseline, which the final scores never wait for. That of a cancelled task is dropped then."""
 
-WAITING_POLLS, MIN_POLL_GAP_S, MAX_POLL_GAP_S = 10, 1.0, 20.0
-"""A client before version 0.9 is waiting once it has made this many queries, with gaps within these limits. A program
-that only exports its results makes fewer. Any caller has stopped waiting after the longer gap."""
+MAX_POLL_GAP_S = 20.0
+"""A caller has stopped waiting after this long without a request."""
 
 
 @dataclass(slots=True)
 class _Baseline:
-    """A task's unfinished baseline. `ended_s` is when the task was first seen to have stopped training.
-
-    `polls` counts the current series of queries for its scores, and `polled_s` is the time of the last one counted.
-    """
+    """A task's unfinished baseline. `ended_s` is when the task was first seen to have stopped training."""
 
     noted: TaskView | None = None
     rounds_left: int = 0
@@ -50,8 +46,6 @@ class _Baseline:
     ended_s: float = math.inf
     is_scored: bool = False
     requested_s: float = -math.inf
-    polls: int = 0
-    polled_s: float = -math.inf
 
     @property
     def has_waiting_caller(self) -> bool:
@@ -90,15 +84,6 @@ class BaselineSchedule:
         """Note that a caller is waiting for the baseline. The federated models are still scored first."""
         if (baseline := self._baselines.get(task)) is not None and baseline.is_scored:
             baseline.requested_s = trio.current_time()
-
-    def note_poll(self, task: Hash) -> None:
-        """The adapter for clients before version 0.9, which wait by polling `model`: a series is a `request`."""
-        baseline, now_s = self._baselines.get(task), trio.current_time()
-        if baseline is not None and baseline.is_scored and now_s >= baseline.polled_s + MIN_POLL_GAP_S:
-            baseline.polls = 1 if now_s > baseline.polled_s + MAX_POLL_GAP_S else baseline.polls + 1
-            baseline.polled_s = now_s
-            if baseline.polls >= WAITING_POLLS:
-                self.request(task)
 
     def next_task(self) -> TaskView | None:
         """The oldest task whose baseline may train now. Deferred ones come last, because they take longest."""

@@ -229,11 +229,6 @@ class DutyRunner:
         context = self._contexts.read(self._chain.tree, tasks=self._settings)
         return replace(context, limit=self.epsilon, delta=self.delta, is_client=self.is_client)
 
-    def note_baseline_poll(self, task: Hash) -> None:
-        """The owner has asked for a task's scores while its baseline is unfinished."""
-        if self._controls is not None:
-            self._controls.schedule.note_poll(task)
-
     def recipe_warnings(self, task: Hash) -> tuple[str, ...]:
         """The warnings of a task's recipe since the node started. They may quote data."""
         return self._work.recipe_warnings.get(task, ())

@@ -58,7 +58,7 @@ def sites_text(home: Home, named: Iterable[str], left_out: list[str]) -> str:
 
 def masked_site_notes(reader: Reader, home: Home, order: Draft) -> list[str]:
     """The warning that a task without noise can expose a site of an earlier masked task."""
-    if order.body.terms.epsilon_milli or "approval" not in reader.status():  # a node of version 0.2 has no masks
+    if order.body.terms.epsilon_milli:
         return []
     task = TaskView(NO_TASK, order.body.specification, order.body.terms)
     warning = absence_warning(home, Context.from_json(reader.privacy_context()).tasks, task)

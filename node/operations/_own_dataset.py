@@ -157,8 +157,6 @@ def review_dataset(
     if not (has_choice or (names and order.body.terms.epsilon_milli)):
         return OwnDataset()
     status = reader.status()
-    if "approval" not in status:  # a node of version 0.2, which has no approvals
-        return OwnDataset()
     if not has_choice:
         try:
             return _with_budget(OwnDataset(), *draft_context(reader, home, order, is_attempt)[:3])

@@ -23,8 +23,6 @@ from .site_models import record_held_models
 
 def open_gate(home: Home, reader: Reader, *, is_writing: bool = True) -> tuple[Gate, Context]:
     """The gate of a home, and its context as the node sees it."""
-    if "approval" not in reader.status():
-        raise OperationError(f"an older version, which enforces no dataset policies, runs on {home.root}: restart it")
     return load_gate(home, reader, is_writing=is_writing)
 
 

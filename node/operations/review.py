@@ -244,12 +244,8 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
 
 
 def site_counts(reader: Reader, network: Publishing) -> SiteCounts:
-    """The network's size. A node of version 0.5 only estimates the active sites, and an earlier one sends nothing."""
-    if "counts" in network:
-        return network["counts"]
-    active = network.get("sites") or max([network["validators"], *(task["clients"] for task in reader.tasks())])
-    members = len(_member_accounts(reader))
-    return {"members": members, "sites": max(members, active), "active_sites": active}
+    """The network's size."""
+    return network["counts"]
 
 
 def _member_accounts(reader: Reader) -> list[str]:

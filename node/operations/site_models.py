@@ -12,7 +12,7 @@ from pathlib import Path
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.models.model_file import _read_written, content_fingerprint
 from bflnode.fl.tensors.fingerprints import Fingerprint
-from bflnode.node.api.errors import METHOD_NOT_FOUND, InspectionError, RpcError
+from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.api.learning_types import Model
 from bflnode.node.api.methods import Questions
 from bflnode.node.api.site_model_text import model_name
@@ -62,13 +62,7 @@ def record_export(home: Home, task: str, file: bytes, notify: Notify, shared: by
 
 
 def _privacy_context(reader: Questions) -> Context:
-    """Empty for a running node of an old version, which has none."""
-    try:
-        return Context.from_json(reader.privacy_context())
-    except RpcError as error:
-        if error.code != METHOD_NOT_FOUND:
-            raise
-        return Context()
+    return Context.from_json(reader.privacy_context())
 
 
 def record_held_models(home: Home, reader: Questions | None, context: Context) -> None:

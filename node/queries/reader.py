@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
 from bflnode.fl.support.text_file import parse_json
 from bflnode.node.api.chain_types import Audit, Snapshot, Status, Verification
 from bflnode.node.api.errors import (
-    METHOD_NOT_FOUND,
     NOT_FOUND,
     ElsewhereError,
     InspectionError,
@@ -102,15 +101,8 @@ class Reader(Questions, Protocol):
     def statement(self, task: int | str = "") -> Statement:
         """Each site's samples, rounds, contribution and pay for a whole task, which add up to its deposit."""
         found: Statement | None = None
-        try:
-            while found is None:
-                found = self.call("statement", task=task)
-        except RpcError as error:
-            if error.code != METHOD_NOT_FOUND:
-                raise
-            from bflnode.node.audit.older_statement import older_statement
-
-            return older_statement(self, task)
+        while found is None:
+            found = self.call("statement", task=task)
         return found
 
     def wait_for_round(

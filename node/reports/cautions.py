@@ -2,20 +2,13 @@
 
 from collections.abc import Iterable
 
-from bflnode.fl.sums.analyses.known_faults import version_2_notes
 from bflnode.fl.sums.analyses.notes import Note, note
 from bflnode.fl.sums.analyses.results import Findings, analysis_label
 
-from .older_notes import OLD_CURVES, classify
-
 
 def notes_of(found: Findings) -> list[Note]:
-    """The typed notes of one analysis, or a plan's own, from a node of any release."""
-    typed = {one["text"]: one for one in found.get("typed_notes", ())}
-    notes = [typed.get(text) or classify(text, found) for text in found["notes"]]
-    if found["curves"] and found.get("version", 1) == 1 and all(one["code"] != "version-1-curves" for one in notes):
-        notes.append(note("version-1-curves", OLD_CURVES))
-    return notes if "typed_notes" in found else [*notes, *version_2_notes(found)]
+    """The typed notes of one analysis, or a plan's own."""
+    return list(found.get("typed_notes", ()))
 
 
 def cautions_for(notes: Iterable[Note], *tables: str) -> list[str]:

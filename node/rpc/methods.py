@@ -164,10 +164,7 @@ class RpcMethods:
         if method in ("journal", "round"):
             with trio.move_on_after(SCORES_PATIENCE_S):
                 await self._node.participant.personaliser.caught_up()
-        answer = await self.call(method, params)
-        if method == "model" and params.get("task", "") != "" and "baseline_rounds_left" in answer.get("site", ()):
-            self._node.participant.note_baseline_poll(Hash(bytes.fromhex(answer["task"])))
-        return answer
+        return await self.call(method, params)
 
     async def call_for_others(self, method: str, params: dict[str, Any]) -> Any:
         """`call` for somebody who is not the owner: without the journal entries that the privacy gate withholds."""

@@ -344,8 +344,6 @@ def require_room(context: Context, task: TaskView, choices: Choices | None = Non
         name = choices.dataset if choices and choices.dataset and not task.pinned else bound
         if not (choices and choices.accepted and name != bound):
             raise PolicyError(_advice_to_return(task, name) + _OTHER_DATASET * (name == bound and not task.pinned))
-    if task.clients >= task.specification.clients_max:  # a running node of 0.3.0 reports no refusal
-        raise PolicyError(f"all its {task.clients} participant slots are taken: try again if a participant leaves")
 
 
 def abstention_advice(gate: Gate, context: Context, task: TaskView) -> str:

@@ -34,7 +34,6 @@ POLL_S = 0.2
 def consortium(reader: Questions) -> Decisions:
     """The members and decisions. A running node of version 0.3.0 does not report votes: there, stake votes."""
     chain = reader.decisions()
-    chain.setdefault("has_member_votes", False)
     chain.setdefault("is_bonding_closed", chain["is_retired"])
     for member in chain["members"]:
         member.setdefault("votes", member["stake"])

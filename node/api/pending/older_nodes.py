@@ -1,10 +1,6 @@
-"""Infers the pending work where no node lists it: before version 0.9, in a stopped home, and for non-owners.
+"""Infers the pending work where no node lists it: in a stopped home, and for non-owners."""
 
-An old node starts a deferred baseline when its `model` is polled, which this does. `BaselineSchedule.note_poll` is the
-counterpart for old clients.
-"""
-
-from bflnode.node.api.errors import FORBIDDEN, METHOD_NOT_FOUND, RpcError
+from bflnode.node.api.errors import FORBIDDEN, RpcError
 from bflnode.node.api.learning_types import ENDED, JournalEntry, Task
 from bflnode.node.api.methods import Questions
 from bflnode.node.api.site_model_text import POSTPONED_WORK
@@ -20,7 +16,7 @@ def query_work(node: Questions, task: str, start_baseline: bool, *, trains_basel
     try:
         return node.pending_work(task, start_baseline)
     except RpcError as error:
-        if error.code not in (METHOD_NOT_FOUND, FORBIDDEN):
+        if error.code != FORBIDDEN:
             raise
     found, status = node.task(task), node.status()
     items = inferred_items(node, found, trains_baseline=trains_baseline)
@@ -39,8 +35,6 @@ def inferred_items(node: Questions, task: Task, *, trains_baseline: bool = False
     if not items and (entry := last_entry(node, task)) is not None:
         if model.get("schema") or task["scores_after_round"]:
             items += [] if entry.get("comparison") else [work_item(ROUND_SCORES)]
-        elif "site" not in model and trains_baseline and lacks_baseline(entry) and not task["needs_code_approval"]:
-            items.append(work_item(FINAL_SCORES))
     return [*_site_items(model["site"]), *items] if "site" in model else items
 
 

@@ -46,14 +46,7 @@ class Labels:
 
 def labels_of(reader: "Questions", home: "Home") -> Labels:
     """The names that a node knows and accepts."""
-    from bflnode.node.api.errors import RpcError
-
-    try:
-        return Labels(reader.names())
-    except RpcError:  # a node before version 0.5
-        from bflnode.node.config.account_names import known_names
-
-        return Labels(known_names(home))
+    return Labels(reader.names())
 
 
 def chosen_task(reader: "Questions", reference: str) -> tuple[str, str]:

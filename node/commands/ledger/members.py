@@ -4,9 +4,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from bflnode.node.api.errors import METHOD_NOT_FOUND, RpcError
 from bflnode.node.commands.console.members import Labels
-from bflnode.node.commands.console.options import CommandError, examples, reading, reading_options
+from bflnode.node.commands.console.options import examples, reading, reading_options
 from bflnode.node.commands.console.output import emit, paragraph, table
 
 if TYPE_CHECKING:
@@ -23,13 +22,7 @@ def members(home: "Home", as_json: bool) -> None:
     connected to other members, but not to this node. A stopped node shows when it last saw each member.
     """
     with reading(home) as reader:
-        try:
-            answer = reader.members()
-        except RpcError as error:
-            if error.code != METHOD_NOT_FOUND:
-                raise
-            remedy = "restart it with this version, or use `bflnode peers`"
-            raise CommandError(f"the running node is older than 0.6.0, and has no members table: {remedy}") from error
+        answer = reader.members()
     emit(answer, as_json, _render)
 
 

@@ -6,9 +6,8 @@ from functools import partial
 from typing import TYPE_CHECKING, TypedDict
 
 from bflnode.node.api.chain_types import AccountEntry, AccountTransactions
-from bflnode.node.api.errors import INVALID_PARAMS, METHOD_NOT_FOUND, RpcError
 from bflnode.node.commands.console.members import Labels, labels_of
-from bflnode.node.commands.console.options import CommandError, reading
+from bflnode.node.commands.console.options import reading
 from bflnode.node.commands.console.output import emit, notify, paragraph, table
 from bflnode.node.formatting import moment, plain_tokens, short
 from bflnode.node.wait_notices import long_step
@@ -100,16 +99,7 @@ def _entries(
 
 
 def _page(reader: "Reader", account: str, before: int | None, *, show_all: bool) -> AccountTransactions:
-    outdated = CommandError("the node runs a version before 0.8.0, which cannot list this: update and restart it")
-    try:
-        page = reader.account_transactions(account, before, payments=not show_all)
-    except RpcError as error:
-        if error.code in (INVALID_PARAMS, METHOD_NOT_FOUND):
-            raise outdated from error
-        raise
-    if "other_changes" not in dict(page):
-        raise outdated
-    return page
+    return reader.account_transactions(account, before, payments=not show_all)
 
 
 def _entry(entry: AccountEntry, identifier: str | None, kind: str | None) -> _Entry:

@@ -124,19 +124,13 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
     drops at this site (not with --rpc). Until this site trains in an open published task, shows what the chain keeps
     of each site. --full adds all settings, and the pooled metric of each round.
     """
-    from bflnode.node.api.errors import METHOD_NOT_FOUND, RpcError
     from bflnode.node.commands.console.task_report import NO_FILE, render_task
     from bflnode.node.commands.datasets.approval import local_queries, local_warnings, may_have_warnings
     from bflnode.node.stewardship.query_report import query_facts
 
     with reading(home) as reader:
         answer = reader.task(reference=reference)
-        try:
-            statement = reader.call("statement", task=answer["id"])  # one request only, so that a long task is quick
-        except RpcError as error:
-            if error.code != METHOD_NOT_FOUND:
-                raise
-            statement = None
+        statement = reader.call("statement", task=answer["id"])  # one request only, so that a long task is quick
         has_query = not answer["has_model"] or (answer["terms"] or {}).get("schema", NO_FILE) != NO_FILE
         query = local_queries(home, reader, {answer["id"]: ""} if has_query else {}).get(answer["id"])
         warnings: list[str] = []

@@ -39,8 +39,7 @@ from bflnode.node.tasks.task_file import Order
 from .errors import PublicationError, SettingsError, translated
 from .repeats.call import Call
 from .repeats.identity import request_identity, with_contents
-from .repeats.matching import Repetition, is_cancelled
-from .repeats.older_tasks import analysis_query
+from .repeats.matching import Repetition, analysis_query, is_cancelled
 from .sites import Sites
 from .task import AnalysisTask, Report
 

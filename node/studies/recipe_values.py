@@ -15,7 +15,6 @@ import warnings
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from contextvars import ContextVar
 from enum import Enum
 from functools import partial
 from keyword import iskeyword
@@ -44,8 +43,6 @@ MAX_DEPTH = 24
 AMP_CLASSES = ("GradScaler", "autocast")
 """The objects of `torch.amp`, whose attributes depend on the machine that made them."""
 
-COPIES_AMP_STATE = ContextVar("copies_amp_state", default=False)
-"""Whether they are written like other objects, as up to version 0.7.0. That serves only to recognise its tasks."""
 
 _DEVICE_TEXT = re.compile(r"cpu|mps|cuda(:\d+)?")
 
@@ -281,7 +278,7 @@ class ValueWriter:
 
     def _amp_object(self, value: Any) -> str:
         """A constructor's call, so that each site's hardware decides whether mixed precision is on."""
-        if COPIES_AMP_STATE.get() or (found := amp_call(value)) is None:
+        if (found := amp_call(value)) is None:
             return ""
         kind, device, arguments = found
         if device == "cuda" and not arguments["enabled"] and not sys.modules["torch"].cuda.is_available():

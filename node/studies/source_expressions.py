@@ -10,7 +10,7 @@ from typing import Any
 
 from bflnode.fl.support.seeding import seeded
 
-from .recipe_values import AMP_CLASSES, COPIES_AMP_STATE, MAX_DEPTH, amp_call, is_a, is_array, is_device, is_equal
+from .recipe_values import AMP_CLASSES, MAX_DEPTH, amp_call, is_a, is_array, is_device, is_equal
 from .source_lookup import Scope, assigned_expression
 from .source_names import Use, free_names
 
@@ -106,7 +106,7 @@ def is_on_device(name: str, value: Any, scope: Scope) -> bool:
 
 def _may_be_amp(value: object) -> bool:
     """Scripts put None or a `nullcontext` in the place of a `GradScaler` or an `autocast` where they have no GPU."""
-    return not COPIES_AMP_STATE.get() and (value is None or isinstance(value, nullcontext) or bool(amp_call(value)))
+    return value is None or isinstance(value, nullcontext) or bool(amp_call(value))
 
 
 def _evaluated(expression: ast.expr, scope: Scope) -> Any:

@@ -40,7 +40,7 @@ from .errors import PublicationError, SettingsError, translated
 from .own_code import CODE_KEYS, own_code
 from .own_loop import check_loop
 from .publication import HASH_DIGITS, Request
-from .repeats.call import Call, CallRecords
+from .repeats.call import Call
 from .repeats.matching import Repetition, name_identity
 from .task import Report
 
@@ -69,20 +69,15 @@ class TrainingRequest(Request):
 
     def task_and_code(self) -> tuple[Task, Path | None]:
         """That record, and the folder of the task's recipe if the call gives one."""
-        order, records, code = self._draft(), CallRecords(self.home), self.settings.get("recipe")
+        order, code = self._draft(), self.settings.get("recipe")
         omitted = _INPUT_KEYS if self.is_named else {*_INPUT_KEYS, "name"}
         call = self.call or Call({key: value for key, value in self.settings.items() if key not in omitted})
         repetition = Repetition(self.home, call, order)
         with translated(PublicationError), open_reader(self.home) as reader:
             if (found := repetition.earlier_task(reader)) is None:
                 found = self._send(reader, order)
-                records.add(found["id"], call)
             else:
                 self._report_reuse(reader, found, order)
-                if records.digests(found["id"]):  # a new record would hide a release's task from its other calls
-                    records.add(found["id"], call)
-            if code and found["architecture"] != order.body.specification.architecture:
-                code = _write_recipe(self.home, Path(code).name, repetition.first_recipe(found))
         folder = expanded(code).absolute() if code else None
         return found, folder if folder and folder.is_dir() else None
 

@@ -1,28 +1,49 @@
 """Decides whether a request repeats the one that published an earlier task, or that left an unconfirmed attempt.
 
-The `RequestLog` decides for the tasks of version 0.8.0 and later, and `OlderTasks` for the others. A recipe may read a
+The `RequestLog` decides. A recipe may read a
 checkpoint that no argument names, so other initial or frozen weights make a new request, unless an update may have
 caused them.
 """
 
+import json
+from collections.abc import Mapping
 from dataclasses import replace
 from importlib.metadata import version
+from typing import Any
 
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.consensus.chain.transaction import TaskPublish, Transaction
+from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.data.manifest import TaskManifest
+from bflnode.fl.tensors.sketch import is_same_fingerprint
 from bflnode.node.api.learning_types import Task
 from bflnode.node.config.home import Home
 from bflnode.node.operations.local_models import task_records
 from bflnode.node.operations.review import has_settings_of, publishes_draft
 from bflnode.node.queries.reader import Reader
 from bflnode.node.tasks.publish import Draft
+from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.errors import MissingError
 
-from .call import Call, CallRecords
+from .call import Call
 from .identity import LoggedRequest, RequestLog
-from .older_tasks import OlderTasks
-from .older_tasks import name_identity as name_identity
 from .task_values import differing_keys
+
+_QUERY_FIELDS = ("method", "plan", "columns", "has_site_effects", "report_times_milli")
+"""The fields of `SumTerms` that the analyses determine, whatever the chain's edition and members."""
+
+
+def analysis_query(terms: Mapping[str, Any]) -> str:
+    """The terms that decide the result of an analysis: the schema, the analyses and the privacy budget."""
+    sums = terms["sums"]
+    return json.dumps([terms.get("schema"), terms.get("epsilon_milli"), *(sums.get(key) for key in _QUERY_FIELDS)])
+
+
+def name_identity(settings: Mapping[str, Any], specification: TaskSpecification, manifest: bytes, schema: bytes) -> str:
+    """The text whose hash completes the name of an unnamed task. It must stay as it is since version 0.5.0."""
+    files = [specification.initial_model.hex(), specification.probe_set.hex(), manifest, schema]
+    return json.dumps([settings, files], sort_keys=True, default=str)
 
 
 def is_cancelled(task: Task) -> bool:
@@ -36,7 +57,7 @@ class Repetition:
     def __init__(self, home: Home, call: Call, draft: Draft) -> None:
         assert draft.settings is not None, "a draft keeps its settings"
         self._home, self._call, self._draft, self._settings = home, call, draft, draft.settings
-        self._log, self._older = RequestLog(home), OlderTasks(home, call, draft)
+        self._log = RequestLog(home)
         weights = draft.body.specification.initial_model.hex()
         self._entry = LoggedRequest(call.identity, call.dataset, version("bflnode"), weights, "", is_new=False)
         self._signed: set[str] = set()
@@ -57,7 +78,7 @@ class Repetition:
             specification, terms = task_records(task)
             if terms is None or is_cancelled(task) or self._has_changed_base(task["id"], terms):
                 continue
-            if self._answers(task["id"], specification, terms):
+            if self.is_logged(task["id"]):
                 if self._has_weights(task["id"], specification):
                     return task
                 if self._is_first_in_version:
@@ -79,7 +100,7 @@ class Repetition:
         if self._has_changed_base(task, body.terms):
             return False
         if task not in self._logged_tasks:
-            is_same = publishes_draft(self._draft, transaction) or self._older.is_attempt(body)
+            is_same = publishes_draft(self._draft, transaction)
         else:
             is_same = self.is_logged(task)
         if is_same:
@@ -118,21 +139,9 @@ class Repetition:
         keys = differing_keys(specification, terms, self._draft.body)
         return f"Warning: it keeps its own settings, and a new task would differ in: {', '.join(keys)}." if keys else ""
 
-    def first_recipe(self, task: Task) -> str:
-        """The task's recipe.py, if a release wrote it for this call's code; otherwise empty."""
-        return self._older.first_recipe(task)
-
     def _may_answer(self, task: str, name: str) -> bool:
         """Spares reading the tasks of other calls."""
-        if self.is_logged(task) or name == self._draft.body.specification.name:
-            return True
-        return task not in self._logged_tasks and self._older.may_answer(task, name)
-
-    def _answers(self, task: str, specification: TaskSpecification, terms: Terms) -> bool:
-        """Whether a task on the chain has the call's arguments and files."""
-        if task in self._logged_tasks or any(one.task == task for one in self._earlier):
-            return self.is_logged(task)
-        return self._older.answers(task, specification, terms)
+        return self.is_logged(task) or name == self._draft.body.specification.name
 
     def _has_weights(self, task: str, specification: TaskSpecification) -> bool:
         """Whether a recipe, which may read a checkpoint, builds the same weights as for that task before."""
@@ -143,7 +152,23 @@ class Repetition:
     def _has_changed_base(self, task: str, terms: Terms) -> bool:
         """Whether this version published the task for the call, and the recipe now builds other frozen tensors."""
         is_own = any(one.task == task and one.is_new and one.version == self._entry.version for one in self._earlier)
-        return is_own and self._older.has_other_base(terms)
+        return is_own and self._has_other_base(terms)
+
+    def _has_other_base(self, terms: Terms) -> bool:
+        """Whether a task and the draft both record frozen tensors, and these differ."""
+        content = self._file(terms.manifest) if self._settings.needs_code_approval else b""
+        manifests = (TaskManifest.from_bytes(content), self._draft.model.manifest) if content else ()
+        bases = [module.frozen for one in manifests if (module := one.module or one.loop) and module.frozen]
+        return len(bases) == 2 and not is_same_fingerprint(bases[0], bases[1])
+
+    def _file(self, blob: BlobId) -> bytes:
+        """An earlier task's manifest or schema; empty if it has none, or if neither the draft nor the home has it."""
+        own = self._draft.body.terms
+        known = {own.manifest: self._draft.manifest, own.schema: self._draft.schema, NO_BLOB: b""}
+        try:
+            return known[blob] if blob in known else BlobStore(self._home.blobs, is_shared=True).get(blob)
+        except MissingError:
+            return b""
 
     @property
     def _is_first_in_version(self) -> bool:
@@ -156,5 +181,5 @@ class Repetition:
             return False
         if not self._call.is_named:  # its name has the hash of the settings and files
             return not (task["id"] in self._logged_tasks and self._call.gives("validation"))
-        is_recorded = task["id"] in self._logged_tasks or bool(CallRecords(self._home).digests(task["id"]))
+        is_recorded = task["id"] in self._logged_tasks
         return has_settings_of(task, self._draft.body) and not (is_recorded and self._call.gives("validation"))

@@ -22,12 +22,10 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import duration, listed
 from bflnode.node.p2p.transport.hosts import is_loopback
 from bflnode.node.tasks.analysis_version import with_analysis_version
-from bflnode.node.tasks.builder import unsupported_setting
-from bflnode.node.tasks.conflicts import missing_rule
 
 from .member import Member, SignedMember
 from .member import beacon_of as beacon_of
-from .network_file import Agreement, NetworkFile, founding_task
+from .network_file import Agreement, founding_task
 
 POCKET = TOKEN
 """Free tokens of a founder at the start, to pay for transfers."""
@@ -87,35 +85,21 @@ def found(agreement: Agreement, given: Iterable[SignedMember], edition: int = LA
     return _founded(agreement, members, beacon_of(members), edition)
 
 
-def _without_rare(network: NetworkFile, edition: int) -> NetworkFile:
-    """A dictionary just loses the hints. Founders have stored their data under the hash of a schema with a target."""
-    if network.columns is None or (plain := network.columns.without_rare()) == network.columns:
-        return network
-    if not plain.is_dictionary:
-        raise FoundingError(f"edition {edition} does not support `rare` in the schema: remove it from the network file")
-    return network.model_copy(update={"columns": plain})
-
-
 def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Hash, edition: int) -> Founded:
     network = agreement.network
     accounts = [signed.member.account for signed in members]
     participants = sum(signed.member.rows > 0 for signed in members)
     rules, seed = rules_of(edition), int.from_bytes(beacon[:7], "big")
-    network = network if rules.handles_bad_exports else _without_rare(network, edition)
+    network = network
     # `join` must find the genesis again that an earlier release made, whose deadlines did not grow with the model.
-    validators = len(network.validating) if rules.has_member_votes else 0
-    venue = replace(network.venue, sizes_deadlines=rules.scales_founding_deadlines, validators=validators)
+    validators = len(network.validating)
+    venue = replace(network.venue, sizes_deadlines=True, validators=validators)
     validation = agreement.validation
     sealed = validation.sealed if validation else None
     task = founding_task(network, agreement.folder, rules, max(1, participants), seed, venue=venue, sealed=sealed)
     task = with_analysis_version(task, rules)
     if network.links.model_fields_set and not venue.sizes_deadlines:
         raise FoundingError(f"edition {edition} does not support links in a founding task: use the latest edition")
-    missing = missing_rule(task.settings, rules)
-    if setting := missing.setting if missing else unsupported_setting(task.body.terms, rules):
-        raise FoundingError(f"edition {edition} does not support {setting}: use the latest edition")
-    if network.validators and not rules.has_member_votes:
-        raise FoundingError(f"edition {edition} does not support validators: use the latest edition")
     validating = [signed.member.account for signed in members if signed.member.name in network.validating]
     specification = task.body.specification
     escrow = specification.rounds * specification.reward
@@ -124,7 +108,7 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     stake = STAKE_FACTOR * (escrow + pool + len(accounts) * POCKET)
     admitting = next(signed.member.account for signed in members if signed.member.name == network.admitting)
     requester = admitting if validation else treasury_account(beacon)  # the treasury cannot publish a key
-    alternates = rules.has_proposing_tasks and task.body.terms.election is Election.CACC
+    alternates = task.body.terms.election is Election.CACC
     genesis = Genesis(
         name=network.name,
         time_ms=max(signed.member.time_ms for signed in members),

@@ -15,6 +15,7 @@ from bflnode.node.config.home import Home, HomeError, require_private_disk
 from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.node.privacy.owner.setup import allow_training_without_noise, consent_to_sums
 from bflnode.node.task_profile import profile_of
+from bflnode.node.tasks.outdated import OLDEST_TRAINED_EDITION
 from bflnode.storage.blob_store import BlobStore
 
 from .founding_file import FoundingFile, read_founding_file
@@ -66,6 +67,8 @@ def check_genesis(home: Home, path: Path, agreement: Agreement | None = None) ->
         raise HomeError(f"{path} does not list the network's founders: use the file that `bflnode found` made")
     if home.chain.exists() and home.load_genesis().chain_id != file.genesis.chain_id:
         raise HomeError(f"{home.root} has the chain of another network already: use another --home")
+    if file.genesis.edition < OLDEST_TRAINED_EDITION:
+        raise HomeError(f"{path} has edition {file.genesis.edition}: have it regenerated with `bflnode found`")
     own = _own_entry(home, path, file)
     agreement = agreement or read_agreement(home.network_file)
     founded = found(agreement, file.members, file.genesis.edition)

@@ -25,7 +25,6 @@ from bflnode.consensus.chain.genesis import MAX_MEMBERS
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import MAX_CLIENTS, Hash
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
-from bflnode.fl.data._manifest_inputs import without_record
 from bflnode.fl.data.class_names import in_ascii, unknown
 from bflnode.fl.data.samples import Shard, numbered_classes
 from bflnode.fl.dp.linkage import Tokens
@@ -57,7 +56,7 @@ from bflnode.node.tasks.publish import (
     supplied_models,
     warn_of_unused,
 )
-from bflnode.node.tasks.recipe_task import described_model, described_start, for_edition, with_recipe
+from bflnode.node.tasks.recipe_task import described_model, described_start, with_recipe
 from bflnode.node.tasks.schema_file import with_schema_content
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
@@ -355,8 +354,8 @@ def founding_task(
                 "writes one with `bflnode found --draft --recipe FOLDER`"
             )
         # Version 0.7.0 keeps the fingerprint of a base model in the genesis that it derives, so edition 8 has it too.
-        described = start[0] if rules.has_second_training_version else for_edition(start[0], rules)
-        settings, spec = with_recipe(settings, described if rules.has_input_records else without_record(described))
+        described = start[0]
+        settings, spec = with_recipe(settings, described)
         task = draft_recipe(resolve_settings(settings, venue, rules), spec, start[1], venue=venue)
         return replace(task, supplied=SuppliedFiles(supplied_models(settings, folder)))
     samples = replace(_probe_set(network, folder), sealed=sealed if settings.pay == "shapley" else None)

@@ -10,7 +10,7 @@ from typing import Any
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import BlobId
-from bflnode.fl.data.manifest import FIRST_VERSION, LATEST_VERSION
+from bflnode.fl.data.manifest import LATEST_VERSION
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, read_model
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE
@@ -24,8 +24,8 @@ from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks._solver_note import changed_solver_note
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import with_network_defaults
-from bflnode.node.tasks.conflicts import missing_rule
 from bflnode.node.tasks.evaluation import input_settings
+from bflnode.node.tasks.outdated import chain_obstacle
 from bflnode.node.tasks.publish import Draft, build_draft
 from bflnode.node.tasks.recipe_task import RecipeSite
 from bflnode.node.tasks.task_file import TaskSettings
@@ -33,7 +33,6 @@ from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import disk_errors
 
 from ._named_sites import with_site_accounts
-from ._older_schemas import settings_for_chain
 from ._recorded_draft import with_input_record
 from .datasets import require_code_access
 from .errors import ArgumentError, OperationError
@@ -41,11 +40,6 @@ from .propensity import with_propensity_models
 from .results import fetch_result
 from .review import site_counts
 from .waiting import Notify, ignore, long_step
-
-NEW_SCHEMA = (
-    "Warning: this chain is before edition 4, so some nodes may be too old to read this schema. Upgrade them, "
-    "or remove these keys from it: {keys}."
-)
 
 
 def draft_task(
@@ -81,31 +75,28 @@ def draft_task(
         require_code_access(home, site.data, is_published=True)
     with open_reader(home) as reader:
         chain = reader.edition()
+        if obstacle := chain_obstacle(chain["edition"]):
+            raise OperationError(obstacle)
         rules = rules_of(chain["edition"])
         network = reader.publishing(architecture=settings.architecture)
         validators = network["validators"]
         counts = site_counts(reader, network)
         settings = with_site_accounts(reader, home, with_propensity_models(reader, settings, notify))
-    settings, omitted = settings_for_chain(with_network_defaults(settings, counts), rules)
-    if not is_dry_run and (missing := missing_rule(settings, rules, ["has_manifests"])):
-        raise OperationError(missing.obstacle)
+    settings = with_network_defaults(settings, counts)
     if settings.evaluate and settings.initial != settings.evaluate:
         raise OperationError("evaluate and initial name different models: leave out initial")
     with TemporaryDirectory() as scratch, shared_trials():
         if settings.initial:
             model = _initial_file(home, settings, folder, Path(scratch), notify)
             settings = settings.model_copy(update={"initial": str(model)})
-        version = LATEST_VERSION if rules.has_input_versions else FIRST_VERSION
+        version = LATEST_VERSION
         site = replace(site or RecipeSite(), home=home)
         with long_step(notify if settings.needs_code_approval else ignore, "running the recipe to prepare the task"):
             draft = build_draft(
                 settings, folder, rules, progress, site=site, input_version=version, validators=validators
             )
-        if rules.has_input_records:
-            draft = with_input_record(home, draft, dataset)
-    if not rules.has_manifests and settings.columns is not None and (keys := settings.columns.format_4_keys):
-        draft = replace(draft, warnings=(*draft.warnings, NEW_SCHEMA.format(keys=", ".join(keys))))
-    notes = (*draft.warnings, *omitted, *filter(None, [changed_solver_note(settings, rules)]))
+        draft = with_input_record(home, draft, dataset)
+    notes = (*draft.warnings, *filter(None, [changed_solver_note(settings, rules)]))
     return with_analysis_version(replace(draft, warnings=notes), rules)
 
 

@@ -29,7 +29,6 @@ from bflnode.node.privacy.owner.report import policy_json
 from bflnode.node.privacy.policy import Policy
 
 from ._new_budget import earlier_export, with_likely_unit
-from ._older_schemas import dataset_for_chain
 from .datasets import dataset_file, open_datasets
 from .errors import ArgumentError, OperationError
 from .sources import read_dataset, stored_table, task_inputs
@@ -181,8 +180,7 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
     else:
         with replacement.explaining():
             dataset = read_dataset(home, source, task, new.encoder, replaced, progress)
-        dataset, omitted = (dataset, []) if new.task else dataset_for_chain(home, dataset)
-        warnings += [*omitted, *replacement.warnings(dataset)]
+        warnings += replacement.warnings(dataset)
         if not (new.task or new.encoder or is_chosen):
             warnings += replacement.changed_inputs(dataset)
         if not source.columns:

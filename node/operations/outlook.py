@@ -26,7 +26,7 @@ REMEDIES = {
 }
 
 
-def outlook_notes(home: Home, order: Draft, dataset: str = "", *, has_gam: bool = True) -> Iterator[str]:
+def outlook_notes(home: Home, order: Draft, dataset: str = "") -> Iterator[str]:
     """A warning if a linear or spline task is unlikely to beat training alone, judged by the requester's dataset.
 
     `has_gam` says whether the chain's consensus rules allow the advice to name that model.
@@ -46,7 +46,7 @@ def outlook_notes(home: Home, order: Draft, dataset: str = "", *, has_gam: bool 
     task = Proposal(kind == SPLINES, specification.clients_start, terms.epsilon_milli / MILLI, shares_noise)
     if doubt := doubt_about(task, schema, train, boosting_leads(schema, train)):
         chance = "is unlikely to" if doubt.cause == "boosting" else "may well not"
-        advice = _advice(doubt, may_use_gam=has_gam and not size_error(schema))
+        advice = _advice(doubt, may_use_gam=not size_error(schema))
         yield f"Warning: this task {chance} beat training alone: {_reason(doubt, task, name)} {advice}"
 
 

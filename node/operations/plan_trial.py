@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 
-from bflnode.consensus.chain.sum_terms import FIRST_VERSION
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.sums.analyses.differencing.overlaps import Overlaps
@@ -35,7 +34,7 @@ def trial_notes(home: Home, order: Draft, dataset: str = "") -> Iterator[str]:
         return
     files = {manifest_of([content]).id: content for content in order.files}
     task = sum_task(order.body.specification, order.body.terms, files.__getitem__)
-    if task.analysis.evaluates_model or task.version == FIRST_VERSION:
+    if task.analysis.evaluates_model:
         return
     overlaps = Overlaps([member.task for member in member_tasks(task)])
     yield from [JOINT] * overlaps.is_joint

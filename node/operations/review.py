@@ -6,7 +6,6 @@ from functools import partial
 from typing import Any
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
-from bflnode.consensus.chain.specification import unsupported_choice
 from bflnode.consensus.chain.terms import INITIAL_MODEL, NO_BLOB, WHOLE, task_files, terms_in_force
 from bflnode.consensus.chain.transaction import TaskPublish, Transaction
 from bflnode.consensus.codec.record_json import record_to_json
@@ -38,8 +37,6 @@ from bflnode.node.state.decision_file import MORE_TOKENS
 from bflnode.node.state.unconfirmed import IsAttempt, unconfirmed_payments
 from bflnode.node.task_profile import profile_of, training_text
 from bflnode.node.tasks._input_records import missing_record_notes
-from bflnode.node.tasks.builder import unsupported_setting
-from bflnode.node.tasks.conflicts import missing_rule
 from bflnode.node.tasks.notes import participation_notes, publishing_notes, selection_notes, task_notes, visibility_text
 from bflnode.node.tasks.publish import Draft, waiting_text
 from bflnode.node.tasks.sizing import footprint
@@ -307,24 +304,8 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         "candidate_names": {},
         **found,  # type: ignore[typeddict-item]  # `OwnDataset.amend` adds the optional `dataset_choice`
     }
-    plan["obstacle"] = _edition_obstacle(order, edition) or _account_obstacle(plan)
+    plan["obstacle"] = _account_obstacle(plan)
     return plan
-
-
-def _edition_obstacle(order: Draft, edition: int) -> str:
-    """Why the chain's consensus rules do not allow the task; empty if they do."""
-    rules = rules_of(edition)
-    if not rules.has_contracts:
-        return (
-            f"this chain has edition {edition}, in which all tasks are in the genesis: its validators can "
-            "upgrade it, see `bflnode chain upgrade status`"
-        )
-    if missing := missing_rule(order.settings, rules):
-        return missing.obstacle
-    # The ledger's own checks also cover the entries of registries, which need no row in `NEEDED_RULES`.
-    if setting := unsupported_setting(order.body.terms, rules) or unsupported_choice(order.body.specification, rules):
-        return f"{setting} needs a later edition: leave it out, or see `bflnode chain upgrade status`"
-    return ""
 
 
 def _account_obstacle(plan: Plan) -> str:

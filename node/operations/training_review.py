@@ -5,14 +5,13 @@ from collections.abc import Iterator
 
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.specification import Combination, TaskSpecification
-from bflnode.consensus.chain.terms import Terms, takes_size_allowance, terms_in_force
+from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.record_json import RecordJsonError, parse_record
 from bflnode.fl.train.clipping import variances
 from bflnode.node.api.learning_types import Task
-from bflnode.node.task_profile import profile_of, site_training, training_text
+from bflnode.node.task_profile import profile_of, training_text
 from bflnode.node.tasks._default_model import default_model_note
 from bflnode.node.tasks.assembly import lost_steps_warning, masked_steps_warning
-from bflnode.node.tasks.builder import has_group_models
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.sizing import clusters_share_model
 
@@ -28,26 +27,6 @@ def training_facts(task: Task) -> list[tuple[str, object]]:
         return [("local training", "has settings that this version does not know: update bflnode")]
     text = training_text(specification, terms)
     return [("local training", text)] if text else []
-
-
-def _first_version_warnings(draft: Draft, rules: Rules) -> Iterator[str]:
-    """The faults that an own model's training keeps on a chain before edition 8."""
-    specification, terms, module = draft.body.specification, draft.body.terms, draft.model.manifest.module
-    if module is None or not training_text(specification, terms):
-        return
-    upgrade = "or see `bflnode chain upgrade status`."
-    if specification.batch_size == 1 and variances(draft.model.roles.statistics):
-        yield f"Warning: before edition 8, a batch of one sample turns BatchNorm off. Use larger batches, {upgrade}"
-    if "configure_optimizers" in module.hooks or "optimiser" in module.hooks:
-        yield (
-            "Warning: before edition 8, schedulers do not follow Lightning's rules, and timm's stay at their warm-up "
-            f"rate. If the model has one, use a scheduler of torch with an explicit interval, {upgrade}"
-        )
-    if module.scores > 2 and site_training(specification, terms_in_force(terms, rules)).personalises:
-        yield (
-            "Warning: before edition 8, a site leaves the classes that it lacks out of an own loss's softmax, which "
-            f'can make the result much worse. If sites lack classes, set local_training = "plain", {upgrade}'
-        )
 
 
 def equal_clusters_warning(draft: Draft) -> str:
@@ -70,37 +49,11 @@ def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
         )
     if note := default_model_note(draft.settings, rules):
         yield note
-    if not rules.has_second_training_version:
-        yield from _first_version_warnings(draft, rules)
-    if (
-        not rules.has_group_models
-        and draft.settings
-        and has_group_models(draft.settings.with_group_models(is_supported=True))
-    ):
-        yield (
-            "Warning: before edition 9, groups of sites that differ share most of their models, and can do worse than "
-            "alone. If you expect such groups, see `bflnode chain upgrade status`."
-        )
-    if draft.body.terms.has_group_models and not rules.has_stable_groups:
-        yield (
-            "Warning: before edition 10, a late site, a site with one class or an outage can change the groups and "
-            "ruin the result. If you expect any of these, set clusters = 1, or see `bflnode chain upgrade status`."
-        )
     if warning := equal_clusters_warning(draft):
         yield warning
-    if takes_size_allowance(draft.body.terms) and not rules.has_size_allowance:
-        yield (
-            "Warning: before edition 10, Shapley pay clips every update at the median norm, so a large site can earn "
-            "more by withholding data. If the sites differ much in size, see `bflnode chain upgrade status`."
-        )
     profile = profile_of(draft.body)
     if not profile.trains_locally or not variances(draft.model.roles.statistics):
         return
-    if not rules.screens_mistakes and draft.body.specification.combination is Combination.MEAN:
-        yield (
-            "Warning: before edition 7, BatchNorm statistics are averaged, so one site with inputs on another scale "
-            "can ruin the task's model unnoticed. Agree on the scale, or see `bflnode chain upgrade status`."
-        )
     if profile.defines_inputs:
         return
     remedy = "If a BatchNorm layer sees raw values, such as incomes, divide them by a constant first."

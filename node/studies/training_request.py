@@ -29,7 +29,7 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.tasks.initial_model import default_model, initial_network
 from bflnode.node.tasks.publish import Draft, complete_architecture
-from bflnode.node.tasks.recipe_task import NEEDS_EIGHTH_EDITION, RecipeSite
+from bflnode.node.tasks.recipe_task import RecipeSite
 from bflnode.node.tasks.schema_file import with_inline_schema
 from bflnode.node.tasks.task_file import Training, merge_settings
 from bflnode.storage.durable import write_durably
@@ -84,8 +84,6 @@ class TrainingRequest(Request):
     def _send(self, reader: Reader, order: Draft) -> Task:
         """An own loop is tried only here, so that a repeated call does not train again."""
         if self.call is not None and self.call.code is not None and self.call.code.has_own_loop:
-            if not rules_of(reader.edition()["edition"]).has_second_training_version:
-                raise SettingsError(f"`train` from a program {NEEDS_EIGHTH_EDITION}")
             given = self.call.settings.get("training", {})
             check_loop(self.home, order, self.recipe_site or RecipeSite(), given, self.report)
         return Request._send(self, reader, order)
@@ -241,7 +239,7 @@ def _default_model(home: Home, table: Mapping[str, Any], fitting: str) -> str:
         if start and not initial:
             with suppress(InspectionError, RpcError):  # drafting reports a wrong reference
                 initial = reader.task(reference=start)["architecture"].partition("/")[0]
-    return default_model(fitting, initial=initial, is_private=bool(table.get("epsilon")), has_convnet=rules.has_convnet)
+    return default_model(fitting, initial=initial, is_private=bool(table.get("epsilon")), has_convnet=True)
 
 
 def _write_recipe(home: Home, name: str, text: str) -> Path:

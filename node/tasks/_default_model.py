@@ -14,5 +14,5 @@ def default_model_note(settings: TaskSettings | None, rules: Rules, spell: Spell
     """Empty if the user has chosen a model, or if `gam` could not run with this table, privacy and chain."""
     if settings is None or settings.columns is None or settings.is_given("architecture") or settings.initial:
         return ""
-    is_possible = settings.has_model and settings.epsilon and rules.has_gam and not size_error(settings.columns)
+    is_possible = settings.has_model and settings.epsilon and not size_error(settings.columns)
     return DEFAULT_MODEL_NOTE.format(gam=spell("architecture", GAM)) if is_possible else ""

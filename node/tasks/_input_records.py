@@ -73,7 +73,7 @@ def _without_mean(record: InputRecord) -> InputRecord:
 def missing_record_notes(manifest: TaskManifest, rules: Rules) -> Iterator[str]:
     """For a task's plan: that the transform of a recipe's `load_data` could have been recorded."""
     module = manifest.module or manifest.loop
-    if rules.has_input_records and module is not None and module.loads_data and manifest.inputs is None:
+    if module is not None and module.loads_data and manifest.inputs is None:
         yield _NOT_RECORDED
 
 

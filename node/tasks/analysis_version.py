@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from bflnode.consensus.chain.edition import Rules
-from bflnode.consensus.chain.sum_terms import STAGED_VERSION, analysis_version
+from bflnode.consensus.chain.sum_terms import analysis_version
 from bflnode.consensus.chain.terms import tree_version
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.blob import manifest_of
@@ -19,7 +19,6 @@ from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.sum_jobs import sum_task
 
 from .builder import OrderError
-from .conflicts import missing_rule
 from .publish import Draft
 from .sums import with_sized_sums
 
@@ -39,15 +38,8 @@ def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
         return draft
     terms, sums = draft.body.terms, draft.body.terms.sums
     assert sums is not None, "statistics are sums"
-    flags = ["has_private_analyses", "has_plans", "has_analysis_versions", "has_complete_rows"]
-    if missing := missing_rule(draft.settings, rules, flags):
-        raise OrderError(missing.obstacle)
-    if not rules.has_analysis_versions:
-        return draft
     analyses = Plan.from_bytes(draft.plan).analyses if draft.plan else ()
     _check_sites(analyses, draft.body.specification.clients_start)
-    if analysis_version(rules) == STAGED_VERSION and not terms.epsilon_milli:
-        draft = replace(draft, warnings=(*draft.warnings, *_version_2_warnings(analyses)))
     files = {manifest_of([content]).id: content for content in draft.files}
     sums = replace(sums, version=analysis_version(rules))
     terms = with_sized_sums(draft.body.specification, terms, sums, files.__getitem__)
@@ -55,11 +47,6 @@ def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
 
 
 def _tree_warnings(draft: Draft, rules: Rules) -> Iterator[str]:
-    if not rules.has_second_tree_version:
-        yield (
-            "Warning: before edition 6, boosted trees can read an empty yes/no cell as yes, and merge the small values "
-            "of a column with a wide range. See `bflnode chain upgrade status`."
-        )
     columns = Schema.from_bytes(draft.schema).columns
     if names := [one.name for one in columns if isinstance(one, NumberColumn) and not one.has_indicator]:
         yield (
@@ -74,19 +61,6 @@ def _check_sites(analyses: tuple[Analysis, ...], participants: int) -> None:
         raise OrderError(
             f"{names}: random intercepts need {MIN_RANDOM_SITES} sites, but the task starts with {participants}: set "
             'site_effects = "fixed", or raise `participants` if there are more sites'
-        )
-
-
-def _version_2_warnings(analyses: tuple[Analysis, ...]) -> Iterator[str]:
-    faults = {
-        "does not test imputations for convergence": any(one.imputations for one in analyses),
-        "does not check the balance of propensity weights": any(one.propensity for one in analyses),
-        "misplaces the quartiles of tied or skewed values": any(one.by and one.kind == "describe" for one in analyses),
-    }
-    if found := " and ".join(text for text, applies in faults.items() if applies):
-        yield (
-            f"Warning: before edition 6, a chain computes version 2 of an analysis, which {found}. Such results are "
-            "marked. See `bflnode chain upgrade status`."
         )
 
 

@@ -68,11 +68,11 @@ def resolve_settings(
     settings = with_task_schema(with_tree_indicators(settings, rules), spell)
     refuse(venue.unsupported, settings, spell)
     check_model_settings(settings, spell)
-    settings = resolve_method(settings, rules.has_sums, spell, has_class_means=rules.has_class_means)
+    settings = resolve_method(settings, spell, has_class_means=True)
     check_for_venue(settings, venue, spell)
-    settings = settings.with_adaptive_clusters(is_supported=rules.adapts_clusters)
-    settings = settings.with_group_models(is_supported=rules.has_group_models)
-    settings = settings.with_automatic_compression(is_supported=rules.compresses_large_models)
+    settings = settings.with_adaptive_clusters(is_supported=True)
+    settings = settings.with_group_models(is_supported=True)
+    settings = settings.with_automatic_compression(is_supported=True)
     if settings.columns is not None and settings.model_kind == "linear":
         settings = with_table_training(settings, rules)
     return with_used_columns(with_own_loss_defaults(with_default_steps(settings, rules)))
@@ -118,7 +118,7 @@ def with_table_training(settings: TaskSettings, rules: Rules) -> TaskSettings:
         training = settings.training.model_copy(update={"learning_rate": LINEAR_LEARNING_RATE})
         settings = settings.model_copy(update={"training": training}).with_default("training.learning_rate")
     is_chosen = settings.training.epochs != Training().epochs or settings.is_given("min_steps")
-    is_possible = rules.has_regularised_training and settings.probe_mode == "public" and trains_with_prior(settings)
+    is_possible = settings.probe_mode == "public" and trains_with_prior(settings)
     if is_chosen or not is_possible:
         return settings
     return settings.model_copy(update={"min_steps": DEFAULT_MIN_STEPS}).with_default("min_steps")
@@ -126,12 +126,9 @@ def with_table_training(settings: TaskSettings, rules: Rules) -> TaskSettings:
 
 def with_default_steps(settings: TaskSettings, rules: Rules) -> TaskSettings:
     """Give an image task `DEFAULT_MIN_STEPS`, unless its requester has chosen how long sites train."""
-    if rules.keeps_minimum_steps:
-        has_own_length = settings.training.epochs != Training().epochs
-    else:
-        has_own_length = any(settings.is_given(f"training.{key}") for key in Training.model_fields)
+    has_own_length = settings.training.epochs != Training().epochs
     is_chosen = has_own_length or settings.is_given("min_steps")
-    is_regularised = rules.has_regularised_training and settings.local_training != "plain"
+    is_regularised = settings.local_training != "plain"
     has_terms = settings.probe_mode == "public"
     if is_chosen or not (is_regularised and has_terms and trains_on_images_with_prior(settings)):
         return settings

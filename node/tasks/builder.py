@@ -11,7 +11,6 @@ from enum import IntEnum
 from operator import attrgetter
 from typing import Any
 
-from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.genesis import DEFAULTS_BY_RULE
 from bflnode.consensus.chain.optimiser_terms import NANO, PICO, Optimiser, OptimiserTerms
 from bflnode.consensus.chain.specification import (
@@ -34,15 +33,12 @@ from bflnode.consensus.chain.terms import (
     Terms,
     contract_faults,
     seal_of,
-    unsupported_term,
 )
 from bflnode.consensus.codec.keys import parse_account
 from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, BlobId, Hash
-from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.node._setting_fields import fields_in
 from bflnode.node.api.attendance_types import SiteCounts
 from bflnode.node.config.home import HomeError
-from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.aggregation_jobs import choice_value
 
 from .selection_settings import selection_terms
@@ -117,10 +113,6 @@ class TaskInputs:
     plain_manifest: BlobId | None = None
 
 
-PLAN_SETTINGS = "an analysis plan (formula, subset, outcome or analyses)"
-"""The name in messages of the settings that need a plan."""
-
-
 def toml_spelling(key: str, value: str) -> str:
     """The `Spelling` of TOML files."""
     return f"{key} = {json.dumps(value)}" if value else key
@@ -149,22 +141,6 @@ def manifest_setting(settings: TaskSettings) -> str:
     """The setting that needs a manifest, and so edition 4; empty if there is none."""
     key = next((key for key in ("recipe", "encoder", "intensity") if getattr(settings, key)), "")
     return key or ("" if fit_on_chain(settings.classes) else "long, non-ASCII or over 100 class names")
-
-
-def unsupported_setting(terms: Terms | None, rules: Rules) -> str:
-    """The setting behind a term that these rules lack; empty if there is none."""
-    term = unsupported_term(terms, rules)
-    if term == "sums":
-        profile = task_profile(STANDARD_TASK, terms)  # these fields depend on the terms alone
-        method = "secure_aggregation" if profile.needs_all_updates else "Newton's method (solver, or a numeric target)"
-        return method if profile.has_model else "analysis"
-    if term == "sums.method" and (profile := task_profile(STANDARD_TASK, terms)).has_model:
-        return toml_spelling("architecture" if profile.method in ALL_NAMES else "solver", profile.method)
-    keys = {name: key for key, (name, _) in fields_in("terms").items()}
-    keys |= {"sums.method": "analysis", "optimiser": "server_optimiser"}
-    keys |= {"sums.epsilon": "an analysis with an epsilon", "selection": "select"}
-    keys |= {"recipe_training": "a recipe without `train`, or with a baseline,"}
-    return (keys | {"sums.plan": PLAN_SETTINGS}).get(term, term)
 
 
 def noise_warning(epsilon: float, classes: int) -> str:

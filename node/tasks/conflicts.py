@@ -5,18 +5,16 @@
 """
 
 import logging
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from enum import Enum, auto
 
-from bflnode.consensus.chain.edition import LATEST_EDITION, Rules, rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.sum_terms import CLASS_MEANS_ROUNDS, MAX_COHORT
 from bflnode.consensus.rounds.screening import MIN_AGREEMENT_SITES, MIN_SITES
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS, STRATEGIES, combinations_with
 from bflnode.fl.formulas import additive
-from bflnode.fl.models._gam import GAM
-from bflnode.fl.models.architectures import CONVNET, DENSE, NAMES, SPLINES
+from bflnode.fl.models.architectures import DENSE, NAMES, SPLINES
 from bflnode.fl.models.forest import MAX_TREES
 from bflnode.fl.sums import newton
 from bflnode.fl.sums._gam import budget as gam_budget
@@ -24,16 +22,12 @@ from bflnode.fl.sums.analysis_registry import PRIVATE_ANALYSES, analyses_with
 from bflnode.fl.sums.plans.keys import PLAN_KEYS
 
 from .builder import (
-    PLAN_SETTINGS,
     SITES_NEED_NETWORK,
-    OrderError,
     Spelling,
-    fit_on_chain,
     manifest_setting,
     needs_probe_set,
     optional_terms,
     toml_spelling,
-    unsupported_setting,
     uses_prototypes,
 )
 from .conditions import (
@@ -45,7 +39,6 @@ from .conditions import (
     equals,
     given,
     refuse,
-    spelled,
     used,
     violations,
     without,
@@ -150,10 +143,6 @@ _NO_PRIOR = (
     *(equals("rule", name) for name, strategy in STRATEGIES.items() if not strategy.has_prior),
 )
 _TERMS = Condition("--pay, --election or classes", lambda s: optional_terms(s) is not None)
-_MANIFEST = (
-    *used("recipe", "encoder", "intensity"),
-    Condition("long, non-ASCII or over 100 class names", lambda s: not fit_on_chain(s.classes)),
-)
 
 _SPLINES = Condition("<architecture=splines>", lambda s: s.model_kind == SPLINES)
 _TREES = Condition("<architecture=trees>", lambda s: s.grows_trees)
@@ -855,39 +844,6 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
 }
 """All conflicts, in the order in which they are reported. A row that only says "A needs B" has no reason."""
 
-NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
-    "has_manifests": tuple(
-        replace(one, advice=", or publish the task after `bflnode chain upgrade`") for one in _MANIFEST
-    ),
-    "has_own_models": (_MODULE,),
-    "has_tables": (replace(_EPSILON, label="differential privacy"), _SCHEMA),
-    "has_sums": (*used("secure_aggregation"), _ANALYSIS, replace(equals("solver", "newton"), label="Newton's method")),
-    "waits_for_approvals": used("times.approval"),
-    "skips_leavers": used("wait_for_all"),
-    "has_compression": (replace(_COMPRESSION, label="<compression>"),),
-    "has_plans": (Condition(PLAN_SETTINGS, lambda s: s.has_plan),),
-    "has_complete_rows": (
-        Condition("complete_rows", lambda s: s.complete_rows or any(one.get("complete_rows") for one in s.analyses)),
-    ),
-    "has_poisson": (equals("analysis", "poisson"),),
-    "has_private_analyses": (Condition("an analysis with an epsilon", lambda s: s.epsilon and not s.has_model),),
-    "has_analysis_versions": used("report_times"),
-    "has_server_optimisers": (_OPTIMISER,),
-    "has_trees": (_TREES,),
-    "has_splines": (_SPLINES,),
-    "has_gam": (Condition("<architecture=gam>", lambda s: s.model_kind == GAM),),
-    "has_convnet": (Condition("<architecture=convnet>", lambda s: s.model_kind == CONVNET),),
-    "has_selection": (_SELECT,),
-    "compares_same_sites": tuple(used("min_test_samples")),
-    "has_class_means": (equals("solver", "class-means"),),
-    "has_regularised_training": (*used("local_training", "min_steps"), changed("image_shifts")),
-    "screens_updates": tuple(used("screen")),
-    "screens_mistakes": (Condition("<label_check>", lambda s: s.label_check is not None),),
-    "has_named_sites": (_SITES,),
-    "has_contracts": (_TERMS,),
-}
-"""The settings that need a consensus rule, by the rule's flag in `edition.Rules`."""
-
 
 def check_model_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> None:
     """The part of `check_settings` about encoders and recipes, which does not depend on data or participants."""
@@ -914,39 +870,6 @@ def unused_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> 
     return violations(CONFLICTS[Scope.UNUSED], settings, spell)
 
 
-@dataclass(frozen=True, slots=True)
-class MissingRule:
-    """A setting that needs a consensus rule which a chain lacks, the rule's flag, and advice for a new chain."""
-
-    setting: str
-    flag: str
-    advice: str
-
-    @property
-    def obstacle(self) -> str:
-        """The refusal on an existing chain."""
-        edition = next(one for one in range(1, LATEST_EDITION + 1) if getattr(rules_of(one), self.flag))
-        older = {"has_trees": "linear", "has_splines": "linear", "has_gam": "linear", "has_convnet": "cnn"}
-        architecture = older.get(self.flag)
-        remedy = f'use "{architecture}"' if architecture else "leave it out"
-        if self.flag == "has_own_models":
-            remedy = "give the recipe its own `train`"
-        return f"{self.setting} needs edition {edition}: {remedy}, or see `bflnode chain upgrade status`"
-
-
-def missing_rule(
-    settings: TaskSettings | None, rules: Rules, flags: Iterable[str] = NEEDED_RULES
-) -> MissingRule | None:
-    """The first of these rows of `NEEDED_RULES` that refuses the settings."""
-    for flag in flags:
-        if settings is None or getattr(rules, flag):
-            continue
-        for condition in NEEDED_RULES[flag]:
-            if condition.holds(settings):
-                return MissingRule(spelled(condition.label, settings), flag, condition.advice)
-    return None
-
-
 def trains_on_images_with_prior(settings: TaskSettings) -> bool:
     """Whether sites train a network on images with their label prior, as the default strategy does."""
     return trains_with_prior(settings) and not any(condition.holds(settings) for condition in _NO_IMAGES)
@@ -955,12 +878,3 @@ def trains_on_images_with_prior(settings: TaskSettings) -> bool:
 def trains_with_prior(settings: TaskSettings) -> bool:
     """Whether sites take gradient steps with their label prior, on any kind of input."""
     return not any(condition.holds(settings) for condition in _NO_PRIOR)
-
-
-def check_edition(settings: TaskSettings, edition: int) -> None:
-    """Refuse settings that the edition of a new chain lacks; raises `OrderError`."""
-    rules, message = rules_of(edition), f"edition {edition} does not support {{setting}}: leave out --edition"
-    if missing := missing_rule(settings, rules):
-        raise OrderError(message.format(setting=missing.setting) + missing.advice)
-    if setting := unsupported_setting(optional_terms(settings), rules):
-        raise OrderError(message.format(setting=setting))

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.sum_terms import FIRST_VERSION, METHOD_RULES, Method
+from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.terms import (
     NO_BLOB,
     Terms,
@@ -56,13 +56,6 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
             "times.aggregation, state faster [links] if the sites have them, or ask validators and participants to "
             "raise their limit."
         )
-    if terms.sums is not None and terms.sums.is_analysis and terms.sums.version == FIRST_VERSION:
-        curves = "its Kaplan-Meier curves can be wrong, and are marked or omitted, and "
-        yield (
-            "Warning: before edition 5, a chain computes version 1 of an analysis: "
-            f"{curves if METHOD_RULES[terms.sums.method].has_curves else ''}its result does not count merged "
-            "levels or repeated persons. See `bflnode chain upgrade status`."
-        )
     if terms.sums is not None and (stages := terms.sums.stages):
         yield (
             f"The rounds and the escrow include {stages} for the stages of disclosure checks, on top of rounds = "
@@ -104,12 +97,6 @@ def selection_notes(terms: Terms, rules: Rules) -> Iterator[str]:
         yield "With differential privacy the initial model is not scored, so the first metric comes in round 2."
     elif not terms.selection.min_test_samples:
         yield "A site with fewer than 20 test samples reports no metric, unless min_test_samples lowers that minimum."
-    if terms.selection.trains and not rules.compares_same_sites:
-        yield (
-            "Warning: before edition 6, select scores neither cluster models nor the initial model, and compares the "
-            "metrics of different sites. A late or absent site can then decide the best round and stop training. See "
-            "`bflnode chain upgrade status`."
-        )
 
 
 def _sum_notes(specification: TaskSpecification, terms: Terms) -> Iterator[str]:

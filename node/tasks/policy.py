@@ -12,7 +12,7 @@ from bflnode.consensus.chain.terms import Pay, Terms, update_bytes
 from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
 from bflnode.consensus.economy.payment import net_round_pay
 from bflnode.consensus.economy.reputation import present_entry
-from bflnode.consensus.rounds.duties import AcceptTask, Duty, Register
+from bflnode.consensus.rounds.duties import AcceptTask, Duty, PostProbe, Register, Train
 from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, current_validators, participant_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import HomeError
@@ -21,6 +21,8 @@ from bflnode.node.formatting import tokens_text
 from bflnode.node.state.participation import TOO_LATE, awaited_approval
 from bflnode.node.state.privacy_ledger import Approval, Event, Ledger
 from bflnode.node.task_profile import profile_of
+
+from .outdated import OUTDATED_TASK, is_outdated
 
 _log = logging.getLogger(__name__)
 
@@ -49,7 +51,7 @@ class TaskPolicy:
 
     def chosen(self, reader: StateReader, owed: Iterable[Duty]) -> tuple[Duty, ...]:
         """The duties without those that come from a task which this node doesn't take."""
-        offered = tuple(owed)
+        offered = tuple(duty for duty in owed if not _is_outdated_training(reader, duty))
         found = {duty: self._reason(reader, duty) for duty in offered if isinstance(duty, (Register, AcceptTask))}
         before, self.reasons = self.reasons, {duty.task: reason for duty, reason in found.items() if reason}
         for duty, reason in found.items():
@@ -61,6 +63,8 @@ class TaskPolicy:
         """What speaks against a duty; empty if nothing does."""
         task = TASKS.get(reader, duty.task)
         assert task is not None, "a duty's task is there"
+        if is_outdated(task):
+            return OUTDATED_TASK
         is_judging = isinstance(duty, AcceptTask)
         updates = duty.specification.clients_start if is_judging else len(current_validators(reader).validators)
         reasons = costs_against(self._settings, duty.specification, task.terms, updates=updates)
@@ -100,6 +104,12 @@ class TaskPolicy:
                 f"its requester is unknown here and pays for contributions only after {unpaid} learning rounds, "
                 f"tasks.most_unpaid is {settings.most_unpaid}"
             )
+
+
+def _is_outdated_training(reader: StateReader, duty: Duty) -> bool:
+    """A round that is past COMMIT is still revealed, aggregated and paid."""
+    task = TASKS.get(reader, duty.slot.task) if isinstance(duty, (Train, PostProbe)) else None
+    return task is not None and is_outdated(task)
 
 
 def _is_too_late(task: Task) -> bool:

@@ -58,7 +58,6 @@ from .recipe_task import (
     SEAL_BYTES,
     RecipeSite,
     for_edition,
-    for_older_nodes,
     reading_settings,
     recipe_errors,
     recipe_validation,
@@ -169,10 +168,10 @@ def build_draft(
     venue = replace(PUBLISHED, validators=validators)
     if order.needs_code_approval:
         site = site or RecipeSite()
-        tries_loop = site.tries_loop is not False and rules.has_second_training_version
+        tries_loop = site.tries_loop is not False
         start = start_recipe(order, folder, replace(site, tries_loop=tries_loop))
         order, spec = with_recipe(order, for_edition(start.spec, rules))
-        spec, cautions = (spec, ()) if rules.describes_own_training else for_older_nodes(spec)
+        spec, cautions = (spec, ())
         cautions += unchecked_base_notes(order, folder, start.spec, rules)
         declared = declared_settings(start.declaration, order)
         with explaining(declared):
@@ -193,9 +192,7 @@ def build_draft(
         supplied = SuppliedFiles(supplied_models(order, folder, start.weights), tuple(people))
         return replace(task, warnings=(*start.warnings, *cautions, *declared.notes), supplied=supplied)
     samples = read_samples(order, folder, progress, input_version)
-    return draft_with_samples(
-        order, folder, samples, has_manifests=rules.has_manifests, input_version=input_version, venue=venue
-    )
+    return draft_with_samples(order, folder, samples, has_manifests=True, input_version=input_version, venue=venue)
 
 
 def warn_of_unused(settings: TaskSettings, spell: Spelling = toml_spelling) -> None:

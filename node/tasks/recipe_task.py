@@ -49,7 +49,6 @@ RECIPE_HASH = re.compile(r"[0-9a-f]{64}")
 SEAL_BYTES = 1024
 """More than sealing adds to a validation set."""
 
-NEEDS_EIGHTH_EDITION = "needs edition 8: use a recipe folder with both, or see `bflnode chain upgrade status`"
 
 _NOT_TRIED = "Warning: the recipe's training was not tried, because {}. Run `bflnode recipe check` on a site's data."
 
@@ -361,14 +360,8 @@ def for_edition(spec: RecipeSpec, rules: Rules) -> RecipeSpec:
     Raises:
         OrderError: nodes of that version could not run the recipe.
     """
-    spec = spec if rules.has_input_records else without_record(spec)
-    if spec.loop is None or rules.has_third_training_version:
-        return spec
-    if rules.has_second_training_version:
-        return replace(spec, loop=replace(spec.loop, frozen=()))
-    if not spec.loop.loads_data:
-        raise OrderError(f"`train` without `load_data` {NEEDS_EIGHTH_EDITION}")
-    return replace(spec, loop=None)
+    spec = spec
+    return spec
 
 
 def unchecked_base_notes(settings: TaskSettings, folder: Path, spec: RecipeSpec, rules: Rules) -> tuple[str, ...]:
@@ -376,26 +369,12 @@ def unchecked_base_notes(settings: TaskSettings, folder: Path, spec: RecipeSpec,
     if spec.loop is None:
         return ()
     if spec.loop.frozen:
-        cause = "" if rules.has_third_training_version else "that needs edition 9 (`bflnode chain upgrade status`)"
+        cause = ""
     else:
         may_have_base = bool(settings.initial) and "get_weights" in defined_names(folder / expanded(settings.recipe))
         cause = "the initial model records none" if may_have_base and described_start(settings, folder) else ""
     text = f"Warning: no base model is checked, because {cause}. Make sure that all sites have the same frozen weights."
     return (text,) if cause else ()
-
-
-def for_older_nodes(spec: RecipeSpec) -> tuple[RecipeSpec, tuple[str, ...]]:
-    """The description for a chain whose nodes may run version 0.5, with warnings. They refuse unknown fields."""
-    if (module := spec.module) is None:
-        return spec, ()
-    if module.hooks or module.sample_shape or module.has_several_inputs:
-        return spec, ("Warning: this model needs bflnode 0.6 at every site and validator.",)
-    warning = (
-        "Warning: before edition 7, each site numbers its own classes for a model with its own loss: make sure that "
-        "all sites have the same classes, or upgrade the chain."
-    )
-    plain = replace(module, labels=(), scores=0, has_probabilities=False)
-    return replace(spec, module=plain), (warning,) if module.labels and not module.loads_data else ()
 
 
 def described_model(spec: RecipeSpec, weights: bytes) -> bytes:

@@ -18,7 +18,7 @@ def with_tree_indicators(settings: TaskSettings, rules: Rules) -> TaskSettings:
     A schema with a target stays as it is, because sites may have stored their datasets under its hash.
     """
     dictionary = settings.columns
-    if dictionary is None or not (dictionary.is_dictionary and settings.grows_trees and rules.has_second_tree_version):
+    if dictionary is None or not (dictionary.is_dictionary and settings.grows_trees):
         return settings
     return settings.model_copy(update={"columns": with_indicators(dictionary)})
 

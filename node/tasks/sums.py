@@ -33,7 +33,7 @@ from .task_file import MILLI, TaskSettings
 
 
 def resolve_method(
-    settings: TaskSettings, has_sums: bool, spell: Spelling = toml_spelling, *, has_class_means: bool = False
+    settings: TaskSettings, spell: Spelling = toml_spelling, *, has_class_means: bool = False
 ) -> TaskSettings:
     """The settings with their solver chosen and the defaults that follow from it.
 
@@ -51,7 +51,7 @@ def resolve_method(
     if not settings.analysis and _uses_class_means(settings, has_class_means, spell):
         settings = settings.model_copy(update={"solver": "class-means", "rounds": CLASS_MEANS_ROUNDS})
     is_open = settings.solver != "class-means" and not (settings.analysis or settings.grows_trees or settings._fits_gam)
-    is_newton = is_open and _uses_newton(settings, has_sums, spell)
+    is_newton = is_open and _uses_newton(settings, spell)
     if settings.trains_locally and not (is_newton or settings.secure_aggregation):
         return settings
     changes: dict[str, Any] = {"rule": "paa", "similarity": "updates"}
@@ -75,14 +75,14 @@ def _uses_class_means(settings: TaskSettings, has_class_means: bool, spell: Spel
     return is_possible and has_class_means and settings.solver is None
 
 
-def _uses_newton(settings: TaskSettings, has_sums: bool, spell: Spelling) -> bool:
+def _uses_newton(settings: TaskSettings, spell: Spelling) -> bool:
     conflicts = CONFLICTS[Scope.NEWTON]
     refuse(conflicts, settings, spell)
     if any(cause.holds(settings) for conflict in conflicts for cause in conflict.settings):
         return True
     is_possible = not any(obstacle.holds(settings) for conflict in conflicts for obstacle in conflict.others)
     # Without noise, X'X shows the whole row of a person with a rare value, so that is never a default.
-    return is_possible and bool(settings.epsilon) and (has_sums or settings.secure_aggregation)
+    return is_possible and bool(settings.epsilon)
 
 
 def _method_of(resolved: TaskSettings) -> Method:

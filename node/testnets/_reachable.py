@@ -10,7 +10,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import NO_ADMISSION_KEY
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.clock import now_ms
@@ -46,8 +45,6 @@ def check_address(options: TestnetOptions) -> None:
             f"guests cannot dial {options.address!r}{rule}: give --address with this machine's IP address or host "
             "name, without a port"
         )
-    if options.address and not rules_of(options.edition).has_closed_founding:
-        raise HomeError(f"edition {options.edition} cannot start with members only: use the latest edition")
 
 
 def local_host(address: str) -> str:

@@ -29,7 +29,7 @@ from unicodedata import normalize
 import tomli_w
 
 from bflnode.consensus.chain.block import Validator
-from bflnode.consensus.chain.edition import FIRST_EDITION, rules_of
+from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import (
     NO_ADMISSION_KEY,
     Genesis,
@@ -57,7 +57,6 @@ from bflnode.fl.recipes.module_samples import pack_samples
 from bflnode.fl.recipes.validation import pack_arrays
 from bflnode.fl.simulation import population
 from bflnode.fl.support.progress import Progress, silent
-from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config._testnet_homes import making_testnet
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, HomeError, expanded, make_home, read_secret_key, write_seed
@@ -342,12 +341,9 @@ def _load_data(
     start = initial_image_inputs(settings, Path()) if options.dataset == "imagefolder" else None
     if start is not None:
         settings = settings.model_copy(update={"architecture": settings.architecture or start.network.name})
-        if start.intensity and not settings.intensity and rules_of(options.edition).has_manifests:
+        if start.intensity and not settings.intensity:
             settings = settings.model_copy(update={"intensity": start.intensity})
     whole = _read_dataset(options, _for_reading(options, settings), progress, start)
-    if whole.schema and not rules_of(options.edition).handles_bad_exports:
-        whole = replace(whole, schema=Schema.from_bytes(whole.schema).without_rare().to_bytes())
-        settings = settings.model_copy(update={"columns": settings.columns.without_rare()} if settings.columns else {})
     if options.dataset in OWN_DATA and settings.defines_inputs and not (settings.classes or whole.schema):
         log_drafted_classes([whole], whole.train.class_names)
     if whole.preprocessing.intensity is not None and options.dataset == "imagefolder":
@@ -435,7 +431,7 @@ def _read_dataset(
     if path is not None and options.dataset == "digits":
         _log.warning("the digits are built in, so %s is not read: leave out --dataset", path)
     how = load_options(settings, Path(), flag_spelling)
-    version = LATEST_VERSION if rules_of(options.edition).has_input_versions else FIRST_VERSION
+    version = LATEST_VERSION
     how = replace(
         how,
         preprocessing=how.preprocessing.with_version(version),
@@ -450,7 +446,7 @@ def _read_dataset(
         if settings.defines_inputs:
             raise
         raise DatasetError(f"{error}; data in a recipe's own format needs --sites, with one file per node") from error
-    may_draft = rules_of(options.edition).has_manifests and settings.defines_inputs and start is None
+    may_draft = settings.defines_inputs and start is None
     if may_draft and (drafted := drafted_intensity([whole])):
         return _read_dataset(options, settings.model_copy(update=drafted), progress)
     if whole.preprocessing.encoder is not None and settings.defines_inputs and not settings.encoder:
@@ -511,7 +507,7 @@ def _completed(settings: TaskSettings, options: TestnetOptions, whole: Shard) ->
         population.default_architecture(options.dataset, whole),
         initial=initial_network(settings.initial, Path()),
         is_private=bool(settings.epsilon),
-        has_convnet=rules_of(options.edition).has_convnet,
+        has_convnet=True,
     )
     name = complete_architecture(name, default)
     most = max(MOST_PARTICIPANTS, options.nodes + SPARE_SHARDS)
@@ -544,7 +540,7 @@ def _make_genesis(
         SealKeys(requester.seals).keep(key)
     inputs = task_inputs(settings, data.model, data.initial, data.probe, validation, key)
     specification, terms = assemble(settings, inputs, _venue(options, data))
-    proposes_blocks = rules_of(options.edition).has_proposing_tasks and settings.election == "cacc"
+    proposes_blocks = settings.election == "cacc"
     escrow = specification.reward * specification.rounds
     task = GenesisTask(specification, requester.load_account(), escrow, terms, proposes_blocks)
     beacon, pool = tagged_hash("first-beacon", options.seed.to_bytes(8, "big")), ADMISSION_POOL
@@ -580,8 +576,7 @@ def _needed(settings: TaskSettings, edition: int) -> dict[str, bool]:
 
     Nodes of the first release take both for granted.
     """
-    is_first = edition == FIRST_EDITION
-    return {"probe": needs_probe_set(settings) or is_first, "validation": settings.pay == "shapley" or is_first}
+    return {"probe": needs_probe_set(settings), "validation": settings.pay == "shapley"}
 
 
 def _chain_name(directory: Path) -> str:
@@ -592,7 +587,7 @@ def _chain_name(directory: Path) -> str:
 
 def _venue(options: TestnetOptions, data: _Data) -> Venue:
     """The task has terms unless they would cost it the packing queue or its probe mode. Input versions need terms."""
-    allows_terms = rules_of(options.edition).has_proposing_tasks and data.settings.probe_mode == "public"
+    allows_terms = data.settings.probe_mode == "public"
     return replace(
         TESTNET,
         deadlines=_local_deadlines(options.nodes),

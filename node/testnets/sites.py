@@ -250,7 +250,7 @@ def named_validators(clients: int, sites: Sequence[str], stated: Mapping[str, An
 
 def _check_method(settings: TaskSettings, sites: Sequence[Site]) -> None:
     """Report conflicts in terms of flags, before founding reports them in terms of its file."""
-    resolve_method(with_default_participants(settings, len(sites)), True, flag_spelling)
+    resolve_method(with_default_participants(settings, len(sites)), flag_spelling)
 
 
 def _check_founding(agreed: Mapping[str, Any], sites: Sequence[Site]) -> None:

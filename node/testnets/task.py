@@ -70,8 +70,6 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
 
     if options.clients and options.nodes > MAX_CLIENTS:
         raise OrderError(f"a task has at most {MAX_CLIENTS} sites, not {options.nodes}: lower --clients")
-    if options.clients and not rules_of(options.edition).has_member_votes:
-        raise OrderError(f"edition {options.edition} does not support --clients: leave out --edition")
     if options.repeats and not has_chosen(options, "training.batch_size"):
         options = replace(options, batch_size=REPEATING_BATCH_SIZE)
     defaults = option_values(TestnetOptions())
@@ -100,12 +98,9 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
 def checked_settings(settings: TaskSettings, edition: int) -> TaskSettings:
     """The resolved settings; raises `OrderError` if a testnet of this edition cannot run them."""
     from bflnode.node.tasks.assembly import resolve_settings
-    from bflnode.node.tasks.conflicts import check_edition
 
     rules = rules_of(edition)
-    settings = resolve_settings(settings, TESTNET, rules, flag_spelling)
-    check_edition(settings, edition)
-    return settings
+    return resolve_settings(settings, TESTNET, rules, flag_spelling)
 
 
 def has_chosen(options: TestnetOptions, key: str) -> bool:

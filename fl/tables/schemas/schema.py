@@ -125,14 +125,6 @@ class Schema:
         """The numeric columns that are not inputs: the numeric target or the survival time, if there is one."""
         return tuple(column for column in (self.numeric_target, self.time) if column is not None)
 
-    @property
-    def format_4_keys(self) -> tuple[str, ...]:
-        """The keys in use that nodes of formats 1 to 3 refuse."""
-        document = self.to_document()
-        used = set(document).union(*document["columns"].values())
-        newer = ("codes", "numeric_target", "rises_with", "source", "suspect", "time", "transform", "version")
-        return tuple(key for key in newer if key in used)
-
     def without_rare(self) -> "Schema":
         """The schema without the hints `rare`, whose key the nodes of version 0.10 and earlier refuse."""
         columns = (replace(one, rare="") if isinstance(one, CategoryColumn) else one for one in self.columns)

@@ -7,7 +7,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import DEFAULTS_BY_RULE
 from bflnode.consensus.chain.specification import MAX_CLUSTERS, PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS
@@ -203,7 +203,7 @@ def _election_option() -> click.Option:
 
 
 def _network_options(max_nodes: int) -> list[click.Option]:
-    editions, ports = click.IntRange(FIRST_EDITION, LATEST_EDITION), click.IntRange(0, MAX_PORT)
+    editions, ports = click.IntRange(12, LATEST_EDITION), click.IntRange(0, MAX_PORT)
     validators = "Number of validators, which also train. --clients N adds nodes that do not validate."
     clients = (
         "Number of further nodes that train and vote in decisions without validating. With --sites: the last N sites "
@@ -214,7 +214,7 @@ def _network_options(max_nodes: int) -> list[click.Option]:
         _option("--clients", "clients", click.IntRange(0, MAX_CLIENTS - 1), clients),
         _faulty_option(),
         _option("--base-port", "base_port", ports, "First of the nodes' consecutive ports. Default: free ports."),
-        _option("--edition", "edition", editions, "Consensus rules version; nodes of version 0.1 need edition 1."),
+        _option("--edition", "edition", editions, "Consensus rules version."),
     ]
 
 

@@ -282,12 +282,13 @@ def task_publish(
             chosen = {**options, **approval, "name": approval["name"] or own.dataset}
             planned = _own_approval.plan_own_approval(reader, home, order, chosen, recipe, is_attempt)
         if dry_run:
-            from bflnode.consensus.chain.edition import rules_of
             from bflnode.node.operations.outlook import outlook_notes
             from bflnode.node.operations.plan_trial import trial_notes
 
             plan["notes"] += outlook_notes(
-                home, order, own.dataset, has_gam=rules_of(reader.edition()["edition"]).has_gam
+                home,
+                order,
+                own.dataset,
             )
             plan["notes"] += trial_notes(home, order, own.dataset)
             if planned is not None:

@@ -247,7 +247,7 @@ class Player:
         labels = LabelCheck()
         if job.joint:
             network, joint = client.local.architecture, read_tensors(job.joint)
-            labels = check_labels(network, joint, train, job.known_classes, job.config, is_binary=job.has_binary_report)
+            labels = check_labels(network, joint, train, job.known_classes, job.config, is_binary=True)
         return ClientResult(
             sent=sent,
             kept=kept,

@@ -140,8 +140,6 @@ class ModulePlayer(Player):
     def _play_group(self, jobs: Sequence[ClientJob], /) -> list[ClientResult]:
         """Play the jobs in turn; also raises `RecipeError`."""
         module, play = self._population.module, super()._play_group
-        if not module.has_second_training_version:
-            jobs = [replace(job, config=replace(job.config, is_first_version=True)) for job in jobs]
         limits = Batching(jobs[0].config.batch_size) if jobs and module.bounds_batches else current_batching()
         kernels = own_model_kernels(choose_device(jobs[0].config.device).type if jobs else "cpu")
         with running(module.code, *EXPLAINED_ERRORS), kernels, repeatable_torch(1), batching(limits):
@@ -182,7 +180,7 @@ class ModulePlayer(Player):
         )
 
     def _accuracy(self, metrics: Metrics) -> float:
-        return metrics.get("accuracy", nan) if self._population.module.has_second_training_version else nan
+        return metrics.get("accuracy", nan)
 
     def _measured_clients(self, model: nn.Module, job: ClientJob, local: Local) -> list[Metrics]:
         """The metrics of each measured client. Only the centralised baseline has several."""
@@ -209,7 +207,7 @@ class ModulePlayer(Player):
     def _loss_metrics(self, model: nn.Module, test: LabelledData, own: Metrics) -> Metrics:
         """A mixture of models has no single layer with class scores, and so only a loss."""
         module = self._population.module
-        has_scores = module.has_second_training_version and isinstance(model, OwnClassifier)
+        has_scores = isinstance(model, OwnClassifier)
         scores = module.network.scores if has_scores else None
         return own_loss_metrics(cast(OwnClassifier, model), test, scores, own, is_strict=True)
 

@@ -14,9 +14,8 @@ from bflnode.fl.methods.prior_rows import PriorRows
 from bflnode.fl.tensors.weights import Tensors
 
 from ._own_pay import own_payout_rows
-from .file import SAMPLING_EDITION, Experiment, ExperimentError, RunPlan
+from .file import Experiment, ExperimentError, RunPlan
 from .results import Outcome
-from .run_task import BASELINE_EDITION
 from .store import RunFolder, RunState
 
 
@@ -56,7 +55,7 @@ class RoundWithoutLedger:
         tokens = self.experiment.chain.reward
         if rows := own_payout_rows(self.plan, number, decision, clients=clients, labels=labels, tokens=tokens):
             head = tagged_hash("experiment-round", head, json.dumps([row[4:] for row in rows]).encode())
-        if unshared and self.experiment.edition >= BASELINE_EDITION:  # older runs keep their heads
+        if unshared:  # older runs keep their heads
             head = tagged_hash("experiment-round", head, *unshared)
 
         received, stores = self._absent_bases(ids, labels, newcomers) | ids, bool(method_state)
@@ -79,7 +78,7 @@ class RoundWithoutLedger:
         earlier, default = self.before.received, self.before.newcomers
         if not ids:
             return earlier
-        if not labels or not (self.has_group_models or self.experiment.edition >= SAMPLING_EDITION):
+        if not labels:
             return {}
         has_one_model = len({*earlier.values(), default}) == len({*ids.values(), newcomers}) == 1
         rule = AbsenceRule(

@@ -77,7 +77,6 @@ from bflnode.consensus.store.tables import (
     SETTLED,
     TASKS,
     current_round,
-    current_rules,
     current_validators,
     participant_key,
     settled_key,
@@ -339,8 +338,7 @@ class VirtualChain:
         """
         number, self._reports = self._current().slot.number, reports or {}
         self._chosen_bases = chosen_bases or {}
-        if current_rules(self.tree).skips_leavers:  # a LEAVE before the COMMIT would skip this round too
-            self._include(self._answers(self._current(), models, aggregate))
+        self._include(self._answers(self._current(), models, aggregate))
         self._change_clients(models, next_clients)
         while (settled := self.settled(number)) is None:
             current = current_round(self.tree)
@@ -504,7 +502,7 @@ class VirtualChain:
                 salt = self._keys[client].derive_salt("commit", self._genesis.chain_id, slot.to_bytes())
                 model, size = models[client]
                 base = self._chosen_bases.get(client, self.base(client))
-                if current_rules(self.tree).accepts_unchanged_models and model == base:
+                if model == base:
                     size = self.task.specification.model_bytes  # an unchanged model is never compressed
                 return reveal_body(slot, model, size, salt, b"", label_report=self._reports.get(client, 0))
             case owed.FetchAndVote(slot):

@@ -5,7 +5,6 @@ from dataclasses import dataclass, replace
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import MAX_ADAPTIVE_CLUSTERS
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, BlobId
@@ -174,7 +173,7 @@ class Run(Simulation):
             return None
         adapts = adapts_clusters(method_settings(self._experiment, entry, self._method, self._similarity))
         has_groups = self._has_group_models
-        is_stable = has_groups and rules_of(self._experiment.edition).has_stable_groups
+        is_stable = has_groups
         empty = empty_history(adapts_clusters=adapts, has_group_models=has_groups, has_stable_groups=is_stable)
         if empty is None:
             return None

@@ -17,7 +17,7 @@ from typing import Annotated, Any, Literal, Self
 import tomli_w
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, PrivateAttr, ValidationError, model_validator
 
-from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import MAX_GENESIS_ACCOUNTS
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_SUPPLY, TOKEN
@@ -355,7 +355,7 @@ class Experiment(Section):
     def _require_labels_can_be_confirmed(self) -> None:
         if (last := max(self.confirm_labels)) >= self.clients:
             raise ValueError(f"confirm_labels names client {last}: give numbers from 0 to {self.clients - 1}")
-        if not (rules_of(self.edition).has_second_training_version and any(map(self.is_on_chain, self.methods))):
+        if not (any(map(self.is_on_chain, self.methods))):
             raise ValueError("confirm_labels needs a method that runs on a ledger, from edition 8: leave it out")
 
     @property
@@ -429,8 +429,6 @@ class Experiment(Section):
     def _module_conflicts(self) -> Iterator[str]:
         if self.python:
             yield "a recipe without train runs in bflnode's process: install its packages there, and leave out python"
-        if not rules_of(self.edition).has_own_models:
-            yield f"edition {self.edition} does not support a recipe without train: leave out edition"
         for entry in self.methods:
             if entry.name == "private":
                 yield f"private cannot run a recipe, because {_NOT_FOR_RECIPES['private']}: leave it out"

@@ -68,14 +68,11 @@ def loaded_module(folder: ExperimentFolder, digest: str) -> Iterator[LoadedModul
         if callable(getattr(code, "train", None)):
             raise ExperimentError(_OTHER_KIND.format("loop"))
         rules = rules_of(experiment.edition)
-        has_hooks, is_second_version = rules.describes_own_training, rules.has_second_training_version
         with running(code, *EXPLAINED_ERRORS):
-            network = own_network(code, settings, spec=None if has_hooks else ModuleSpec())
+            network = own_network(code, settings, spec=None)
         if (kind := "loss" if network.head is None else "classifier") != experiment.recipe_kind:
             raise ExperimentError(_OTHER_KIND.format(kind))
-        module = LoadedModule(
-            code, settings, network, bounds_batches=has_hooks, has_second_training_version=is_second_version
-        )
+        module = LoadedModule(code, settings, network, bounds_batches=True, has_second_training_version=True)
         if network.hooks.form.collate is not None and not module.loads_data:
             raise ExperimentError("in an experiment, collate takes the samples of load_data: define load_data")
         yield module
@@ -217,7 +214,7 @@ class ModuleRun(Run):
         self._code = folder.source / expanded(folder.experiment.recipe)
         folder.save_metadata(**sample_counts(population))
         is_classifier = module.network.head is not None or module.network.scores is not None
-        self._has_fedavg_defaults = module.has_second_training_version and not is_classifier
+        self._has_fedavg_defaults = not is_classifier
         if self._has_fedavg_defaults:
             folder.save_metadata(has_fedavg_defaults=True)  # for the report, which reads no data
             folder, plan, method = _with_fedavg_defaults(folder, plan, method)

@@ -13,7 +13,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE, Combination, Rule, Similarity, earliest_edition
 from bflnode.consensus.chain.terms import has_group_models, optimiser_of
 from bflnode.consensus.chain.transaction import AggregateBody
@@ -44,13 +43,13 @@ from ._old_runs import resumable_state
 from ._screening import ScreeningRecord
 from .chain import NO_BLOB, ChainSetup, FinalPayout, Offer, Registration, VirtualChain
 from .compression import Residuals, compressed_updates, encoded_update
-from .file import CENTRALISED, MAX_SCORED_CLIENTS, SAMPLING_EDITION, Experiment, ExperimentError, RunPlan, Training
+from .file import CENTRALISED, MAX_SCORED_CLIENTS, Experiment, ExperimentError, RunPlan, Training
 from .label_check import LabelChecks
 from .pool import Pool
 from .results import ClientMeasures, Outcome, contribution_rows, mean_metrics, mean_of, payout_rows, round_tables
 from .run_task import method_settings, run_settings
 from .store import ExperimentFolder, RunFolder, RunState
-from .task import TASK_EDITION, TASK_LABEL
+from .task import TASK_LABEL
 
 if TYPE_CHECKING:
     from bflnode.fl.methods._mechanism import Decision
@@ -262,7 +261,7 @@ class Simulation(ABC):
         """Measure the honest clients that miss the last round. They train as if drawn, but nothing is kept."""
         experiment = self._experiment
         is_sampled = bool(experiment.sample or self._state.next_clients) and not self._is_centralised
-        if experiment.edition < SAMPLING_EDITION or not is_sampled or number < experiment.rounds:
+        if not is_sampled or number < experiment.rounds:
             return []
         drawn = self._cohort.sampled(0, min(experiment.clients, MAX_SCORED_CLIENTS))
         owners = [(client,) for client in sorted(set(drawn).difference(present, self._cohort.hostile))]
@@ -382,7 +381,7 @@ class Simulation(ABC):
 
     def _reveal(self, number: int, sent: "Mapping[int, Sent]", kept: dict[int, int]) -> dict[int, BlobId]:
         """Store the file that each client reveals, and return its id."""
-        if self._format is not None and rules_of(self._experiment.edition).has_second_training_version:
+        if self._format is not None:
             return {client: self._put_file(encoded_update(self._format, entry)) for client, entry in sent.items()}
         if self._format is not None:  # older runs keep their heads, which depend on the ids of decoded models
             residuals = Residuals(self._folder, kept, self._experiment.clients, number)
@@ -471,14 +470,14 @@ class Simulation(ABC):
         task = self._task or method_settings(experiment, self._plan.entry, self._method, self._similarity)
         needed = earliest_edition(Rule[choice_value(task.rule)], Combination[choice_value(task.combination)])
         is_baseline = self._task is None and task.rule != DEFAULTS.rule  # the papers' methods have no screen
-        allows_terms = rules_of(experiment.edition).screens_updates and task.probe_mode == "public"
+        allows_terms = task.probe_mode == "public"
         return ChainSetup(
             name=experiment.name,
             seed=self._plan.seed,
             clients=experiment.clients,
             task=task,
             inputs=inputs,
-            edition=needed if self._task is None and experiment.edition == TASK_EDITION else experiment.edition,
+            edition=experiment.edition,
             keeps_default_terms=allows_terms and not is_baseline,
         )
 
@@ -557,13 +556,13 @@ def architecture_of(
     from bflnode.node.founding.network_file import fitting_model
 
     kind, rest = experiment.data.kind, population.held.rest
-    task, is_second_version = experiment.task_settings, rules_of(experiment.edition).has_second_training_version
-    follows_nodes = is_second_version and experiment.has_sites and not (rest.schema or experiment.encoder)
+    task = experiment.task_settings
+    follows_nodes = experiment.has_sites and not (rest.schema or experiment.encoder)
     default = stored or default_model(
         fitting_model([rest])[0] if follows_nodes else default_architecture(kind, rest),
         initial=initial_network(task.initial, folder),
         is_private=bool(task.epsilon) or any(entry.name == "private" for entry in experiment.methods),
-        has_convnet=is_second_version,
+        has_convnet=True,
     )
     return fitting_architecture(complete_architecture(experiment.architecture, default), kind, rest)
 

@@ -15,6 +15,7 @@ from itertools import groupby, product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.fl import runtime
 from bflnode.fl.aggregate.robust import RobustRuleError
 from bflnode.fl.data.manifest import ManifestError, Preprocessing
@@ -47,6 +48,7 @@ from bflnode.node.config.home import expanded
 from bflnode.node.data.datasets import kind_and_place
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.conflicts import NUMERIC_TARGET
+from bflnode.node.tasks.outdated import OLDEST_TRAINED_EDITION
 from bflnode.node.tasks.publish import fixed_input_shape
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import InUseError, StorageError
@@ -63,7 +65,6 @@ from .gpu_child import has_unused_gpu, in_child
 from .pool import Pool, make_pool
 from .results import combine_tables
 from .round import RoundRecord, Simulation, training_config
-from .run_task import BASELINE_EDITION
 from .store import ExperimentFolder
 from .task import warn_of_missing_schema, warn_of_other_solver
 
@@ -146,6 +147,7 @@ def _run_all(
     if not todo:
         _check_finished(folder)
         return
+    _require_trained_edition(experiment)
     methods = checked_methods(experiment, rules)
     warn_of_other_solver(experiment.task_settings)
     _warn_of_rules(experiment, rules, methods)
@@ -318,6 +320,14 @@ def _make_run(
     return RecipeRun(folder, plan, method, cohort, pool)
 
 
+def _require_trained_edition(experiment: Experiment) -> None:
+    if experiment.edition not in range(OLDEST_TRAINED_EDITION, LATEST_EDITION + 1):
+        raise ExperimentError(
+            f"edition {experiment.edition} no longer trains. Finished runs can be reported; for the rest, run the file "
+            "without `edition` in a new folder"
+        )
+
+
 def check_new_experiment(experiment: Experiment, source: Path) -> None:
     """Check an experiment before it has a folder. Its file is in `source`.
 
@@ -325,6 +335,7 @@ def check_new_experiment(experiment: Experiment, source: Path) -> None:
         ExperimentError: as for `checked_methods`, or a setting of the attack would have no effect. An experiment that
             an older version began with such a setting can still be resumed.
     """
+    _require_trained_edition(experiment)
     checked_methods(experiment, rules := experiment_rules(experiment, source))
     for attack in (scenario.attack for scenario in experiment.scenarios):
         if attack is None or not attack.share:
@@ -456,9 +467,6 @@ def _sites_by_name(folder: ExperimentFolder, progress: ReadingProgress) -> Mappi
     wish = Wish(target=data.target, cuts=data.cuts, settings=settings | ({"architecture": model} if model else {}))
     path = folder.source / expanded(data.path)
     sites = data_of_all(path, data.site, wish, progress)
-    if folder.experiment.edition < BASELINE_EDITION and not path.is_dir():
-        # Stored runs trained one table's sites with the defaults for images, and must resume that way.
-        return {name: replace(site, schema=b"") for name, site in sites.items()}
     return sites
 
 

@@ -22,14 +22,11 @@ from bflnode.node.tasks.task_file import DEFAULTS, MICRO, STANDARD_TASK, TaskSet
 from bflnode.node.tasks.venues import EXPERIMENT
 
 from .file import Experiment, MethodEntry
-from .task import TASK_EDITION, TASK_LABEL
+from .task import TASK_LABEL
 
 if TYPE_CHECKING:
     from bflnode.fl.methods.method import Method
 
-BASELINE_EDITION = 7
-"""From this edition on, `local` defaults to a node's baseline instead of the papers', and its models count in
-the head. The sites of one table get the defaults for tables."""
 
 _LOCAL = "local"
 
@@ -51,12 +48,12 @@ def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSet
     settings = settings.model_copy(update=own)
     check_settings(settings)
     rules = rules_of(experiment.edition)
-    settings = settings.with_adaptive_clusters(is_supported=rules.adapts_clusters)
-    settings = settings.with_group_models(is_supported=rules.has_group_models)
-    settings = settings.with_automatic_compression(is_supported=rules.compresses_large_models)
+    settings = settings.with_adaptive_clusters(is_supported=True)
+    settings = settings.with_group_models()
+    settings = settings.with_automatic_compression()
     settings = with_default_compression(settings, model.size_bytes)
     # Older ledgers omit that default from the terms, and stored runs must keep their heads.
-    return with_default_steps(settings, rules) if rules.keeps_minimum_steps else settings
+    return with_default_steps(settings, rules)
 
 
 def entry_options(experiment: Experiment, entry: MethodEntry, *, is_tabular: bool) -> TrainingOptions:
@@ -67,7 +64,7 @@ def entry_options(experiment: Experiment, entry: MethodEntry, *, is_tabular: boo
         return replace(baseline_options(task, is_tabular=is_tabular), **own)
     if entry.name == _LOCAL or _is_plain(entry):
         return TrainingOptions(**own)
-    follows_task = entry.title == TASK_LABEL and experiment.edition >= BASELINE_EDITION
+    follows_task = entry.title == TASK_LABEL
     settings = experiment.task_settings if follows_task else DEFAULTS
     return replace(_task_options(experiment, settings, is_tabular=is_tabular), **own)
 
@@ -92,7 +89,7 @@ def with_task_defaults(method: "Method", experiment: Experiment, entry: MethodEn
     defaults: dict[str, Any]
     if type(method) is LocalOnly and _is_node_baseline(experiment, entry):
         defaults = {"warm_up": True, "version": _baseline_version(experiment)}
-    elif type(method) is PriorRows and experiment.edition != TASK_EDITION:
+    elif type(method) is PriorRows:
         is_robust = experiment.robust_of(entry).name != "mean"
         defaults = {"clusters": STANDARD_TASK.clusters} | ({"shared": 1.0} if is_robust else {})
         defaults["smooths_rates"] = _smooths_rates(experiment, entry)
@@ -117,7 +114,7 @@ def _task_options(experiment: Experiment, settings: TaskSettings, *, is_tabular:
     elif settings is DEFAULTS and _has_table_defaults(experiment):  # `with_table_defaults` has completed a `[task]`
         settings = _table_settings(experiment)
     has_terms = settings.probe_mode == "public"
-    default = REGULARISED if rules.has_regularised_training and has_terms and not is_tabular else PLAIN
+    default = REGULARISED if has_terms and not is_tabular else PLAIN
     chosen = settings.model_dump(include=set(OPTION_KEYS), exclude_none=True)
     return replace(TrainingOptions(local_training=default), **chosen)
 
@@ -125,7 +122,7 @@ def _task_options(experiment: Experiment, settings: TaskSettings, *, is_tabular:
 def _smooths_rates(experiment: Experiment, entry: MethodEntry) -> bool:
     """As on a node, where only a task with terms has the second training version."""
     has_terms = entry.title != TASK_LABEL or experiment.task_settings.probe_mode == "public"
-    return has_terms and rules_of(experiment.edition).has_second_training_version
+    return has_terms
 
 
 def _baseline_version(experiment: Experiment) -> int:
@@ -137,7 +134,7 @@ def _baseline_version(experiment: Experiment) -> int:
 def _has_table_defaults(experiment: Experiment) -> bool:
     """Whether the defaults apply to an experiment on tables: its model is linear, and its edition 8 or later."""
     is_linear = experiment.architecture.partition("/")[0] in ("", "linear")
-    return is_linear and rules_of(experiment.edition).has_second_training_version
+    return is_linear
 
 
 def _table_settings(experiment: Experiment) -> TaskSettings:
@@ -187,7 +184,7 @@ def _is_plain(entry: MethodEntry) -> bool:
 
 
 def _is_node_baseline(experiment: Experiment, entry: MethodEntry) -> bool:
-    return entry.name == _LOCAL and experiment.edition >= BASELINE_EDITION and not _is_plain(entry)
+    return entry.name == _LOCAL and not _is_plain(entry)
 
 
 def _warms_up(experiment: Experiment, entry: MethodEntry) -> bool:
@@ -221,9 +218,9 @@ def method_settings(experiment: Experiment, entry: MethodEntry, method: "Method"
     }
     rules = rules_of(experiment.edition)
     unfixed = TaskSettings.model_construct(**values | {"clusters": None})
-    unfixed = unfixed.with_adaptive_clusters(is_supported=rules.adapts_clusters)
+    unfixed = unfixed.with_adaptive_clusters(is_supported=True)
     is_open = entry.name == DEFAULTS.rule and "clusters" not in entry.settings
     adapts = is_open and experiment.clients_per_round <= MAX_CLIENTS and adapts_clusters(unfixed)
     settings = unfixed if adapts else TaskSettings.model_construct(**values)
-    unshared = settings.model_copy(update={"shared": None}).with_group_models(is_supported=rules.has_group_models)
+    unshared = settings.model_copy(update={"shared": None}).with_group_models()
     return unshared if "shared" not in entry.settings and has_group_models(unshared) else settings

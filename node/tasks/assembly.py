@@ -71,8 +71,8 @@ def resolve_settings(
     settings = resolve_method(settings, spell, has_class_means=True)
     check_for_venue(settings, venue, spell)
     settings = settings.with_adaptive_clusters(is_supported=True)
-    settings = settings.with_group_models(is_supported=True)
-    settings = settings.with_automatic_compression(is_supported=True)
+    settings = settings.with_group_models()
+    settings = settings.with_automatic_compression()
     if settings.columns is not None and settings.model_kind == "linear":
         settings = with_table_training(settings, rules)
     return with_used_columns(with_own_loss_defaults(with_default_steps(settings, rules)))

@@ -549,10 +549,10 @@ class TaskSettings(Section):
         """Whether neither the user nor the chain's edition fixes the number of clusters."""
         return self._may_adapt_clusters and self.clusters is None
 
-    def with_group_models(self, *, is_supported: bool) -> Self:
+    def with_group_models(self) -> Self:
         """The same settings for a chain on which clusters can, or cannot, keep their own models."""
         copy = self.model_copy()
-        copy._may_have_group_models = is_supported
+        copy._may_have_group_models = True
         return copy
 
     @property
@@ -560,10 +560,10 @@ class TaskSettings(Section):
         """Whether neither the user nor the chain's edition pulls the clusters' models towards the global one."""
         return self._may_have_group_models and self.shared is None
 
-    def with_automatic_compression(self, *, is_supported: bool) -> Self:
+    def with_automatic_compression(self) -> Self:
         """The same settings for a chain on which large models do, or do not, default to compressed updates."""
         copy = self.model_copy()
-        copy._may_compress = is_supported
+        copy._may_compress = True
         return copy
 
     @property

@@ -154,8 +154,6 @@ class TaskProfile:
     """The specification's classes are those of the labels. Otherwise one class stands for all of a site's samples."""
     takes_imported_data: bool = True
     """bflnode reads the site's dataset. Otherwise the recipe does."""
-    has_error_feedback: bool = False
-    """A site adds the rounding error of a compressed update to its next update, as tasks did before edition 8."""
     chooses_group: bool = False
     """A site may publish which group's model has the lowest exact loss on its data. No epsilon covers that choice."""
     scales_sums: bool = False
@@ -245,7 +243,6 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         trains_module=trains_module(terms),
         has_classes=has_classes,
         takes_imported_data=not has_recipe or training is RecipeTraining.MODULE_ON_IMPORTS,
-        has_error_feedback=compresses(terms) and not is_second_version,
         chooses_group=has_group_models(terms) and not (is_private or is_masked),
         scales_sums=sums is not None and can_scale_sums(method, is_private=is_private, shares_noise=sums.shares_noise),
         compared_round={Method.GAM: 2, Method.NEWTON: 1}.get(method, 0),
@@ -262,26 +259,21 @@ def site_training(specification: TaskSpecification, terms: Terms | None) -> Site
     """The techniques with which a site trains in each round of a task whose terms are in force."""
     profile, options = task_profile(specification, terms), _training_options(terms)
     if not profile.trains_with_prior:
-        return _with_version(SiteTraining(), terms)
+        return SiteTraining()
     training = (options if profile.keeps_personal_model else replace(options, local_training=PLAIN)).for_task()
-    return _with_version(replace(training, smooths_rates=profile.smooths_rates), terms)
+    return replace(training, smooths_rates=profile.smooths_rates)
 
 
 def baseline_training(terms: Terms | None, *, is_first: bool) -> SiteTraining:
     """The techniques of a round of the task's local-only baseline."""
     is_tabular = terms is not None and terms.schema != NO_BLOB
     options = baseline_options(_training_options(terms), is_tabular=is_tabular)
-    return _with_version(options.for_baseline(warms_up=is_first, version=baseline_version(terms)), terms)
+    return options.for_baseline(warms_up=is_first, version=baseline_version(terms))
 
 
 def baseline_version(terms: Terms | None) -> int:
     """The one of `BASELINE_VERSIONS` that a task keeps to its end, given its terms in force."""
     return 2 if training_version(terms) >= THIRD_TRAINING_VERSION else 1
-
-
-def _with_version(training: SiteTraining, terms: Terms | None) -> SiteTraining:
-    is_first_version = trains_module(terms) and training_version(terms) < SECOND_TRAINING_VERSION
-    return replace(training, is_first_version=is_first_version)
 
 
 def _training_options(terms: Terms | None) -> TrainingOptions:

@@ -14,7 +14,7 @@ from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import MAX_CLASSES, MAX_CLIENTS, Amount, AtMost, Between, BlobId
 
-from .edition import FIRST_EDITION, LATEST_EDITION, Rules, in_every_edition, rules_of
+from .edition import Rules, in_every_edition
 
 MAX_CLUSTERS = 32
 """The most clusters of a task. Dividing 256 clients without any groups into so many takes every node about 8 s."""
@@ -244,13 +244,6 @@ def unsupported_choice(specification: TaskSpecification, rules: Rules) -> str:
     if not STRATEGY_RULES[specification.rule].is_enabled(rules):
         return "rule"
     return "" if COMBINATION_FLAGS[specification.combination](rules) else "combination"
-
-
-def earliest_edition(rule: Rule, combination: Combination) -> int:
-    """The first edition in which a task may choose this strategy and aggregation function."""
-    flags = STRATEGY_RULES[rule].is_enabled, COMBINATION_FLAGS[combination]
-    editions = range(FIRST_EDITION, LATEST_EDITION + 1)
-    return next(edition for edition in editions if all(is_enabled(rules_of(edition)) for is_enabled in flags))
 
 
 def specification_faults(specification: TaskSpecification) -> Iterator[FieldFault]:

@@ -108,7 +108,7 @@ class TrainerStandIn:
 
     def configure_optimizers(self, model: Any) -> object:
         """The result of the model's method. The schedulers of a `LightningModule` then follow Lightning's rules."""
-        if is_lightning(model) and not self.optimiser.config.has_legacy_schedules:
+        if is_lightning(model):
             has_step = "lr_scheduler_step" in own_methods(model) and not self.optimiser.is_manual
             step = partial(self._lr_scheduler_step, model) if has_step else None
             hooks = sorted(name for name in lightning_hooks(model) if "_epoch_" in name or "train_batch_" in name)

@@ -33,16 +33,9 @@ class TaskProgress:
 
 
 class OptimiserConfig:
-    """The `config` argument of a recipe's `optimiser`. `round_steps` includes any epochs that a small site adds.
+    """The `config` argument of a recipe's `optimiser`. `round_steps` includes any epochs that a small site adds."""
 
-    With `has_legacy_schedules`, a task keeps the schedules of version 0.6: they ignore Lightning's rules, and timm's do
-    not run.
-    """
-
-    def __init__(
-        self, progress: TaskProgress, learning_rate: float, round_steps: int, *, has_legacy_schedules: bool = False
-    ) -> None:
-        self.has_legacy_schedules = has_legacy_schedules
+    def __init__(self, progress: TaskProgress, learning_rate: float, round_steps: int) -> None:
         self.learning_rate, self.settings = learning_rate, dict(progress.settings)
         self.round = max(1, progress.round)
         self.rounds = max(self.round, progress.rounds)
@@ -150,8 +143,7 @@ class OwnOptimiser:
                 f"{self._guessed[0]} advances with each batch, because config.total_steps was read: to choose, return "
                 'each scheduler as {"scheduler": scheduler, "interval": "epoch"} or with "step"'
             )
-        if not self.config.has_legacy_schedules:
-            self._reset_unscheduled_rates()
+        self._reset_unscheduled_rates()
         if self.lightning is not None:
             self.schedules.sort(key=lambda schedule: not schedule.is_per_step)
         if not self.has_manual_schedulers:
@@ -159,7 +151,7 @@ class OwnOptimiser:
 
     def advance_schedules(self, steps: int) -> None:
         """Bring the schedules to so many steps of the task. They take turns, because one may scale another's rate."""
-        first = steps if self.config.has_legacy_schedules else self._advanced_steps + 1
+        first = self._advanced_steps + 1
         self._advanced_steps = steps
         with warnings.catch_warnings(action="ignore"):  # torch expects an optimiser step before each
             for done, schedule in product(range(first, steps + 1), self.schedules) if self.schedules else ():
@@ -254,7 +246,7 @@ class OwnOptimiser:
     def _can_step(self, scheduler: Any) -> bool:
         if Parameters.of(scheduler.step).accept(0):
             return True
-        if self.config.has_legacy_schedules or needs_metric(scheduler):
+        if needs_metric(scheduler):
             return False
         return _is_timm(scheduler) or bool(self.lightning and self.lightning.step)
 

@@ -17,9 +17,6 @@ from torch.nn.modules.loss import _Loss
 from .batches import Tree, map_tensors
 from .own_hooks import USER_ERRORS
 
-ABSENT_MARGIN = 12.0
-"""In nats: an absent class keeps a probability below 0.00001."""
-
 _RESHAPING = ("View", "Squeeze", "Unsqueeze", "Reshape", "UnsafeView", "Select", "Slice", "ToCopy", "Clone", "Clamp")
 
 
@@ -38,20 +35,6 @@ class ClassScores:
     classes: int
     are_probabilities: bool
     softmax: str = ""
-
-    def restricted(self, output: Tree, is_present: torch.Tensor) -> Tree:
-        """The layer's output with absent classes left out of the softmax, so that their scores get no gradient.
-
-        They get a finite score below the others' mean, which label smoothing then spreads over the present classes.
-        """
-        if (scores := scores_in(output)) is None or scores.shape[1:] != is_present.shape:
-            return output
-        logits = scores.clamp(min=torch.finfo(scores.dtype).tiny).log() if self.are_probabilities else scores
-        mean = (logits * is_present).sum(1, keepdim=True) / is_present.sum()
-        result = torch.where(is_present, logits, mean - ABSENT_MARGIN)
-        if self.softmax != "loss":
-            result = result.softmax(1) if self.are_probabilities else result.log_softmax(1)
-        return _with_scores(output, result)
 
 
 def scores_in(output: Any) -> torch.Tensor | None:

@@ -180,47 +180,6 @@ def encoded(layout: UpdateFormat, trained: Tensors, base: Tensors) -> bytes:
     return bytes(data)
 
 
-def compress(
-    layout: UpdateFormat, trained: Tensors, base: Tensors, residual: Tensors | None = None
-) -> tuple[memoryview, dict[str, Tensor]]:
-    """Encode a trained model with error feedback.
-
-    Args:
-        layout: of the task's updates.
-        trained: finite tensors, after any privacy noise has been added.
-        base: the model that the client received.
-        residual: the rounding error of the client's previous update, if there was one.
-
-    Returns:
-        The update, and its rounding error for each quantised tensor.
-    """
-    data = np.empty(layout.size_bytes, np.uint8).data
-    data[: len(MAGIC)] = MAGIC
-    errors: dict[str, Tensor] = {}
-    for spec in layout.table.tensors:
-        name = spec.name
-        if name in layout.exact:
-            np.frombuffer(data, spec.dtype.numpy, spec.elements, layout.exact[name])[:] = trained[name].reshape(-1)
-            continue
-        scales_at, codes_at = layout.quantised[name]
-        scales = np.frombuffer(data, _FLOAT, _blocks(spec.elements), scales_at)
-        codes, error = np.frombuffer(data, np.int8, spec.elements, codes_at), np.empty(spec.elements, np.float32)
-        for span in spans(spec.elements):
-            wanted = _difference(elements(trained, name, span), elements(base, name, span))
-            if residual is not None:
-                with np.errstate(over="ignore"):
-                    wanted += elements(residual, name, span)
-            scales[span.start // BLOCK_ELEMENTS : _blocks(span.stop)], codes[span] = _quantised(wanted)
-            error[span] = wanted.clip(-_MAX_DIFFERENCE, _MAX_DIFFERENCE) - layout.differences(data, name, span)
-        errors[name] = error.reshape(spec.shape)
-    return data.toreadonly(), errors
-
-
-def residual_table(layout: UpdateFormat) -> TensorTable:
-    """The tensors of the rounding error that `compress` returns."""
-    return TensorTable(tuple(spec for spec in layout.table.tensors if spec.name in layout.quantised))
-
-
 def _difference(trained: Tensor, base: Tensor) -> NDArray[np.float32]:
     with np.errstate(over="ignore"):  # from an absurd base model; `_quantised` clips
         return np.subtract(trained, base, dtype=np.float32)

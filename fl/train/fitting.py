@@ -86,7 +86,6 @@ class TrainingConfig:
         threads: of the CPU kernels; busy processes that share cores do best with one each.
         label_smoothing: the part of each label that `local.learning` spreads over the label prior; 0 to below 1.
         shifts_images: whether each step sees randomly shifted images; see `augmentation`.
-        is_first_version: an own model gets the modes and BatchNorm rules of a built-in network, as up to edition 7.
     """
 
     optimiser: Literal["adam", "sgd"] = "adam"
@@ -98,7 +97,6 @@ class TrainingConfig:
     threads: int = 1
     label_smoothing: float = 0.0
     shifts_images: bool = False
-    is_first_version: bool = False
 
     def __post_init__(self) -> None:
         if not (isfinite(self.learning_rate) and self.learning_rate > 0.0):
@@ -430,7 +428,7 @@ class _LoaderCourse(_Course):
 
 def follows_pytorch(module: nn.Module, config: TrainingConfig) -> bool:
     """Whether the module is a user's own, whose layers are trained in the modes that a PyTorch loop gives them."""
-    return not config.is_first_version and own_part(module) is not None
+    return own_part(module) is not None
 
 
 def _fit_alone(one: Fit) -> tuple[Losses, bool]:
@@ -509,7 +507,7 @@ def _round_optimiser(one: Fit, epoch_steps: int) -> Iterator[Optimiser | OwnOpti
         yield _new_optimiser(one.trained, one.config)
         return
     rate, round_steps = one.config.learning_rate, one.config.epochs * epoch_steps
-    config = OptimiserConfig(own.progress, rate, round_steps, has_legacy_schedules=one.config.is_first_version)
+    config = OptimiserConfig(own.progress, rate, round_steps)
     optimiser = own.start_round(one.trained, config, epoch_steps)
     if not optimiser.optimisers:
         optimiser.fallback = _new_optimiser(one.trained, one.config)

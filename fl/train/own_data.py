@@ -93,15 +93,6 @@ class LazyInputs:
             raise OwnModelError(f"the samples cannot be batched ({error}): {advice}") from error
         return map_tensors(_batch_tensor, batch)
 
-    def present_classes(self, classes: int) -> set[int]:
-        """The labels that occur. They are read once, and only until all classes are seen."""
-        for index in () if self._present else np.random.default_rng(0).permutation(len(self)).tolist():
-            if (target := self.target(index)) is not None:
-                self._present.update(target.ravel().tolist())
-            if self._present.issuperset(range(classes)):
-                break
-        return self._present
-
     def target(self, index: int) -> NDArray[Any] | None:
         """One sample's target; None unless it is one tensor."""
         if self.has_pairs:

@@ -51,8 +51,6 @@ class SiteTraining:
         min_steps: epochs are added until they have this many optimiser steps. They do not turn shifts on.
         warms_up: this is a baseline's longer first round.
         smooths_rates: predictions use the smoothed class rates in place of the prior; see `prior.with_site_rates`.
-        is_first_version: an own model trains as in tasks up to edition 7. A batch of one sample turns BatchNorm off,
-            and with an own loss and `personalises`, absent classes are left out of the softmax.
         mlp_warm_up_steps: the length of an `mlp`'s first round, if it `warms_up`.
     """
 
@@ -63,7 +61,6 @@ class SiteTraining:
     min_steps: int = 0
     warms_up: bool = False
     smooths_rates: bool = False
-    is_first_version: bool = False
     mlp_warm_up_steps: int = WARM_UP_STEPS
 
     def configured(self, config: "TrainingConfig", architecture: Architecture, samples: int) -> "TrainingConfig":
@@ -76,8 +73,6 @@ class SiteTraining:
 
         shape = list(architecture.input_shape)  # of any length for a user's own model
         has_images = len(shape) == 3 and shape[1] > 1
-        if self.is_first_version:
-            config = replace(config, is_first_version=True)
         if self.warms_up:
             steps = self.mlp_warm_up_steps if architecture.name == "mlp" else _warm_up_steps(architecture)
             config = _with_steps(config, samples, steps)

@@ -5,14 +5,11 @@ Callers load, measure and store the models. The round yields each `Fit`, so that
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import cast
-
-import torch
 
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.networks import Classifier, get_tensors
-from bflnode.fl.models.own_network import OwnClassifier, OwnNetwork
+from bflnode.fl.models.own_network import OwnNetwork
 from bflnode.fl.tensors.weights import Tensors
 
 from .fitting import (
@@ -26,7 +23,7 @@ from .fitting import (
     cross_entropy,
     doubting,
 )
-from .own_data import LazyInputs, batch_order
+from .own_data import batch_order
 from .personal import MovingAverage, personalise
 from .prior import WithPrior, with_prior, with_site_rates
 from .settings import SiteTraining
@@ -101,8 +98,6 @@ class SiteRound:
             TrainingError: the settings do not suit the inputs, or training diverged.
         """
         config = self._configured()
-        if present := self._restricted_classes():
-            return (yield from self._restricted_work(cast(OwnClassifier, module), present, config, on_progress))
         model = self._learner(module)
         losses = yield from learning(model, self.data, config, on_progress, start=start)
         module.zero_grad()  # the copies below then reuse that memory
@@ -130,37 +125,6 @@ class SiteRound:
         order = batch_order(self.data) if isinstance(self.architecture, OwnNetwork) else None
         config = self.config if order is None else replace(self.config, batch_size=order.batch_size)
         return self.training.configured(config, self.architecture, len(self.data))
-
-    def _restricted_classes(self) -> list[bool]:
-        """For each class, whether it stays in the softmax of an own loss; empty if the softmax is not restricted.
-
-        Only tasks of the first training version restrict it: on skewed sites, that made the result worse on average.
-        """
-        network, training, data = self.architecture, self.training, self.data
-        if not (training.is_first_version and training.personalises) or training.warms_up:
-            return []
-        if not (isinstance(network, OwnNetwork) and network.restricts_softmax and network.scores):
-            return []
-        if not network.scores.softmax:
-            return []
-        classes = network.scores.classes
-        present = data.inputs.present_classes(classes) if isinstance(data.inputs, LazyInputs) else set(data.labels)
-        flags = [label in present for label in range(classes)]
-        return flags if 2 <= sum(flags) < classes else []  # a softmax over one class has no gradient
-
-    def _restricted_work(
-        self, module: OwnClassifier, present: list[bool], config: TrainingConfig, on_progress: ProgressCallback | None
-    ) -> Work[RoundOutcome]:
-        """Train the update without the absent classes, and the personalised model for one more epoch with them."""
-        scores = cast(OwnNetwork, self.architecture).scores
-        assert scores is not None, "only a classifier has absent classes"
-        is_present = torch.tensor(present, device=next(module.parameters()).device)
-        layer = module.model.get_submodule(scores.layer)
-        with layer.register_forward_hook(lambda _, __, output: scores.restricted(output, is_present)):
-            losses = yield from learning(module, self.data, config, on_progress)
-        trained = get_tensors(module)
-        yield Fit(module, self.data, replace(self.config, epochs=1, is_first_version=True))
-        return RoundOutcome(trained, module, losses, average={}, is_fine_tuned=True)
 
     @property
     def _has_classes(self) -> bool:

@@ -46,7 +46,6 @@ _JOBS = {
     "PersonalJob": "personalising its model",
     "LabelJob": "checking labels",
     "ScoreJob": "scoring the model",
-    "CompressJob": "compressing its update",
     "StatisticJob": "computing statistics",
     "ScreenJob": "screening updates",
     "AgreementJob": "comparing the sites",

@@ -226,8 +226,6 @@ class ClientWork(Work):
         """Compute the update, and pass it through its output steps and the gate; None if masking holds it."""
         profile = task_profile(duty.specification, duty.terms)
         source, steps = self._pipelines[profile.update_format]
-        if profile.has_error_feedback:
-            steps = (self._steps.compression,)
         return await self._steps.send(await source(duty, last), steps)
 
     async def mask(self, duty: MaskUpdate) -> Reveal:
@@ -337,7 +335,7 @@ class ClientWork(Work):
             plan = await self._plan(duty)
             store, rules = self._gate.store, None
             profile = task_profile(duty.specification, duty.terms)
-            if not profile.has_model and current.task.version > 1 and not current.task.is_private:
+            if not profile.has_model and not current.task.is_private:
                 rules = await self._site_rules(duty, plan, current.state_path)
             scale = tools.update_scale if profile.scales_sums else 1.0
             if scale != 1:
@@ -400,7 +398,7 @@ class ClientWork(Work):
         plan = await self._plan(duty)
         job = training_job(duty.specification, tools, base=base, output=output, slot=slot, data=plan.path)
         profile = task_profile(duty.specification, duty.terms)
-        compresses = profile.update_format is UpdateFormat.COMPRESSED and not profile.has_error_feedback
+        compresses = profile.update_format is UpdateFormat.COMPRESSED
         job = replace(job, ahead=ahead, noise=plan.noise, update_scale=tools.update_scale, compresses=compresses)
         if tools.update_scale != 1:
             _log.warning("training.update_scale multiplies this node's update by %g", tools.update_scale)

@@ -23,7 +23,7 @@ import trio
 
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.duties import MaskUpdate, ReleaseUpdate, Train
-from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
+from bflnode.fl.models.task_model import TaskModel, compressed_format
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.ring import OutOfRangeError
 from bflnode.fl.sums.site_vector import parse_statistic
@@ -31,7 +31,6 @@ from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.outputs.masking import DropoutError, MaskingClient
 from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.worker_protocol import CompressJob
 from bflnode.storage.errors import disk_errors
 
 from .context import Tools, Work, look_at_data
@@ -105,42 +104,12 @@ class OutputSteps(Work):
         yield replace(output, path=noisy)
 
     @asynccontextmanager
-    async def compression(self, output: Output) -> AsyncIterator[Output]:
-        """Compress a model that already has its noise, with error feedback.
-
-        The rounding error goes into the next round's update. It is kept only once the gate has charged this model:
-        otherwise a model that the gate refused would leak through it.
-        """
-        tools, duty, trained = self._tools, output.duty, _file(output)
-        slot, held = duty.slot, self.held
-        update, pending = tools.scratch_file("update", slot), held.path(slot.task, slot.number, "pending-residual")
-        model = await fetch_task_model(tools, duty.specification, duty.terms)
-        job = CompressJob(
-            duty.specification.architecture,
-            trained_path=str(trained),
-            base_path=str(await self._path(duty.base)),
-            output_path=str(update),
-            residual_path=str(held.path(slot.task, slot.number, "residual")),
-            next_residual_path=str(pending),
-            manifest=manifest_bytes(model),
-        )
-        try:
-            await tools.trainer.run(job)
-            async with self.zero_check(replace(output, path=update)) as checked:
-                yield checked
-            await trio.to_thread.run_sync(held.move, pending, held.path(slot.task, slot.number + 1, "residual"))
-        finally:
-            with trio.CancelScope(shield=True):
-                await trio.to_thread.run_sync(remove_results, [trained, update, pending])
-
-    @asynccontextmanager
     async def zero_check(self, output: Output) -> AsyncIterator[Output]:
         """Replace a compressed update that changes no weight by the base model, which the chain recognises by id."""
         duty, update = output.duty, _file(output)
         try:
-            if self._tools.context().accepts_unchanged_models:
-                model = await fetch_task_model(self._tools, duty.specification, duty.terms)
-                await trio.to_thread.run_sync(_replace_zero_update, update, await self._path(duty.base), model)
+            model = await fetch_task_model(self._tools, duty.specification, duty.terms)
+            await trio.to_thread.run_sync(_replace_zero_update, update, await self._path(duty.base), model)
             yield output
         finally:
             with trio.CancelScope(shield=True):

@@ -9,7 +9,6 @@ from dataclasses import replace
 from hashlib import sha256
 from pathlib import Path
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.fl.aggregate.prototypes import correlation_matrix, prototypes, upper_triangle
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec
 from bflnode.fl.data.partition import HeldOut, subset
@@ -67,7 +66,6 @@ def loaded_module(folder: ExperimentFolder, digest: str) -> Iterator[LoadedModul
     with imported_recipe(path, digest) as code:
         if callable(getattr(code, "train", None)):
             raise ExperimentError(_OTHER_KIND.format("loop"))
-        rules = rules_of(experiment.edition)
         with running(code, *EXPLAINED_ERRORS):
             network = own_network(code, settings, spec=None)
         if (kind := "loss" if network.head is None else "classifier") != experiment.recipe_kind:

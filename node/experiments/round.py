@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from bflnode.consensus.chain.specification import PERMILLE, Combination, Rule, Similarity, earliest_edition
+from bflnode.consensus.chain.specification import PERMILLE, Similarity
 from bflnode.consensus.chain.terms import has_group_models, optimiser_of
 from bflnode.consensus.chain.transaction import AggregateBody
 from bflnode.consensus.codec.blob import BlobHasher
@@ -35,14 +35,14 @@ from bflnode.node.tasks.builder import TaskInputs, uses_prototypes
 from bflnode.node.tasks.initial_model import default_model, initial_network
 from bflnode.node.tasks.publish import complete_architecture
 from bflnode.node.tasks.task_file import DEFAULTS, MICRO, MILLI
-from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
+from bflnode.node.workers.aggregation_jobs import choice_name
 from bflnode.node.workers.worker_protocol import RecipeRun
 
 from ._divergence import divergence
 from ._old_runs import resumable_state
 from ._screening import ScreeningRecord
 from .chain import NO_BLOB, ChainSetup, FinalPayout, Offer, Registration, VirtualChain
-from .compression import Residuals, compressed_updates, encoded_update
+from .compression import encoded_update
 from .file import CENTRALISED, MAX_SCORED_CLIENTS, Experiment, ExperimentError, RunPlan, Training
 from .label_check import LabelChecks
 from .pool import Pool
@@ -383,9 +383,6 @@ class Simulation(ABC):
         """Store the file that each client reveals, and return its id."""
         if self._format is not None:
             return {client: self._put_file(encoded_update(self._format, entry)) for client, entry in sent.items()}
-        if self._format is not None:  # older runs keep their heads, which depend on the ids of decoded models
-            residuals = Residuals(self._folder, kept, self._experiment.clients, number)
-            sent = compressed_updates(self._format, sent, residuals)
         return {client: BlobId(bytes.fromhex(self._put(entry.tensors))) for client, entry in sent.items()}
 
     def _aggregate_offer(self, offer: Offer) -> AggregateBody:
@@ -468,7 +465,6 @@ class Simulation(ABC):
             compressed_bytes=0 if self._format is None else self._format.size_bytes,
         )
         task = self._task or method_settings(experiment, self._plan.entry, self._method, self._similarity)
-        needed = earliest_edition(Rule[choice_value(task.rule)], Combination[choice_value(task.combination)])
         is_baseline = self._task is None and task.rule != DEFAULTS.rule  # the papers' methods have no screen
         allows_terms = task.probe_mode == "public"
         return ChainSetup(

@@ -6,12 +6,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from bflnode.consensus.chain._dropped import is_dropped
-from bflnode.consensus.chain.terms import THIRD_TRAINING_VERSION, training_version
 from bflnode.consensus.chain.transaction import TaskAbstain
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.frozen_names import consent_text, declared_names
 from bflnode.fl.recipes._source_text import encoding_warnings
-from bflnode.fl.recipes.in_process import defined_names
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.node.api._dataset_choice import TASK_NAME
 from bflnode.node.api._open_namesake import open_namesake
@@ -70,11 +68,6 @@ from bflnode.node.state.privacy_ledger import Entry, Event, bound_dataset
 
 from .descriptions import _AT_START, ABSTAINED, MAX_REASON, NEXT_ROUND
 from .model_origins import model_origins, split_sources
-
-_UNCHECKED_BASE = (
-    "a task from before edition 9 does not check the tensors that get_weights omits: if they include a base model, "
-    "compare its revision or file hashes with the requester's"
-)
 
 _OTHER_DATASET = ", or name another dataset with --data"
 
@@ -297,8 +290,6 @@ def recipe_warnings(home: Home, task: TaskView, folder: Path | None = None) -> I
         code = folder or RecipeStore(home).place(task.specification.architecture) / "code"
         if entries := declared_names(code / "recipe.py"):
             yield consent_text(entries)
-        if "get_weights" in defined_names(code) and training_version(task.terms) < THIRD_TRAINING_VERSION:
-            yield _UNCHECKED_BASE
         with suppress(RecipeError):  # the gate refuses a missing or damaged copy
             yield from encoding_warnings(code)
 

@@ -13,7 +13,7 @@ from bflnode.fl.aggregate.screen import clipped_model
 from bflnode.fl.data.samples import LabelledData, load_shard
 from bflnode.fl.models.task_model import TaskModel, compressed_format
 from bflnode.fl.support.threads import grouped_map
-from bflnode.fl.tensors.compression import MAGIC, DecodedModel, encode, is_compressed, residual_table
+from bflnode.fl.tensors.compression import MAGIC, DecodedModel, encode, is_compressed
 from bflnode.fl.tensors.parts import ComputedModel, LazyTensors, Part, assemble, part_of, parts, placed
 from bflnode.fl.tensors.weights import InvalidWeights, Tensors, TensorTable, check_weights, parse, tensor_views
 from bflnode.fl.train.clipping import clipped, variances
@@ -136,14 +136,6 @@ def model_bytes(model: Tensors, chosen: TaskModel) -> memoryview:
 def in_memory(model: Tensors, chosen: TaskModel) -> Tensors:
     """A model with all its parts computed once, for a caller that reads it often."""
     return tensor_views(model_bytes(model, chosen), chosen.table) if isinstance(model, LazyTensors) else model
-
-
-def read_residual(path: str, chosen: TaskModel) -> Tensors | None:
-    """The rounding error of a compressed update; None if it is lost, which costs less than one quantisation step."""
-    try:
-        return parse(_map(Path(path)), residual_table(compressed_format(chosen)))
-    except (FileNotFoundError, InvalidWeights):
-        return None
 
 
 @contextmanager

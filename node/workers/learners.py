@@ -514,8 +514,7 @@ class ModuleLearner(ExternalLearner):
             "start": lazily_combined(job.base_path, job.ahead, self.model),
             "before": None if predicts_with_start else lazily_combined(job.base_path, job.memory, self.model),
         }
-        is_trained_further = job.site_training.is_first_version and not has_classes  # for its site, up to edition 7
-        paths = {"personal": Path(files.model_path)} if files is not None and is_trained_further else {}
+        paths = {}
 
         def store(received: Iterator[tuple[str, Part, Tensors]]) -> None:
             with _trained_copies(job, is_wanted=not paths) as copies:

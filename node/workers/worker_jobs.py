@@ -21,9 +21,8 @@ from bflnode.fl.aggregate.screen import measure_fully
 from bflnode.fl.aggregate.strategies import AggregationRule, Aggregator, Contribution
 from bflnode.fl.data.samples import Inputs, load_shard
 from bflnode.fl.loaders.datasets import read_inputs
-from bflnode.fl.models.task_model import TaskModel, compressed_format, task_model
+from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.tensors.arithmetic import moved
-from bflnode.fl.tensors.compression import compress, residual_table
 from bflnode.fl.tensors.parts import Part, parts
 from bflnode.fl.tensors.weights import Tensor, parse
 
@@ -32,7 +31,6 @@ from .job_files import (
     model_bytes,
     read_models,
     read_prior,
-    read_residual,
     read_samples,
     read_starts,
     repeat_result,
@@ -51,8 +49,6 @@ from .worker_protocol import (
     AggregateResult,
     CoalitionsJob,
     CoalitionsResult,
-    CompressJob,
-    CompressResult,
     EvaluateJob,
     EvaluateResult,
     InitialModelJob,
@@ -220,15 +216,6 @@ def _coalitions(job: CoalitionsJob, report: Report) -> CoalitionsResult:
         case CoalitionsJob(sums=SumRound() as current):
             return run_sum_coalitions(job, current)
     return run_coalitions(job, report)
-
-
-def _compress(job: CompressJob) -> CompressResult:
-    chosen = task_model(job.architecture_id, job.manifest)
-    (trained, base), _ = read_models([job.trained_path, job.base_path], chosen)
-    layout = compressed_format(chosen)
-    update, residual = compress(layout, trained, base, read_residual(job.residual_path, chosen))
-    write_models([Path(job.next_residual_path)], residual_table(layout), [(dict.fromkeys(residual), [residual])])
-    return CompressResult(write_result(Path(job.output_path), update))
 
 
 def _check_aggregate(job: AggregateJob, chosen: TaskModel, rule: AggregationRule) -> None:

@@ -295,32 +295,6 @@ class PersonalJob(JobWith[EvaluateResult]):
 
 
 @dataclass(frozen=True, slots=True)
-class CompressResult:
-    """Size of the update."""
-
-    size_bytes: int
-
-
-@dataclass(frozen=True, slots=True)
-class CompressJob(JobWith[CompressResult]):
-    """Write a trained model as a compressed update, and its rounding error, for a task with error feedback.
-
-    Attributes:
-        residual_path: the rounding error of the previous update; it may be missing.
-    """
-
-    handler = "worker_jobs:_compress"
-
-    architecture_id: str
-    trained_path: str
-    base_path: str
-    output_path: str
-    residual_path: str
-    next_residual_path: str
-    manifest: bytes = field(default=b"", repr=False)
-
-
-@dataclass(frozen=True, slots=True)
 class Start:
     """The model that a client trained from: its base model, moved on by momentum."""
 

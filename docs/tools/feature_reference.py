@@ -107,7 +107,7 @@ def _task(recipe: RecipeSpec | None, values: Mapping[str, Any]) -> Task:
     rules, model = rules_of(LATEST_EDITION), _NETWORK if recipe is None else RecipeModel(recipe, recipe.table)
     source = {"architecture": model.id} if recipe is None else {"recipe": "folder"}
     settings = parse_settings({"name": "example", "reward": 1, **source, **values}).with_module(model.manifest.module)
-    settings = resolve_settings(settings, PUBLISHED, rules)
+    settings = resolve_settings(settings, PUBLISHED)
     files = b"weights", settings.probe.encode(), settings.validation.encode()
     specification, drafted = assemble(settings, task_inputs(settings, model, *files, Hash(bytes(32))), PUBLISHED)
     terms = terms_in_force(drafted, rules)

@@ -5,7 +5,6 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.task_file import parse_settings, setting_schemas
@@ -86,7 +85,7 @@ def _feature_rows() -> Iterator[list[str]]:
 def _is_accepted(values: Mapping[str, Any]) -> bool:
     settings = parse_settings({"name": "example", "reward": 1, **values})
     try:
-        resolve_settings(settings, PUBLISHED, rules_of(LATEST_EDITION))
+        resolve_settings(settings, PUBLISHED)
     except OrderError:
         return False
     return True

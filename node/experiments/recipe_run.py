@@ -9,7 +9,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.fl.aggregate.strategies import AggregationRule, Contribution, outputs
 from bflnode.fl.aggregate.updates import update_correlations
 from bflnode.fl.data.samples import Shard, save_shard
@@ -29,7 +28,6 @@ from bflnode.fl.support.devices import visible_gpus
 from bflnode.fl.tensors.weights import Tensors, parse, serialize
 from bflnode.node.config.home import expanded
 from bflnode.node.config.memory import memory_limits
-from bflnode.node.tasks.recipe_task import for_edition
 
 from ._weighting import weighs_samples
 from .chain import Registration
@@ -84,7 +82,6 @@ def recipe_cohort(
             if spec.module is not None:
                 kind = "classifier" if spec.module.head else "loss"
                 raise ExperimentError(f'the recipe has no train, which its source hides: set recipe_kind = "{kind}"')
-            spec = for_edition(spec, rules_of(experiment.edition))
             declaration = declare(installations[0], config, datasets[0])
             _note_strategy(declaration)
             if is_nvflare(Path(installation.folder)):

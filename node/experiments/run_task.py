@@ -47,13 +47,12 @@ def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSet
     }
     settings = settings.model_copy(update=own)
     check_settings(settings)
-    rules = rules_of(experiment.edition)
     settings = settings.with_adaptive_clusters(is_supported=True)
     settings = settings.with_group_models()
     settings = settings.with_automatic_compression()
     settings = with_default_compression(settings, model.size_bytes)
     # Older ledgers omit that default from the terms, and stored runs must keep their heads.
-    return with_default_steps(settings, rules)
+    return with_default_steps(settings)
 
 
 def entry_options(experiment: Experiment, entry: MethodEntry, *, is_tabular: bool) -> TrainingOptions:
@@ -102,7 +101,6 @@ def with_task_defaults(method: "Method", experiment: Experiment, entry: MethodEn
 
 def _task_options(experiment: Experiment, settings: TaskSettings, *, is_tabular: bool) -> TrainingOptions:
     """The options that a chain would store for these settings, with the experiment's model and `[training]`."""
-    rules = rules_of(experiment.edition)
     if not is_tabular:
         given = experiment.training.model_dump(include=set(Training.model_fields), exclude_unset=True)
         shared = {
@@ -110,7 +108,7 @@ def _task_options(experiment: Experiment, settings: TaskSettings, *, is_tabular:
             "encoder": experiment.encoder,
             "training": Training.model_construct(**given),
         }
-        settings = with_default_steps(settings.model_copy(update=shared), rules)
+        settings = with_default_steps(settings.model_copy(update=shared))
     elif settings is DEFAULTS and _has_table_defaults(experiment):  # `with_table_defaults` has completed a `[task]`
         settings = _table_settings(experiment)
     has_terms = settings.probe_mode == "public"
@@ -141,7 +139,7 @@ def _table_settings(experiment: Experiment) -> TaskSettings:
     """The settings of a default task without noise that has the experiment's `[training]`."""
     given = experiment.training.model_dump(include=set(Training.model_fields), exclude_unset=True)
     settings = DEFAULTS.model_copy(update={"training": Training.model_construct(**given)})
-    return with_table_training(settings, rules_of(experiment.edition))
+    return with_table_training(settings)
 
 
 def with_table_defaults(experiment: Experiment) -> Experiment:
@@ -151,7 +149,7 @@ def with_table_defaults(experiment: Experiment) -> Experiment:
     rate = _table_settings(experiment).training.learning_rate
     training, task = experiment.training.model_copy(update={"learning_rate": rate}), experiment.task
     if task is not None:
-        resolved = with_table_training(experiment.task_settings, rules_of(experiment.edition))
+        resolved = with_table_training(experiment.task_settings)
         steps = {"min_steps": resolved.min_steps} if resolved.min_steps else {}
         task = merge_settings(task, nest({"training.learning_rate": resolved.training.learning_rate, **steps}))
     return experiment.model_copy(update={"training": training, "task": task})
@@ -216,7 +214,6 @@ def method_settings(experiment: Experiment, entry: MethodEntry, method: "Method"
             epochs=training.epochs, batch_size=training.batch_size, learning_rate=max(1 / MICRO, training.learning_rate)
         ),
     }
-    rules = rules_of(experiment.edition)
     unfixed = TaskSettings.model_construct(**values | {"clusters": None})
     unfixed = unfixed.with_adaptive_clusters(is_supported=True)
     is_open = entry.name == DEFAULTS.rule and "clusters" not in entry.settings

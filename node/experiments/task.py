@@ -119,7 +119,7 @@ def warn_of_missing_schema(settings: TaskSettings, used_schema: Path) -> None:
 
 def warn_of_other_solver(settings: TaskSettings) -> None:
     """Warn if a network would run this task on sums. Experiments always take gradient steps."""
-    resolved = resolve_method(settings, has_class_means=True)
+    resolved = resolve_method(settings)
     if not resolved.trains_locally:
         _log.warning(
             "this experiment simulates gradient steps, but a network would run the task with %s: set "

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from bflnode.consensus.chain.block import Validator
-from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import Genesis, GenesisAccount, GenesisTask, Mode, default_parameters
 from bflnode.consensus.chain.terms import Election
 from bflnode.consensus.codec.keys import account_text
@@ -89,15 +89,14 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     network = agreement.network
     accounts = [signed.member.account for signed in members]
     participants = sum(signed.member.rows > 0 for signed in members)
-    rules, seed = rules_of(edition), int.from_bytes(beacon[:7], "big")
-    network = network
+    seed = int.from_bytes(beacon[:7], "big")
     # `join` must find the genesis again that an earlier release made, whose deadlines did not grow with the model.
     validators = len(network.validating)
     venue = replace(network.venue, sizes_deadlines=True, validators=validators)
     validation = agreement.validation
     sealed = validation.sealed if validation else None
-    task = founding_task(network, agreement.folder, rules, max(1, participants), seed, venue=venue, sealed=sealed)
-    task = with_analysis_version(task, rules)
+    task = founding_task(network, agreement.folder, max(1, participants), seed, venue=venue, sealed=sealed)
+    task = with_analysis_version(task)
     if network.links.model_fields_set and not venue.sizes_deadlines:
         raise FoundingError(f"edition {edition} does not support links in a founding task: use the latest edition")
     validating = [signed.member.account for signed in members if signed.member.name in network.validating]

@@ -20,7 +20,6 @@ from typing import Annotated, Any, ClassVar, Self
 import tomli_w
 from pydantic import AfterValidator, Field, model_validator
 
-from bflnode.consensus.chain.edition import Rules, rules_of
 from bflnode.consensus.chain.genesis import MAX_MEMBERS
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import MAX_CLIENTS, Hash
@@ -311,17 +310,13 @@ def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
 
 def provisional_task(network: NetworkFile, folder: Path, sealed: SealedSet = _PENDING) -> Draft:
     """The founding task before the members and the edition are known; it defines the data that founders need."""
-    # The edition is not chosen yet, so no method on sums is a default. A recipe's description stays whole, because
-    # founders sign it, and `join` derives the genesis of any edition from their copy of it.
-    rules = replace(rules_of(3), has_second_training_version=True, has_input_records=True)
     participants = len(network.founders) if network.needs_all_updates else 1
-    return founding_task(network, folder, rules, participants, venue=network.venue, sealed=sealed)
+    return founding_task(network, folder, participants, venue=network.venue, sealed=sealed)
 
 
 def founding_task(
     network: NetworkFile,
     folder: Path,
-    rules: Rules,
     participants: int = 1,
     seed: int = 1,
     *,
@@ -333,7 +328,6 @@ def founding_task(
     Args:
         network: the founders' settings.
         folder: the base of their relative paths.
-        rules: the chain's consensus rules, which decide the default method.
         participants: the number of founders with data, unless the file sets `participants`.
         seed: the seed of the initial weights, unless the file sets `seed`.
         venue: `FOUNDING`, or its variant for an earlier edition or a trial.
@@ -345,7 +339,7 @@ def founding_task(
     expected = min(max(participants, network.min_participants or 1), network.max_participants or MAX_CLIENTS)
     defaults = {"participants": expected, "seed": seed}
     filled = network.model_copy(update={key: defaults[key] for key in defaults.keys() - network.model_fields_set})
-    settings = resolve_settings(filled, venue, rules)
+    settings = resolve_settings(filled, venue)
     if settings.needs_code_approval:
         start = described_start(settings, folder)
         if start is None:
@@ -353,10 +347,8 @@ def founding_task(
                 "founding does not run a recipe, so initial must name a model file of exactly this recipe: its author "
                 "writes one with `bflnode found --draft --recipe FOLDER`"
             )
-        # Version 0.7.0 keeps the fingerprint of a base model in the genesis that it derives, so edition 8 has it too.
-        described = start[0]
-        settings, spec = with_recipe(settings, described)
-        task = draft_recipe(resolve_settings(settings, venue, rules), spec, start[1], venue=venue)
+        settings, spec = with_recipe(settings, start[0])
+        task = draft_recipe(resolve_settings(settings, venue), spec, start[1], venue=venue)
         return replace(task, supplied=SuppliedFiles(supplied_models(settings, folder)))
     samples = replace(_probe_set(network, folder), sealed=sealed if settings.pay == "shapley" else None)
     return draft_with_samples(settings, folder, samples, venue=venue)

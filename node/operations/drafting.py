@@ -7,7 +7,6 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.manifest import LATEST_VERSION
@@ -77,7 +76,6 @@ def draft_task(
         chain = reader.edition()
         if obstacle := chain_obstacle(chain["edition"]):
             raise OperationError(obstacle)
-        rules = rules_of(chain["edition"])
         network = reader.publishing(architecture=settings.architecture)
         validators = network["validators"]
         counts = site_counts(reader, network)
@@ -92,12 +90,10 @@ def draft_task(
         version = LATEST_VERSION
         site = replace(site or RecipeSite(), home=home)
         with long_step(notify if settings.needs_code_approval else ignore, "running the recipe to prepare the task"):
-            draft = build_draft(
-                settings, folder, rules, progress, site=site, input_version=version, validators=validators
-            )
+            draft = build_draft(settings, folder, progress, site=site, input_version=version, validators=validators)
         draft = with_input_record(home, draft, dataset)
-    notes = (*draft.warnings, *filter(None, [changed_solver_note(settings, rules)]))
-    return with_analysis_version(replace(draft, warnings=notes), rules)
+    notes = (*draft.warnings, *filter(None, [changed_solver_note(settings)]))
+    return with_analysis_version(replace(draft, warnings=notes))
 
 
 def continued_settings(home: Home, reference: str) -> dict[str, Any]:

@@ -224,11 +224,11 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
         if any(ANALYSIS_KINDS[one.kind].is_regression and one.site_effects == "fixed" for one in planned.analyses):
             yield "By default, a regression gives each site its own intercept or baseline hazard (`site_effects`)."
     yield from task_notes(specification, terms, manifest)
-    yield from missing_record_notes(manifest, rules_of(reader.edition()["edition"]))
+    yield from missing_record_notes(manifest)
     yield from participation_notes(manifest)
     yield from publishing_notes(specification, terms)
-    yield from training_notes(order, rules_of(reader.edition()["edition"]))
-    yield from selection_notes(terms, rules_of(reader.edition()["edition"]))
+    yield from training_notes(order)
+    yield from selection_notes(terms)
     profile = profile_of(order.body)
     if profile.offers_shared_noise:
         yield "A site adds its full noise unless `bflnode data policy NAME --peers` lists all other participants."

@@ -3,7 +3,6 @@
 import json
 from collections.abc import Iterator
 
-from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.specification import Combination, TaskSpecification
 from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.record_json import RecordJsonError, parse_record
@@ -11,7 +10,7 @@ from bflnode.fl.train.clipping import variances
 from bflnode.node.api.learning_types import Task
 from bflnode.node.task_profile import profile_of, training_text
 from bflnode.node.tasks._default_model import default_model_note
-from bflnode.node.tasks.assembly import lost_steps_warning, masked_steps_warning
+from bflnode.node.tasks.assembly import masked_steps_warning
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.sizing import clusters_share_model
 
@@ -41,13 +40,11 @@ def equal_clusters_warning(draft: Draft) -> str:
     )
 
 
-def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
-    """Warnings about a draft that is published under these rules."""
-    if draft.settings is not None:
-        yield from filter(
-            None, (lost_steps_warning(draft.settings, rules), masked_steps_warning(draft.settings, rules))
-        )
-    if note := default_model_note(draft.settings, rules):
+def training_notes(draft: Draft) -> Iterator[str]:
+    """Warnings about how a draft trains."""
+    if draft.settings is not None and (warning := masked_steps_warning(draft.settings)):
+        yield warning
+    if note := default_model_note(draft.settings):
         yield note
     if warning := equal_clusters_warning(draft):
         yield warning

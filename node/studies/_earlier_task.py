@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Any
 
-from bflnode.consensus.chain.edition import Rules, rules_of
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.optimiser_terms import NANO, PICO, OptimiserTerms
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import (
@@ -80,8 +80,7 @@ class EarlierTask:
         specification: the task's.
         terms: the task's; the default ones for a genesis task without any.
         files: the content of its schema, plan and manifest, by id.
-        rules: the chain's present rules.
-        validators: their present number.
+        validators: the present number of validators.
         spell: writes a setting in advice.
         is_founding: the genesis paid its reward, which is usually more than a member owns.
         auto_cancel: the setting, which is not on the chain; None if this home does not know it.
@@ -91,7 +90,6 @@ class EarlierTask:
     specification: TaskSpecification
     terms: Terms
     files: Mapping[BlobId, bytes]
-    rules: Rules
     validators: int
     spell: Spelling
     is_founding: bool = False
@@ -132,7 +130,7 @@ class EarlierTask:
         Raises:
             OrderError: the task began with other weights, and the user has not said which ones to use.
         """
-        specification, terms = order.body.specification, terms_in_force(order.body.terms, self.rules)
+        specification, terms = order.body.specification, terms_in_force(order.body.terms, rules_of(LATEST_EDITION))
         assert terms is not None, "a draft has terms"
         is_same_model = specification.architecture == self.specification.architecture
         is_same_model &= task_profile(specification, terms).method == self._profile.method
@@ -273,10 +271,10 @@ class EarlierTask:
     def _built(self, flat: Mapping[str, Any]) -> tuple[TaskSpecification, Terms]:
         """The task that these settings give with the earlier task's model and files. It runs no recipe."""
         old, terms, recipe = self.specification, self.terms, self._manifest.recipe
-        settings = resolve_settings(parse_settings(nest(flat)), PUBLISHED, self.rules)
+        settings = resolve_settings(parse_settings(nest(flat)), PUBLISHED)
         if self._profile.needs_code_approval:
             assert recipe is not None, "`task_model` has checked the manifest"
-            settings = resolve_settings(with_recipe(settings, recipe)[0], PUBLISHED, self.rules)
+            settings = resolve_settings(with_recipe(settings, recipe)[0], PUBLISHED)
         plan, planned = self.files.get(plan_id(terms), b""), plan_of(settings)
         if plan != (planned.to_bytes() if planned else b""):
             raise OrderError("no task file gives its analysis plan")
@@ -295,8 +293,8 @@ class EarlierTask:
         assert built is not None, "a published task keeps default terms"
         schema = self.files.get(terms.schema, b"")
         draft = Draft(TaskPublish(specification, built), (*self.files.values(),), None, plan=plan, schema=schema)
-        body = with_analysis_version(draft, self.rules).body
-        return body.specification, terms_in_force(body.terms, self.rules) or body.terms
+        body = with_analysis_version(draft).body
+        return body.specification, terms_in_force(body.terms, rules_of(LATEST_EDITION)) or body.terms
 
     def _differing(self, specification: TaskSpecification, terms: Terms) -> list[str]:
         """A choice that the earlier task's edition did not have gets today's default."""
@@ -334,11 +332,11 @@ def read_earlier_task(reader: Reader, home: Home, reference: str, spell: Spellin
         except MissingError as error:
             remedy = "try again, or publish it at a member that took part" if reader.is_running else "start the node"
             raise OperationError(f"this node does not have the {name} of task {task['number']}: {remedy}") from error
-    rules, validators = rules_of(reader.edition()["edition"]), reader.publishing(architecture="")["validators"]
+    validators = reader.publishing(architecture="")["validators"]
     is_founding = task.get("is_founding", False)
     is_own = not is_founding and task["requester"] == reader.account()["account"]
     auto_cancel = published_choice(home, Hash(bytes.fromhex(task["id"])), specification, terms) if is_own else None
-    return EarlierTask(task["number"], specification, terms, files, rules, validators, spell, is_founding, auto_cancel)
+    return EarlierTask(task["number"], specification, terms, files, validators, spell, is_founding, auto_cancel)
 
 
 def _values(specification: TaskSpecification, terms: Terms) -> dict[str, object]:

@@ -10,7 +10,6 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.transaction import TaskPublish, Transaction
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import TOKEN
@@ -182,7 +181,7 @@ class Request:
         for note in own.notes:
             self.report(note)
         record = own.recording(self.home, repetition.record_attempt)
-        default_model = default_model_note(order.settings, rules_of(reader.edition()["edition"]))
+        default_model = default_model_note(order.settings)
         shown = (*order.warnings, *record_notes(order.model.manifest, order.body.terms), default_model)
         for note in plan["notes"]:
             if note.startswith("Warning") or note in shown:

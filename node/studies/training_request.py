@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.fl.data.samples import load_shard, numbered_classes, save_shard
 from bflnode.fl.loaders.arrays import as_array, input_array, labelled_arrays
 from bflnode.fl.loaders.options import split_off_tests
@@ -235,7 +234,6 @@ def _default_model(home: Home, table: Mapping[str, Any], fitting: str) -> str:
     start = str(table.get("initial") or table.get("evaluate") or "")
     initial = initial_network(start, Path())
     with open_reader(home) as reader:
-        rules = rules_of(reader.edition()["edition"])
         if start and not initial:
             with suppress(InspectionError, RpcError):  # drafting reports a wrong reference
                 initial = reader.task(reference=start)["architecture"].partition("/")[0]

@@ -1,6 +1,5 @@
 """The note for a task on a table that gets the linear model without asking for it."""
 
-from bflnode.consensus.chain.edition import Rules
 from bflnode.fl.models._gam import GAM
 from bflnode.fl.sums._gam.budget import size_error
 
@@ -10,7 +9,7 @@ from .task_file import TaskSettings
 DEFAULT_MODEL_NOTE = "{gam} is usually more accurate, with the same privacy guarantee."
 
 
-def default_model_note(settings: TaskSettings | None, rules: Rules, spell: Spelling = toml_spelling) -> str:
+def default_model_note(settings: TaskSettings | None, spell: Spelling = toml_spelling) -> str:
     """Empty if the user has chosen a model, or if `gam` could not run with this table, privacy and chain."""
     if settings is None or settings.columns is None or settings.is_given("architecture") or settings.initial:
         return ""

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
-from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.terms import Terms
 from bflnode.fl.data._dataset_inputs import with_scaling, without_statistics
 from bflnode.fl.data._input_record import ARRAYS, PREPARED, InputRecord
@@ -70,7 +69,7 @@ def _without_mean(record: InputRecord) -> InputRecord:
     return record if record.transform is None else without_statistics(record)
 
 
-def missing_record_notes(manifest: TaskManifest, rules: Rules) -> Iterator[str]:
+def missing_record_notes(manifest: TaskManifest) -> Iterator[str]:
     """For a task's plan: that the transform of a recipe's `load_data` could have been recorded."""
     module = manifest.module or manifest.loop
     if module is not None and module.loads_data and manifest.inputs is None:

@@ -1,6 +1,5 @@
 """The note for a private task in which a setting has replaced the default solver with DP-SGD."""
 
-from bflnode.consensus.chain.edition import Rules
 from bflnode.node.formatting import listed
 
 from .conditions import SETTING, spelled
@@ -12,7 +11,7 @@ _MODEL_KEYS = ("solver", "architecture")
 """These settings name the solver or the model, so their effect needs no note."""
 
 
-def changed_solver_note(settings: TaskSettings, rules: Rules) -> str:
+def changed_solver_note(settings: TaskSettings) -> str:
     """Empty unless the task takes gradient steps only because of settings that have another purpose.
 
     `settings` are valid but not yet resolved, so that they show what the user has given.
@@ -20,14 +19,10 @@ def changed_solver_note(settings: TaskSettings, rules: Rules) -> str:
     settings = with_task_schema(settings)
     if not (settings.epsilon and settings.has_model):
         return ""
-    defaults = (
-        (Scope.NEWTON, rules.has_sums, "Newton's method"),
-        (Scope.CLASS_MEANS, rules.has_class_means, "class means"),
-    )
-    for scope, is_supported, solver in defaults:
+    for scope, solver in ((Scope.NEWTON, "Newton's method"), (Scope.CLASS_MEANS, "class means")):
         obstacles = [one for conflict in CONFLICTS[scope] for one in conflict.others if one.holds(settings)]
         keys = [None if one.is_absence else SETTING.fullmatch(one.label) for one in obstacles]
-        if is_supported and keys and all(key and key[1] not in _MODEL_KEYS for key in keys):
+        if keys and all(key and key[1] not in _MODEL_KEYS for key in keys):
             causes = list(dict.fromkeys(spelled(one.label, settings) for one in obstacles))
             return (
                 f"Warning: {listed(causes)} changed the solver from {solver} to DP-SGD, which is usually less "

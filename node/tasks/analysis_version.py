@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
-from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.sum_terms import analysis_version
 from bflnode.consensus.chain.terms import tree_version
 from bflnode.consensus.chain.transaction import TaskPublish
@@ -26,14 +25,14 @@ MAX_ROUNDS = 1_000_000
 """The bound of `TaskSpecification.rounds`."""
 
 
-def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
+def with_analysis_version(draft: Draft) -> Draft:
     """The draft for a chain with these rules. Boosted trees only get warnings, and other models are unchanged.
 
     Raises:
         OrderError: the analysis has a setting that the chain's version lacks, or that needs more sites.
     """
     if tree_version(draft.body.terms):
-        return replace(draft, warnings=(*draft.warnings, *_tree_warnings(draft, rules)))
+        return replace(draft, warnings=(*draft.warnings, *_tree_warnings(draft)))
     if profile_of(draft.body).has_model:
         return draft
     terms, sums = draft.body.terms, draft.body.terms.sums
@@ -46,7 +45,7 @@ def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
     return replace(draft, body=_with_stages(replace(draft.body, terms=terms), files.__getitem__))
 
 
-def _tree_warnings(draft: Draft, rules: Rules) -> Iterator[str]:
+def _tree_warnings(draft: Draft) -> Iterator[str]:
     columns = Schema.from_bytes(draft.schema).columns
     if names := [one.name for one in columns if isinstance(one, NumberColumn) and not one.has_indicator]:
         yield (

@@ -9,7 +9,6 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, Terms, update_bytes
 from bflnode.consensus.codec.blob import manifest_of
@@ -51,31 +50,28 @@ FEDAVG: Mapping[str, Any] = {"server_step": 1.0, "momentum": 0.0, "weighting": "
 gave a recommender eight times FedAvg's error after three rounds."""
 
 
-def resolve_settings(
-    settings: TaskSettings, venue: Venue, rules: Rules, spell: Spelling = toml_spelling
-) -> TaskSettings:
+def resolve_settings(settings: TaskSettings, venue: Venue, spell: Spelling = toml_spelling) -> TaskSettings:
     """Choose the method, apply the defaults that follow from it, and refuse conflicts.
 
     Args:
         settings: with the final number of participants.
         venue: the entry point.
-        rules: the chain's consensus rules, which decide the default method.
         spell: for messages.
 
     Raises:
         OrderError: names the first setting that conflicts, has no effect or is missing.
     """
-    settings = with_task_schema(with_tree_indicators(settings, rules), spell)
+    settings = with_task_schema(with_tree_indicators(settings), spell)
     refuse(venue.unsupported, settings, spell)
     check_model_settings(settings, spell)
-    settings = resolve_method(settings, spell, has_class_means=True)
+    settings = resolve_method(settings, spell)
     check_for_venue(settings, venue, spell)
     settings = settings.with_adaptive_clusters(is_supported=True)
     settings = settings.with_group_models()
     settings = settings.with_automatic_compression()
     if settings.columns is not None and settings.model_kind == "linear":
-        settings = with_table_training(settings, rules)
-    return with_used_columns(with_own_loss_defaults(with_default_steps(settings, rules)))
+        settings = with_table_training(settings)
+    return with_used_columns(with_own_loss_defaults(with_default_steps(settings)))
 
 
 def own_loss_defaults(settings: TaskSettings) -> dict[str, Any]:
@@ -107,7 +103,7 @@ def untried_loss_notes(resolved: TaskSettings) -> tuple[str, ...]:
     return (note,) if "momentum" in own_loss_defaults(resolved) else ()
 
 
-def with_table_training(settings: TaskSettings, rules: Rules) -> TaskSettings:
+def with_table_training(settings: TaskSettings) -> TaskSettings:
     """The default learning rate and steps for a linear model of a table, if it takes gradient steps without noise.
 
     An `mlp` keeps the networks' defaults: with these it overfits a few hundred rows.
@@ -124,7 +120,7 @@ def with_table_training(settings: TaskSettings, rules: Rules) -> TaskSettings:
     return settings.model_copy(update={"min_steps": DEFAULT_MIN_STEPS}).with_default("min_steps")
 
 
-def with_default_steps(settings: TaskSettings, rules: Rules) -> TaskSettings:
+def with_default_steps(settings: TaskSettings) -> TaskSettings:
     """Give an image task `DEFAULT_MIN_STEPS`, unless its requester has chosen how long sites train."""
     has_own_length = settings.training.epochs != Training().epochs
     is_chosen = has_own_length or settings.is_given("min_steps")
@@ -144,22 +140,11 @@ def with_default_compression(settings: TaskSettings, model_bytes: int) -> TaskSe
     return settings.model_copy(update={"compression": "int8"}).with_default("compression")
 
 
-def lost_steps_warning(resolved: TaskSettings, rules: Rules) -> str:
-    """The warning that an older chain has turned off the default of `with_default_steps`; otherwise empty."""
-    newer = with_own_loss_defaults(with_default_steps(resolved, replace(rules, keeps_minimum_steps=True)))
-    if newer.min_steps == resolved.min_steps:
-        return ""
-    return (
-        "Warning: before edition 7, any key under [training] turns off the minimum of optimiser steps per round, "
-        f"which costs small sites accuracy. Set min_steps = {DEFAULT_MIN_STEPS} to keep it."
-    )
-
-
-def masked_steps_warning(resolved: TaskSettings, rules: Rules) -> str:
+def masked_steps_warning(resolved: TaskSettings) -> str:
     """The warning that secure aggregation has turned off the default of `with_default_steps`; otherwise empty."""
     unmasked = resolved.model_copy(update={"secure_aggregation": False, "rule": DEFAULTS.rule})
     may_lose_steps = resolved.needs_all_updates and resolved.trains_locally
-    if not may_lose_steps or with_default_steps(unmasked, rules).min_steps == resolved.min_steps:
+    if not may_lose_steps or with_default_steps(unmasked).min_steps == resolved.min_steps:
         return ""
     epochs, batch_size = resolved.training.epochs, resolved.training.batch_size
     return (

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 
-from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.terms import (
@@ -89,7 +88,7 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
         )
 
 
-def selection_notes(terms: Terms, rules: Rules) -> Iterator[str]:
+def selection_notes(terms: Terms) -> Iterator[str]:
     """The limits of model selection for a task that is published under these rules."""
     if terms.selection is None:
         return

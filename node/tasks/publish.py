@@ -57,7 +57,6 @@ from .recipe_task import (
     RECIPE_HASH,
     SEAL_BYTES,
     RecipeSite,
-    for_edition,
     reading_settings,
     recipe_errors,
     recipe_validation,
@@ -142,7 +141,6 @@ class Samples:
 def build_draft(
     order: TaskSettings,
     folder: Path,
-    rules: Rules,
     progress: Progress = silent,
     *,
     site: RecipeSite | None = None,
@@ -154,7 +152,6 @@ def build_draft(
     Args:
         order: the task's settings.
         folder: the base of their relative paths.
-        rules: the chain's consensus rules, which decide the default method.
         progress: of reading samples.
         site: the interpreter, data and settings with which a recipe builds its model.
         input_version: the version of the image readers that the chain will give the task.
@@ -163,19 +160,18 @@ def build_draft(
     Raises:
         OrderError: the settings conflict, or the samples or the initial model cannot be used.
     """
-    order = resolve_settings(with_evaluated_model(order, folder), PUBLISHED, rules)
+    order = resolve_settings(with_evaluated_model(order, folder), PUBLISHED)
     warn_of_unused(order)
     venue = replace(PUBLISHED, validators=validators)
     if order.needs_code_approval:
         site = site or RecipeSite()
         tries_loop = site.tries_loop is not False
         start = start_recipe(order, folder, replace(site, tries_loop=tries_loop))
-        order, spec = with_recipe(order, for_edition(start.spec, rules))
-        spec, cautions = (spec, ())
-        cautions += unchecked_base_notes(order, folder, start.spec, rules)
+        order, spec = with_recipe(order, start.spec)
+        cautions = unchecked_base_notes(order, folder, start.spec)
         declared = declared_settings(start.declaration, order)
         with explaining(declared):
-            order = resolve_settings(order.model_copy(update=declared.settings), PUBLISHED, rules)
+            order = resolve_settings(order.model_copy(update=declared.settings), PUBLISHED)
         if not (order.initial or site.data):
             cautions += untried_loss_notes(order)
         probe, validation, sources = _recipe_samples(order, folder, spec, progress, input_version)

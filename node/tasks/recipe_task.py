@@ -14,7 +14,6 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.data._manifest_inputs import without_record
 from bflnode.fl.data.manifest import ManifestError, ModuleSpec, RecipeSpec, TaskManifest
@@ -354,18 +353,8 @@ def _without_classes(settings: TaskSettings) -> TaskSettings:
     return result
 
 
-def for_edition(spec: RecipeSpec, rules: Rules) -> RecipeSpec:
-    """The description for a chain. A recipe with its own loop is described as by the edition's release.
-
-    Raises:
-        OrderError: nodes of that version could not run the recipe.
-    """
-    spec = spec
-    return spec
-
-
-def unchecked_base_notes(settings: TaskSettings, folder: Path, spec: RecipeSpec, rules: Rules) -> tuple[str, ...]:
-    """The warning that sites will not compare an own loop's base model; `spec` is the one before `for_edition`."""
+def unchecked_base_notes(settings: TaskSettings, folder: Path, spec: RecipeSpec) -> tuple[str, ...]:
+    """The warning that sites will not compare an own loop's base model."""
     if spec.loop is None:
         return ()
     if spec.loop.frozen:

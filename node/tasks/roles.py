@@ -1,6 +1,5 @@
 """The schema of a training task whose settings have a data dictionary and name the roles of its columns."""
 
-from bflnode.consensus.chain.edition import Rules
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.schemas.columns import text_of
 from bflnode.fl.tables.views.derivation import listed
@@ -12,7 +11,7 @@ from .task_file import TaskSettings
 _NO_ROLES = {"outcome": None, "event": (), "time": None, "selected_columns": ()}
 
 
-def with_tree_indicators(settings: TaskSettings, rules: Rules) -> TaskSettings:
+def with_tree_indicators(settings: TaskSettings) -> TaskSettings:
     """Let boosted trees see the missing values of each number in a data dictionary.
 
     A schema with a target stays as it is, because sites may have stored their datasets under its hash.

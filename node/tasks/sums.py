@@ -32,23 +32,18 @@ from .conflicts import CONFLICTS, Scope
 from .task_file import MILLI, TaskSettings
 
 
-def resolve_method(
-    settings: TaskSettings, spell: Spelling = toml_spelling, *, has_class_means: bool = False
-) -> TaskSettings:
+def resolve_method(settings: TaskSettings, spell: Spelling = toml_spelling) -> TaskSettings:
     """The settings with their solver chosen and the defaults that follow from it.
 
     Args:
         settings: with the final number of participants.
-        has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables. Settings that
-            require sums get them regardless; the caller reports a chain that is too old.
         spell: for messages.
-        has_class_means: likewise for class means, the default for an encoder with an epsilon.
 
     Raises:
         OrderError: names a setting that the method cannot honour.
     """
     refuse(CONFLICTS[Scope.TREES] + CONFLICTS[Scope.GAM] + CONFLICTS[Scope.METHOD], settings, spell)
-    if not settings.analysis and _uses_class_means(settings, has_class_means, spell):
+    if not settings.analysis and _uses_class_means(settings, spell):
         settings = settings.model_copy(update={"solver": "class-means", "rounds": CLASS_MEANS_ROUNDS})
     is_open = settings.solver != "class-means" and not (settings.analysis or settings.grows_trees or settings._fits_gam)
     is_newton = is_open and _uses_newton(settings, spell)
@@ -65,14 +60,14 @@ def resolve_method(
     return settings.model_copy(update=changes)
 
 
-def _uses_class_means(settings: TaskSettings, has_class_means: bool, spell: Spelling) -> bool:
+def _uses_class_means(settings: TaskSettings, spell: Spelling) -> bool:
     """A setting that only gradient steps can honour selects those, so task files for DP-SGD keep their meaning."""
     conflicts = CONFLICTS[Scope.CLASS_MEANS]
     refuse(conflicts, settings, spell)
     if any(cause.holds(settings) for conflict in conflicts for cause in conflict.settings):
         return True
     is_possible = not any(obstacle.holds(settings) for conflict in conflicts for obstacle in conflict.others)
-    return is_possible and has_class_means and settings.solver is None
+    return is_possible and settings.solver is None
 
 
 def _uses_newton(settings: TaskSettings, spell: Spelling) -> bool:

@@ -29,7 +29,6 @@ from unicodedata import normalize
 import tomli_w
 
 from bflnode.consensus.chain.block import Validator
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import (
     NO_ADMISSION_KEY,
     Genesis,
@@ -71,7 +70,7 @@ from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.privacy.owner.setup import consent_to_sums, give_named_consents
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks._image_size import log_drafted_size
-from bflnode.node.tasks.assembly import assemble, check_for_venue, task_inputs
+from bflnode.node.tasks.assembly import assemble, check_for_venue, resolve_settings, task_inputs
 from bflnode.node.tasks.builder import MOST_PARTICIPANTS, OrderError, manifest_setting, needs_probe_set
 from bflnode.node.tasks.declared import explaining
 from bflnode.node.tasks.initial_model import ImageInputs, default_model, initial_image_inputs, initial_network
@@ -92,7 +91,6 @@ from bflnode.node.tasks.publish import (
 )
 from bflnode.node.tasks.recipe_task import (
     RecipeSite,
-    for_edition,
     reading_settings,
     start_recipe,
     takes_imported_data,
@@ -130,7 +128,7 @@ from .models import (
 )
 from .one_dataset import make_of_dataset
 from .sites import make_of_sites
-from .task import checked_settings, effective_options, flag_spelling, has_chosen, task_settings
+from .task import effective_options, flag_spelling, has_chosen, task_settings
 from .task_series import check_series, later_tasks, save_later_validation, validation_sets
 
 _log = logging.getLogger(__name__)
@@ -362,9 +360,9 @@ def _load_data(
     test = Shard(held.global_test, held.global_test, preprocessing=whole.preprocessing)
     if network is None:
         app, declared = start_with_dataset(settings, options, shards[0], is_given)
-        settings, spec = with_recipe(settings, for_edition(app.spec, rules_of(options.edition)))
+        settings, spec = with_recipe(settings, app.spec)
         with explaining(declared, flag_spelling):
-            settings = checked_settings(settings.model_copy(update=declared.settings), options.edition)
+            settings = resolve_settings(settings.model_copy(update=declared.settings), TESTNET, flag_spelling)
         if needs_probe_set(settings) and not needed["probe"]:  # known only now that the recipe is described
             shards, held = _partition(whole, options, settings)
             test = replace(test, train=held.global_test, test=held.global_test)

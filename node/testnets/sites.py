@@ -15,7 +15,6 @@ from typing import Any
 import tomli_w
 from pydantic import ValidationError
 
-from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.fl.data.samples import save_shard
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.support.progress import Progress
@@ -218,7 +217,7 @@ def found_testnet(
         _log.warning("%s", warning)
     make_faulty(homes, options.faulty)
     log_notes(homes[0])
-    note = default_model_note(agreement.task.settings, rules_of(LATEST_EDITION), flag_spelling)
+    note = default_model_note(agreement.task.settings, flag_spelling)
     if note and not options.is_auto:  # `auto` has said why it passed over gam
         _log.warning("%s", note)
     if warning := equal_clusters_warning(agreement.task):
@@ -256,7 +255,7 @@ def _check_method(settings: TaskSettings, sites: Sequence[Site]) -> None:
 def _check_founding(agreed: Mapping[str, Any], sites: Sequence[Site]) -> None:
     """Refuse all that founding would, in terms of flags: the user has not written the file that founding reads."""
     settings = with_default_participants(model_settings(agreed), len(sites))
-    resolve_settings(settings, TRIAL, rules_of(LATEST_EDITION), flag_spelling)
+    resolve_settings(settings, TRIAL, flag_spelling)
     try:
         TrialFile.model_validate(agreed)
     except ValidationError as error:

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.node._setting_fields import fields_in
 from bflnode.node.tasks.task_file import TaskSettings, flatten, merge_settings, nest, parse_settings
@@ -65,6 +64,7 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
     Raises:
         HomeError: a setting is invalid, or cannot work here.
     """
+    from bflnode.node.tasks.assembly import resolve_settings
     from bflnode.node.tasks.builder import OrderError, default_minimum
     from bflnode.node.tasks.evaluation import with_model_description
 
@@ -92,15 +92,7 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
             f"a round needs {needed} clients but there are {options.nodes} nodes: "
             "lower --min-participants or participants, or raise -v"
         )
-    return checked_settings(settings, options.edition)
-
-
-def checked_settings(settings: TaskSettings, edition: int) -> TaskSettings:
-    """The resolved settings; raises `OrderError` if a testnet of this edition cannot run them."""
-    from bflnode.node.tasks.assembly import resolve_settings
-
-    rules = rules_of(edition)
-    return resolve_settings(settings, TESTNET, rules, flag_spelling)
+    return resolve_settings(settings, TESTNET, flag_spelling)
 
 
 def has_chosen(options: TestnetOptions, key: str) -> bool:

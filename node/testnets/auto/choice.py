@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.images.folder import MODEL_SIDE
 from bflnode.fl.models._gam import GAM
@@ -101,7 +100,7 @@ def settings_conflict(settings: Mapping[str, Any], sites: int, faulty: int = 0) 
     """The error that a trial with these settings, by dotted key, would end with; empty if they work together."""
     try:
         parsed = with_default_participants(model_settings(nest(settings), flag_spelling), sites)
-        resolved = resolve_settings(parsed, TRIAL, rules_of(LATEST_EDITION), flag_spelling)
+        resolved = resolve_settings(parsed, TRIAL, flag_spelling)
     except HomeError as error:
         return str(error)
     if not faulty or resolved.trains_locally:

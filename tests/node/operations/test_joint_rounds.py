@@ -32,7 +32,7 @@ CASES = {
 
 
 def drafted(settings, rules=RULES):
-    return build_draft(parse_settings({"name": "task", "reward": 0.01, **settings}), Path(), rules)
+    return build_draft(parse_settings({"name": "task", "reward": 0.01, **settings}), Path())
 
 
 def stored(draft):
@@ -62,21 +62,21 @@ def test_the_printed_command_changes_only_what_it_names(case, tmp_path, monkeypa
     home = SimpleNamespace(require=lambda: None)
     assignments = [word for word in joint_rounds_command(SimpleNamespace(number=4)).split() if "=" in word]
     settings = publish_settings(home, None, assignments, "joint")
-    joint = stored(build_draft(settings.model_copy(update={"initial": "result"}), Path(), RULES))
+    joint = stored(build_draft(settings.model_copy(update={"initial": "result"}), Path()))
 
     assert joint == stored(first) | {"clusters": 1, "rounds": 3, "label_check": False, "shared": joint["shared"]}
 
 
 @pytest.mark.parametrize(("edition", "more", "warns"), [(9, {}, True), (9, {"clusters": 1}, False), (10, {}, False)])
 def test_a_chain_without_stable_groups_warns(edition, more, warns):
-    notes = training_notes(drafted(IMAGES | more, rules_of(edition)), rules_of(edition))
+    notes = training_notes(drafted(IMAGES | more, rules_of(edition)))
     assert any("before edition 10" in note for note in notes) is warns
 
 
 @pytest.mark.parametrize("kind", [{"epsilon": 2}, {"combination": "median"}])
 def test_clusters_that_would_all_get_one_model_warn_until_the_advice_is_followed(kind):
     def warns(settings):
-        return "get the same model" in " ".join(training_notes(drafted(IMAGES | settings, rules_of(10)), rules_of(10)))
+        return "get the same model" in " ".join(training_notes(drafted(IMAGES | settings, rules_of(10))))
 
     two = kind | {"clusters": 2}
     assert warns(two)

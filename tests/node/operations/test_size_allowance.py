@@ -28,7 +28,7 @@ def test_only_valued_gradient_steps_without_noise_get_the_allowance_or_the_warni
     draft = replace(draft, body=replace(draft.body, terms=terms))
     editions = rules_of(9), rules_of(10)
     assert [terms_in_force(terms, rules).has_size_allowance for rules in editions] == [False, applies]
-    assert ["withholding data" in " ".join(training_notes(draft, rules)) for rules in editions] == [applies, False]
+    assert ["withholding data" in " ".join(training_notes(draft)) for rules in editions] == [applies, False]
 
 
 def test_edition_9_rejects_the_term():

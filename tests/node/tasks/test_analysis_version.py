@@ -19,7 +19,7 @@ SCHEMA = Study(*patients()).schema
 
 def drafted(folder, edition, **settings):
     order = parse_settings({"name": "trial", "reward": 1, "analysis": "cox", "schema": SCHEMA, **settings})
-    return with_analysis_version(draft(order, folder, has_sums=True), rules_of(edition))
+    return with_analysis_version(draft(order, folder, has_sums=True))
 
 
 @pytest.mark.parametrize("key", ["times", "report_times"])

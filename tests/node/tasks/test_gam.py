@@ -3,7 +3,7 @@
 import pytest
 import tomli_w
 
-from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.sums._gam.budget import MAX_ROUNDS, MIN_ROUNDS
@@ -96,7 +96,7 @@ def test_a_gam_model_is_evaluated_but_starts_no_training(tmp_path):
     ],
 )
 def test_a_plan_names_gam_where_it_could_replace_the_default(tmp_path, settings, edition, is_named):
-    notes = " ".join(training_notes(drafted(tmp_path, settings), rules_of(edition)))
+    notes = " ".join(training_notes(drafted(tmp_path, settings)))
 
     assert ('architecture = "gam" is usually more accurate, with the same privacy guarantee' in notes) == is_named
 

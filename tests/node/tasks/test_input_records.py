@@ -97,7 +97,7 @@ def recipe_order(source, **settings):
 
 
 def recipe_draft(order, images, edition=11):
-    return build_draft(order, Path(), rules_of(edition), site=RecipeSite(data=images))
+    return build_draft(order, Path(), site=RecipeSite(data=images))
 
 
 @pytest.mark.slow

@@ -3,7 +3,6 @@
 import pytest
 import tomli_w
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.fl.methods.prior_rows import PriorRows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.train.fitting import TrainingConfig
@@ -36,7 +35,7 @@ from tests.node.nodes import by_command, running, small_network
 )
 def test_tasks_and_experiments_have_the_same_default(tmp_path, given, edition, steps):
     settings = parse_settings({"name": "a", "architecture": "mlp/1x8x8/10", "reward": 1, "participants": 4, **given})
-    assert resolve_settings(settings, TESTNET, rules_of(edition)).min_steps == steps
+    assert resolve_settings(settings, TESTNET).min_steps == steps
 
     experiment = parse_experiment(tomli_w.dumps({"name": "a", "edition": edition, "task": given}).encode(), tmp_path)
     (entry,) = experiment.methods
@@ -86,5 +85,5 @@ async def test_a_dry_run_and_task_show_print_the_resolved_settings(tmp_path, edi
 )
 def test_a_plan_says_when_masks_cost_a_task_its_minimum_of_steps(given, is_warned):
     settings = parse_settings({"name": "a", "architecture": "mlp/1x8x8/10", "reward": 1, "participants": 4, **given})
-    warning = masked_steps_warning(resolve_settings(settings, TESTNET, rules_of(12)), rules_of(12))
+    warning = masked_steps_warning(resolve_settings(settings, TESTNET))
     assert ("only 5 optimiser steps per round, instead of at least 20" in warning) == is_warned

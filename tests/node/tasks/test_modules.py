@@ -56,11 +56,11 @@ def described(module):
 
 
 def published(**settings):
-    return build_draft(parse_settings({"name": "task", "reward": 1, **settings}), Path(), RULES)
+    return build_draft(parse_settings({"name": "task", "reward": 1, **settings}), Path())
 
 
 def founded(**settings):
-    return founding_task(NetworkFile(name="task", founders=("a", "b", "c"), **settings), Path(), RULES, 3)
+    return founding_task(NetworkFile(name="task", founders=("a", "b", "c"), **settings), Path(), 3)
 
 
 def behaviour(draft):
@@ -104,7 +104,7 @@ def test_other_models_with_an_own_loss_default_to_fedavg(entry, settings, differ
     task, terms = draft.body.specification, draft.body.terms
     found = task.step_permille, task.momentum_permille, task.weighting.name, task.clusters, terms.min_steps
     assert dict(zip(FEDAVG, found, strict=True)) == FEDAVG | differences
-    assert list(training_notes(draft, RULES)) == []
+    assert list(training_notes(draft)) == []
 
 
 @pytest.mark.slow
@@ -114,7 +114,7 @@ def test_an_own_loss_that_is_published_without_samples_gets_a_note():
 
     def has_note(site):
         order = parse_settings({"name": "task", "reward": 1, "recipe": "recipe"})
-        return "--recipe-data" in "".join(build_draft(order, Path(), RULES, site=site).warnings)
+        return "--recipe-data" in "".join(build_draft(order, Path(), site=site).warnings)
 
     assert [has_note(None), has_note(RecipeSite(data=Path("images.npz").absolute()))] == [True, False]
 
@@ -143,7 +143,7 @@ def test_only_an_older_chain_warns_of_its_faults_in_training(module, fault, caus
 
     def warns(settings, edition):
         draft = published(recipe=LOOP.digest, initial="start", **settings)
-        return fault in "".join(training_notes(draft, rules_of(edition)))
+        return fault in "".join(training_notes(draft))
 
     assert [warns(cause, 7), warns(remedy, 7), warns(cause, 8)] == [True, False, False]
 
@@ -151,7 +151,7 @@ def test_only_an_older_chain_warns_of_its_faults_in_training(module, fault, caus
 @pytest.mark.parametrize(("hooks", "warns"), [(("optimiser",), True), (("configure_optimizers",), True), ((), False)])
 def test_only_an_older_chain_warns_of_its_schedulers(hooks, warns):
     draft = published(**described(replace(OWN_LOSS, hooks=hooks)))
-    found = ["Lightning's rules" in "".join(training_notes(draft, rules_of(edition))) for edition in (7, 8)]
+    found = ["Lightning's rules" in "".join(training_notes(draft)) for edition in (7, 8)]
     assert found == [warns, False]
 
 

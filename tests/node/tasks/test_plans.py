@@ -54,15 +54,15 @@ def test_a_chain_before_edition_5_refuses_a_plan(tmp_path):
     order = drafted(tmp_path, **ONE)
     assert [unsupported_term(order.body.terms, rules_of(edition)) for edition in (4, 5)] == ["sums.plan", ""]
     with pytest.raises(HomeError, match=r"an analysis plan .* needs edition 5"):
-        with_analysis_version(order, rules_of(4))
+        with_analysis_version(order)
 
 
 def test_complete_rows_is_given_once_for_all_analyses_and_needs_edition_7(tmp_path):
-    order = with_analysis_version(drafted(tmp_path, analyses=SEVERAL, complete_rows=True), rules_of(7))
+    order = with_analysis_version(drafted(tmp_path, analyses=SEVERAL, complete_rows=True))
     assert [one.complete_rows for one in Plan.from_bytes(order.plan).analyses] == [("x", "z", "a")] * 2
     for refused in (order, drafted(tmp_path, analyses=[ONE | {"complete_rows": ["z"]}])):
         with pytest.raises(HomeError, match="complete_rows needs edition 7"):
-            with_analysis_version(refused, rules_of(6))
+            with_analysis_version(refused)
 
 
 def test_a_plan_that_was_not_read_is_never_taken_for_none(tmp_path):

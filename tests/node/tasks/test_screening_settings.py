@@ -31,7 +31,7 @@ def test_the_setting_needs_edition_7():
 @pytest.mark.slow
 def test_only_an_older_chain_warns_of_averaged_statistics():
     draft = published(architecture="resnet18/3x32x32/3")
-    assert ["are averaged" in "".join(training_notes(draft, rules_of(edition))) for edition in (6, 7)] == [True, False]
+    assert ["are averaged" in "".join(training_notes(draft)) for edition in (6, 7)] == [True, False]
 
 
 @pytest.mark.parametrize("model", [{}, {"architecture": "gam"}, {"secure_aggregation": True}])

@@ -115,7 +115,7 @@ DICTIONARY = {"schema": {"columns": {"x0": {}, "x1": {}, "y": {}}}, "outcome": "
 )
 def test_missing_numbers_get_an_indicator_or_a_warning(tmp_path, edition, given, inputs):
     settings, rules = parse_settings({"name": "t", "reward": 1, "architecture": "trees", **given}), rules_of(edition)
-    task = with_analysis_version(build_draft(settings, tmp_path, rules), rules)
+    task = with_analysis_version(build_draft(settings, tmp_path))
     assert Schema.from_bytes(task.schema).features == inputs
     assert ("missing value of x0, x1" in str(task.warnings)) == (inputs == 2)
     assert ("before edition 6" in str(task.warnings)) == (edition == 5)
@@ -124,11 +124,11 @@ def test_missing_numbers_get_an_indicator_or_a_warning(tmp_path, edition, given,
 @pytest.mark.parametrize("edition", [5, 6])
 def test_a_model_is_evaluated_with_its_own_indicators_although_the_task_names_the_dictionary(tmp_path, edition):
     common = {"name": "t", "reward": 1, **DICTIONARY}
-    trained = build_draft(parse_settings(common | {"architecture": "trees"}), tmp_path, rules_of(edition))
+    trained = build_draft(parse_settings(common | {"architecture": "trees"}), tmp_path)
     weights, model = trained.files[0], trained.body.specification.architecture
     about = ModelDescription(content_id(weights), model, ("y",), trained.schema.decode())
     (tmp_path / "m.safetensors").write_bytes(with_description(weights, about))
-    scoring = build_draft(parse_settings(common | {"evaluate": "m.safetensors"}), tmp_path, rules_of(6))
+    scoring = build_draft(parse_settings(common | {"evaluate": "m.safetensors"}), tmp_path)
     assert scoring.schema == trained.schema
 
 

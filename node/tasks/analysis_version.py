@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
-from bflnode.consensus.chain.sum_terms import analysis_version
+from bflnode.consensus.chain.sum_terms import LATEST_VERSION
 from bflnode.consensus.chain.terms import tree_version
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.blob import manifest_of
@@ -40,7 +40,7 @@ def with_analysis_version(draft: Draft) -> Draft:
     analyses = Plan.from_bytes(draft.plan).analyses if draft.plan else ()
     _check_sites(analyses, draft.body.specification.clients_start)
     files = {manifest_of([content]).id: content for content in draft.files}
-    sums = replace(sums, version=analysis_version(rules))
+    sums = replace(sums, version=LATEST_VERSION)
     terms = with_sized_sums(draft.body.specification, terms, sums, files.__getitem__)
     return replace(draft, body=_with_stages(replace(draft.body, terms=terms), files.__getitem__))
 

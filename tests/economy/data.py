@@ -12,7 +12,7 @@ from bflnode.fl.data.partition import subset
 from bflnode.fl.data.samples import LabelledData, Shard, concatenated, load_shard, save_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.node.config.home import Home, read_seed
-from bflnode.node.workers.coalition_jobs import open_samples
+from bflnode.node.keys.sealing import open_sealed
 from bflnode.storage.blob_store import BlobStore
 
 LEFT = 10
@@ -80,7 +80,7 @@ def take_validation_set(files: Sequence[Path]) -> None:
         (key,) = home.root.parent.glob("*/data/seals/*.key")
         task = home.load_genesis().tasks[0].specification
         model = architecture(task.architecture)
-        opened = open_samples(BlobStore(home.blobs).get(task.validation_set), Hash(read_seed(key)), model)
+        opened = open_sealed(BlobStore(home.blobs).get(task.validation_set), Hash(read_seed(key)))
         samples = parse_samples(opened, SampleLimits(model.input_shape, model.classes))
         save_shard(file, Shard(samples, samples))
 

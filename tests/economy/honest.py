@@ -18,7 +18,15 @@ import numpy as np
 from bflnode.consensus.chain.genesis import default_parameters
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.task import Exclusion, Phase, TaskStatus
-from bflnode.consensus.chain.transaction import AggregateBody, Reveal, Slot, TaskUnseal, TaskValue, Transaction
+from bflnode.consensus.chain.transaction import (
+    AggregateBody,
+    Reveal,
+    Slot,
+    TaskRegister,
+    TaskUnseal,
+    TaskValue,
+    Transaction,
+)
 from bflnode.consensus.codec.types import TOKEN, BlobId, Hash
 from bflnode.consensus.economy.reputation import POINT, is_barred, standing
 from bflnode.consensus.economy.valuation import valued_rounds
@@ -29,13 +37,12 @@ from bflnode.consensus.store.workspace import EventKind
 from bflnode.fl.data.partition import Spread, dirichlet, hold_out, shards_of
 from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.loaders import datasets
-from bflnode.fl.models.architectures import architecture
 from bflnode.fl.train.momentum import share_of_last_round
-from bflnode.node.data.datasets import registration
-from bflnode.node.tasks.publish import Draft, draft
+from bflnode.node.data.datasets import data_commitment, summary
+from bflnode.node.keys.sealing import open_sealed
+from bflnode.node.tasks.publish import Draft, build_draft
 from bflnode.node.tasks.task_file import Order
 from bflnode.node.workers.aggregation_jobs import AggregationFiles, aggregate_job
-from bflnode.node.workers.coalition_jobs import open_samples
 from bflnode.node.workers.worker_protocol import (
     LookAhead,
     MatrixResult,
@@ -97,7 +104,7 @@ class Learning(Harness):
             validation="validation.npz",
             seed=number,
         )
-        self.ordered = draft(wanted, self.folder)
+        self.ordered = build_draft(wanted, self.folder)
         for content in self.ordered.files:
             self.blobs.put(content)
         order = self.sign(REQUESTER, self.ordered.body, nonce=self.nonce(REQUESTER))
@@ -124,7 +131,10 @@ class Learning(Harness):
         """As the node's `duty_work` and `valuing` do; committee members believe what their like have computed."""
         match duty:
             case owed.Register():
-                body = registration(self.shards[actor], duty.task, duty.specification.classes, Hash(bytes(32)))
+                counts = summary(self.shards[actor]).histogram
+                body = TaskRegister(
+                    duty.task, sum(counts), counts, data_commitment(self.shards[actor], Hash(bytes(32)))
+                )
                 return self.sign(actor, body, nonce=self.nonce(actor))
             case owed.Train():
                 if (actor, duty.slot) not in self.sent:
@@ -178,7 +188,7 @@ class Learning(Harness):
         specification, rounds = duty.specification, valued_rounds(self.tree, self.task)
         data = self.folder / "opened"
         sealed = self.blobs.get(specification.validation_set)
-        data.write_bytes(open_samples(sealed, duty.key, architecture(specification.architecture)))
+        data.write_bytes(open_sealed(sealed, duty.key))
         return losses_of(specification, rounds, data, self.blobs, duty.terms)
 
     def _path(self, blob: BlobId) -> str:

@@ -1,14 +1,15 @@
 """Asking a running node: JSON-RPC over HTTP or HTTPS, and the files of models."""
 
+import io
 import json
-from contextlib import closing
 from http import HTTPStatus
-from http.client import HTTPResponse, InvalidURL
 from typing import Any, Self
-from urllib.parse import SplitResult, parse_qsl, unquote, urlencode, urljoin
+from urllib.parse import SplitResult, parse_qsl, unquote, urlencode, urljoin, urlsplit
+
+from urllib3 import BaseHTTPResponse, PoolManager, Timeout, make_headers
+from urllib3.exceptions import HTTPError, LocationValueError
 
 from bflnode.node.formatting import without_password
-from bflnode.node.http_session import REQUEST_ERRORS, HttpSession, parse_url, read_pieces
 
 from .chain_types import Snapshot
 from .errors import InspectionError, RpcError, UnreachableError
@@ -22,30 +23,79 @@ CONNECT_TIMEOUT_S = 3.0
 MAX_SHOWN = 500
 """Characters that a message repeats of an answer."""
 
+LARGE_BODY_BYTES = 64 * 1024
+"""A larger request may not fit the socket's buffer, so sending it waits for the node."""
+
+MAX_IDLE_CONNECTIONS = 16
+"""Threads may share a client. Further concurrent requests get connections that are closed afterwards."""
+
 _REDIRECTS = (301, 302, 303, 307, 308)
 
 
+def _split_url(url: str) -> SplitResult:
+    """The parts of a node's URL. Raises `LocationValueError`, without quoting a password."""
+    try:
+        parts = urlsplit(url)
+    except ValueError:
+        raise LocationValueError from None
+    if parts.scheme not in ("http", "https") or not url.isprintable():
+        raise LocationValueError
+    return parts
+
+
+def _request(
+    pool: PoolManager, url: SplitResult, timeout_s: float | None, body: bytes = b"", token: str | None = None
+) -> BaseHTTPResponse:
+    """GET, or POST a JSON body, without a redirect, a retry or the environment's proxy. The response is still unread.
+
+    A `user:password@` in the URL takes the place of the token. The timeout applies to each block of a body, so large
+    ones pass slow links.
+    """
+    headers = {"Accept": "*/*", "User-Agent": "bflnode"}
+    if url.username or url.password:
+        headers |= make_headers(basic_auth=unquote(f"{url.username}:{url.password or ''}".encode(), "latin-1"))
+    elif token is not None:
+        headers["Authorization"] = f"Bearer {token}"
+    if body:
+        headers |= {"Content-Type": "application/json", "Content-Length": str(len(body))}
+    is_large = len(body) > LARGE_BODY_BYTES
+    return pool.urlopen(
+        "POST" if body else "GET",
+        url._replace(netloc=url.netloc.rpartition("@")[2]).geturl(),
+        body=io.BytesIO(body) if is_large else body or None,
+        headers=headers,
+        timeout=Timeout(connect=timeout_s if is_large else CONNECT_TIMEOUT_S, read=timeout_s),  # `connect` also sends
+        redirect=False,
+        retries=False,
+        preload_content=False,
+        decode_content=False,
+    )
+
+
 def _unreachable(url: str, error: Exception, advice: str) -> UnreachableError:
+    shown = without_password(url)
+    cause = next(one for one in (error.__cause__, *error.args, error) if isinstance(one, Exception))
+    if isinstance(error, LocationValueError):
+        return UnreachableError(f"{shown} is not a valid URL: write http://HOST:PORT, and percent-encode a password")
+    if isinstance(cause, TimeoutError):
+        return UnreachableError(f"the node at {shown} did not answer in time: it may be busy, look at its log")
     if "CERTIFICATE_VERIFY_FAILED" in str(error):
         advice = "use the host name in its certificate, and set SSL_CERT_FILE if a private authority issued it"
-    shown = without_password(url)
-    if isinstance(error, InvalidURL):
-        return UnreachableError(f"{shown} is not a valid URL: check the port, and percent-encode a password")
-    return UnreachableError(f"the node at {shown} cannot be reached ({error}): {advice}")
+    return UnreachableError(f"the node at {shown} cannot be reached ({cause}): {advice}")
 
 
-def _with_final_slash(asked: SplitResult, response: HTTPResponse) -> SplitResult | None:
+def _with_final_slash(asked: SplitResult, response: BaseHTTPResponse) -> SplitResult | None:
     """The URL to use if a reverse proxy redirects `/prefix` to `/prefix/`. No other redirect is followed."""
     path = f"{asked.path or '/'}/"
     if response.status not in _REDIRECTS or path.endswith(("//", "/model/")):
         return None
-    location = parse_url(response.getheader("location", ""))
+    location = urlsplit(response.headers.get("location", ""))
     return asked._replace(path=path) if unquote(urljoin(asked.path, location.path)) == unquote(path) else None
 
 
 def _model_url(url: str, choice: dict[str, Any]) -> SplitResult:
     """The URL with the chosen parameters, and with `/model` where that was left out."""
-    parts = parse_url(url)
+    parts = _split_url(url)
     given = {name: value for name, value in choice.items() if value is not None}
     kept = [(name, value) for name, value in parse_qsl(parts.query, keep_blank_values=True) if name not in given]
     added = [(name, json.dumps(value) if isinstance(value, bool) else value) for name, value in given.items()]
@@ -71,13 +121,13 @@ def fetch_model(url: str, **choice: Any) -> bytes:
     shown, content = without_password(url), bytearray()
     try:
         wanted = _model_url(url, choice)
-        with closing(HttpSession(url, CONNECT_TIMEOUT_S)) as http, http.request(wanted, TIMEOUT_S) as response:
-            for piece in read_pieces(response):
+        with PoolManager() as pool, _request(pool, wanted, TIMEOUT_S) as response:
+            for piece in response.stream(decode_content=False):
                 content += piece
                 if len(content) > MAX_FILE_SIZE:
                     raise UnreachableError(f"{shown} sent more than the maximum model size: is that a bflnode?")
         corrected = _with_final_slash(wanted, response)
-    except REQUEST_ERRORS as error:
+    except (HTTPError, ValueError) as error:
         raise _unreachable(url, error, "check that it is running") from error
     if corrected is not None:
         return fetch_model(corrected.geturl())
@@ -94,8 +144,8 @@ class RpcClient(Questions):
 
     def __init__(self, url: str, token: str | None = None) -> None:
         """Prepare to ask the node at `url`, with its home's token to change it from afar; nothing is sent yet."""
-        self._url = url
-        self._http = HttpSession(url, CONNECT_TIMEOUT_S, token)
+        self._url, self._token = url, token
+        self._pool = PoolManager(maxsize=MAX_IDLE_CONNECTIONS)
 
     def call(self, method: str, *, timeout_s: float | None = TIMEOUT_S, **params: Any) -> Any:
         """Ask a method.
@@ -114,11 +164,7 @@ class RpcClient(Questions):
             body = json.dumps(request, ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode()
             status, content = self._post(body, timeout_s)
             answer = json.loads(content) if status == HTTPStatus.OK else None
-        except TimeoutError as error:
-            raise UnreachableError(
-                f"the node at {without_password(self._url)} did not answer in time: it may be busy, look at its log"
-            ) from error
-        except (*REQUEST_ERRORS, ValueError, RecursionError) as error:
+        except (HTTPError, ValueError, RecursionError) as error:
             raise _unreachable(self._url, error, "check that it is running with `bflnode status`") from error
         match answer:
             case {"error": {"code": int(code), "message": str(message), **details}}:
@@ -130,9 +176,9 @@ class RpcClient(Questions):
 
     def _post(self, body: bytes, timeout_s: float | None) -> tuple[int, bytes]:
         """The response's status and content. The URL gets its final slash if a proxy asks for that."""
-        target = parse_url(self._url)
-        with self._http.request(target, timeout_s, body) as response:
-            content = b"".join(read_pieces(response))
+        target = _split_url(self._url)
+        with _request(self._pool, target, timeout_s, body, self._token) as response:
+            content = response.read()
         if (corrected := _with_final_slash(target, response)) is None:
             return response.status, content
         self._url = corrected.geturl()
@@ -145,7 +191,7 @@ class RpcClient(Questions):
 
     def close(self) -> None:
         """Close the connection."""
-        self._http.close()
+        self._pool.clear()
 
     def __enter__(self) -> Self:
         return self

@@ -21,6 +21,8 @@ from importlib.metadata import distributions
 from pathlib import Path
 from typing import Any, TypeVar
 
+import urllib3
+
 from bflnode.node.api.client import TIMEOUT_S, RpcClient
 from bflnode.node.config.home import Home
 from bflnode.node.config.memory import memory_limits
@@ -165,9 +167,7 @@ def _asking(reader: Reader, method: str, params: dict[str, Any]) -> Callable[[],
 
 
 def _metrics(rpc: str) -> bytes:
-    import httpx
-
-    return httpx.get(f"{rpc}/metrics", timeout=TIMEOUT_S, trust_env=False).content
+    return urllib3.request("GET", f"{rpc}/metrics", timeout=TIMEOUT_S, retries=False).data
 
 
 def _versions() -> dict[str, Any]:

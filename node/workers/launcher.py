@@ -68,7 +68,7 @@ PRELOADED_MODULES = (
     "starlette.applications",
     "starlette.routing",
     "hypercorn.trio",
-    "httpx",
+    "urllib3",
     "plyvel",
     "click",
     "rich.console",

@@ -2,6 +2,7 @@
 
 import json
 import socket
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -9,6 +10,7 @@ from threading import Barrier, Event, Thread
 
 import pytest
 
+from bflnode.node.api import client
 from bflnode.node.api.client import RpcClient, fetch_model
 from bflnode.node.api.errors import UnreachableError
 from tests.node.notifications.receivers import certificate
@@ -93,7 +95,12 @@ def test_threads_share_a_client():
 
 @pytest.mark.parametrize(
     ("login", "token", "header"),
-    [("", None, None), ("", "abc", "Bearer abc"), ("me:p%40ss@", "abc", "Basic bWU6cEBzcw==")],
+    [
+        ("", None, None),
+        ("", "abc", "Bearer abc"),
+        ("me:p%40ss@", "abc", "Basic bWU6cEBzcw=="),
+        ("me:ü%C3%BC@", None, "Basic bWU6w7zDvA=="),
+    ],
 )
 def test_token_or_login_is_sent(login, token, header):
     with serving() as server, RpcClient(f"http://{login}{server.address}", token) as node:
@@ -148,6 +155,28 @@ def test_a_late_answer_times_out_and_the_client_stays_usable():
             node.call("head", timeout_s=0.05, padding="0" * 1000)
         gave_up.set()
         assert node.call("head") == 7
+
+
+def test_a_large_request_may_wait_longer_than_a_connection(monkeypatch):
+    def slow(handler):
+        time.sleep(0.5)
+        handler.reply()
+
+    monkeypatch.setattr(client, "CONNECT_TIMEOUT_S", 0.1)
+    with serving(slow) as server, RpcClient(server.url) as node:
+        assert node.call("put", timeout_s=DEADLINE_S, content="0" * 20_000_000) == 7
+
+
+def test_a_refused_connection_names_its_cause_and_no_password():
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{unused.getsockname()[1]}"
+        with RpcClient(f"http://me:secret@{address}") as node, pytest.raises(UnreachableError) as refusal:
+            node.call("head")
+    assert str(refusal.value) == (
+        f"the node at http://{address} cannot be reached ([Errno 111] Connection refused): check that it is running "
+        "with `bflnode status`"
+    )
 
 
 def test_the_refusal_of_an_unread_body_is_reported():

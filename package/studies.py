@@ -6,11 +6,12 @@
     fit = study.cox("Surv(days, status == dead) ~ arm * sex + age").wait()
     fit.summary(), fit.params, fit.conf_int(), fit.wald_test("arm:sex")
 
-It imports neither PyTorch nor pandas. See docs/reference/python-api.md.
+It does not import PyTorch, and imports pandas only for a result that needs it. See docs/reference/python-api.md.
 """
 
+from typing import TYPE_CHECKING
+
 from bflnode.fl.sums.analyses.regressions.inference import InferenceError
-from bflnode.fl.support.labelled import Frame, Series
 from bflnode.node.api.errors import UnreachableError
 from bflnode.node.reports.analysis_plots import Figure
 from bflnode.node.reports.result_table import ResultTable
@@ -48,3 +49,16 @@ __all__ = [
     "connect",
     "start_testnet",
 ]
+
+if TYPE_CHECKING:
+    from pandas import DataFrame as Frame
+    from pandas import Series
+else:
+
+    def __getattr__(name: str) -> type:
+        """`Series` and `Frame` are pandas' `Series` and `DataFrame`."""
+        if name not in ("Frame", "Series"):
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        import pandas
+
+        return pandas.Series if name == "Series" else pandas.DataFrame

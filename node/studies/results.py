@@ -4,14 +4,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from os import PathLike
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from bflnode.fl.sums.analyses.notes import Note
 from bflnode.fl.sums.analyses.regressions import inference
 from bflnode.fl.sums.analyses.regressions.inference import Estimate, InferenceError
 from bflnode.fl.sums.analyses.results import INTERCEPT, Findings, JointTest, add_notes, analysis_label, combined
-from bflnode.fl.support.labelled import Frame, Series
 from bflnode.node.config.home import expanded
+from bflnode.node.formatting import printable
 from bflnode.node.reports import analysis_plots
 from bflnode.node.reports.analysis_export import export_tables
 from bflnode.node.reports.analysis_files import result_files, write_files
@@ -24,6 +24,9 @@ from bflnode.node.reports.sections import report_sections
 from bflnode.node.reports.summary import Summary
 
 from .errors import AnalysisFailed, StudyError, translated
+
+if TYPE_CHECKING:
+    from pandas import DataFrame, Series
 
 _ESTIMATE_KEYS = ("coef", "se", "coef_low", "coef_high", "p")
 _RATIO_KEYS = ("ratio", "ratio_low", "ratio_high")
@@ -130,37 +133,37 @@ class Results:
         return dict(self._single["metrics"])
 
     @property
-    def params(self) -> Series:
+    def params(self) -> "Series":
         """The coefficients, in the columns' units. Site intercepts stay at the sites."""
         return self._series("coef")
 
     @property
-    def bse(self) -> Series:
+    def bse(self) -> "Series":
         """The standard errors."""
         return self._series("se")
 
     @property
-    def tvalues(self) -> Series:
+    def tvalues(self) -> "Series":
         """The Wald statistics, t or z."""
-        return Series(self.params.values / self.bse.values, self.params.index)
+        return self.params / self.bse
 
     @property
-    def pvalues(self) -> Series:
+    def pvalues(self) -> "Series":
         """The two-sided p-values."""
         return self._series("p")
 
-    def conf_int(self, alpha: float = 0.05) -> Frame:
+    def conf_int(self, alpha: float = 0.05) -> "DataFrame":
         """The coefficients' intervals with confidence 1 - `alpha`, in the columns 0 and 1."""
         model, params = self._model, self.params
         margins = (
             inference.interval_quantile(model, alpha, one.get("df")) * one["se"] for one in model["coefficients"]
         )
         pairs = zip(params, margins, strict=True)
-        return Frame([[one - margin, one + margin] for one, margin in pairs], params.index, (0, 1))
+        return _frame([[one - margin, one + margin] for one, margin in pairs], params.index, (0, 1))
 
-    def cov_params(self) -> Frame:
+    def cov_params(self) -> "DataFrame":
         """The covariance matrix of the coefficients."""
-        return Frame(self._with_covariance["covariance"], self.params.index, self.params.index)
+        return _frame(self._with_covariance["covariance"], self.params.index, self.params.index)
 
     def wald_test(self, *hypotheses: Any) -> WaldTest:
         """The joint test that all hypotheses hold.
@@ -177,28 +180,28 @@ class Results:
         freedom = test.get("denominator_df", found["metrics"].get("degrees_of_freedom"))
         return WaldTest(test["chi_squared"] / (1 if freedom is None else test["df"]), test["p"], test["df"], freedom)
 
-    def wald_test_terms(self) -> Frame:
+    def wald_test_terms(self) -> "DataFrame":
         """The joint test of each term of the formula."""
         terms = [one["term"] for one in self._with_covariance["term_groups"] if one["term"] != INTERCEPT]
         rows = [[test.statistic, test.pvalue, test.df_num] for test in map(self.wald_test, terms)]
-        return Frame(rows, terms, ("statistic", "pvalue", "df_constraint"))
+        return _frame(rows, terms, ("statistic", "pvalue", "df_constraint"))
 
-    def contrast(self, weights: Mapping[str, float]) -> Series:
+    def contrast(self, weights: Mapping[str, float]) -> "Series":
         """A weighted sum of coefficients, with its standard error, 95 % interval, p-value and ratio."""
         estimates = self._estimates({0: inference.contrast(self._with_covariance, weights)})
-        return Series(estimates.values, estimates.columns)
+        return estimates.iloc[0].rename(None)
 
-    def with_reference(self, column: str, level: str) -> Frame:
+    def with_reference(self, column: str, level: str) -> "DataFrame":
         """The effects of a categorical column's other levels against `level`."""
         return self._estimates(inference.with_reference(self._with_covariance, column, level))
 
-    def spline_curve(self, column: str, values: Iterable[float], reference: float) -> Frame:
+    def spline_curve(self, column: str, values: Iterable[float], reference: float) -> "DataFrame":
         """The effect of each value of a column against `reference`, from its spline."""
         points = [float(value) for value in dict.fromkeys(values)]
         curve = inference.spline_curve(self._with_covariance, column, points, reference)
         return self._estimates(dict(zip(points, curve, strict=True)))
 
-    def hazards_test(self) -> Frame:
+    def hazards_test(self) -> "DataFrame":
         """A Cox model's tests of proportional hazards for each term and for all, as R's `cox.zph` against log time."""
         tests: list[JointTest] = self._model.get("hazards_tests", [])
         if not tests:
@@ -207,7 +210,7 @@ class Results:
                 "imputations or sampling weights, and no event at time 0; see the notes in summary()"
             )
         rows = [[one["chi_squared"], one["p"], one["df"]] for one in tests]
-        return Frame(rows, [one["term"] for one in tests], ("statistic", "pvalue", "df_constraint"))
+        return _frame(rows, [one["term"] for one in tests], ("statistic", "pvalue", "df_constraint"))
 
     # Tables, figures and files
 
@@ -295,20 +298,20 @@ class Results:
             raise InferenceError(f"{self.name} has no covariance matrix: that needs a chain with edition 5 or later")
         return self.findings
 
-    def _series(self, key: str) -> Series:
+    def _series(self, key: str) -> "Series":
         terms: Sequence[Mapping[str, Any]] = self._model["coefficients"]
-        return Series([one[key] for one in terms], [one["term"] for one in terms])
+        return _frame([[one[key]] for one in terms], [one["term"] for one in terms], [key])[key].rename(None)
 
-    def _estimates(self, estimates: Mapping[Any, Estimate]) -> Frame:
+    def _estimates(self, estimates: Mapping[Any, Estimate]) -> "DataFrame":
         keys = (*_ESTIMATE_KEYS, *(_RATIO_KEYS if self.findings["analysis"] in RATIOS else ()))
         records: list[Mapping[str, Any]] = list(estimates.values())
-        return Frame(
-            [[float("nan") if one[key] is None else one[key] for key in keys] for one in records], estimates, keys
-        )
+        return _frame([[one[key] for key in keys] for one in records], estimates, keys)
 
     def _restrictions(self, hypothesis: Any) -> list[Mapping[str, float]]:
         if isinstance(hypothesis, str):
             return [{name: 1.0} for name in inference.coefficient_names(self.findings, hypothesis)]
+        if hasattr(hypothesis, "iterrows"):
+            return [dict(row) for _, row in hypothesis.iterrows()]
         if hasattr(hypothesis, "keys"):
             return [dict(hypothesis)]
         rows, names = hypothesis.tolist() if hasattr(hypothesis, "tolist") else hypothesis, self.params.index
@@ -327,6 +330,14 @@ class _Subgroups(Results):
 
     def _key(self, found: Findings) -> str:
         return str(found["level"])
+
+
+def _frame(rows: Sequence[Sequence[float | None]], index: Iterable[Any], columns: Iterable[Any]) -> "DataFrame":
+    """Numbers by label, with NaN for None. Labels come from the task's requester."""
+    from pandas import DataFrame  # takes a third of a second, which only these results need
+
+    labels = ([printable(one) if isinstance(one, str) else one for one in axis] for axis in (index, columns))
+    return DataFrame(rows, *labels, dtype=float)
 
 
 def _is_numbers(row: object, count: int) -> bool:

@@ -5,9 +5,10 @@ import json
 from pathlib import Path
 
 import numpy as np
+import pandas as pd
 import pytest
 
-from bflnode.studies import AnalysisFailed, InferenceError, Results, StudyError
+from bflnode.studies import AnalysisFailed, Frame, InferenceError, Results, Series, StudyError
 from tests.fl.sums.analyses.clinical import PlannedStudy, read
 
 EXPECTED = json.loads(Path(__file__).with_name("statsmodels_values.json").read_text())
@@ -45,6 +46,19 @@ def test_attributes_and_tests_equal_those_of_statsmodels(results, kind):
 
     for name, values in found.items():
         assert np.asarray(values) == pytest.approx(np.array(expected[name]), rel=1e-5), name
+
+
+def test_results_are_pandas_objects_and_combine_by_label(results):
+    fit = results["linear"]
+    values = {name: float(number) for number, name in enumerate(fit.params.index)}
+    patient = pd.Series(dict(reversed(values.items())))
+    expected = sum(one["coef"] * values[one["term"]] for one in fit.findings["coefficients"])
+
+    assert (type(fit.params), type(fit.conf_int())) == (Series, Frame) == (pd.Series, pd.DataFrame)
+    assert [(fit.params * patient).sum(), (patient * fit.params).sum(), fit.params @ patient] == [
+        pytest.approx(expected)
+    ] * 3
+    assert fit.wald_test(pd.DataFrame([patient])) == fit.wald_test(patient.to_dict())
 
 
 def test_hypotheses_can_be_terms_weights_or_both(results):
@@ -104,7 +118,7 @@ def test_a_summary_has_every_analysis_and_keeps_names_as_text(results):
     )
 
     hostile = Results(json.loads(json.dumps(results["cox"].findings).replace("nodes", "<script>\\u001b")), "x")
-    for shown in (hostile.summary(), hostile.params, hostile.cov_params()):
+    for shown in (hostile.summary(), hostile.params.to_frame(), hostile.cov_params()):
         assert "&lt;script&gt;" in shown._repr_html_()
         assert "<script>" not in shown._repr_html_()
         assert "\x1b" not in repr(shown)

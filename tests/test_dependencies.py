@@ -111,7 +111,7 @@ def test_only_the_torch_run_installs_the_lowest_torch():
 
 
 def test_a_validator_has_the_declared_requirements_except_those_for_training():
-    left_out = (*TORCH_PACKAGES, "scikit-learn", "threadpoolctl")
+    left_out = (*TORCH_PACKAGES, "scikit-learn")
 
     assert validator_requirements() == [one for one in declared_requirements() if one.name not in left_out]
 

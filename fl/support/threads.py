@@ -5,17 +5,14 @@ module, copy no inputs, and end with their process. They live only as long as on
 Code on these threads must use `np.dot`, because `@` keeps the GIL when its result is small.
 """
 
-import ctypes
 import os
 import threading
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from functools import cache, partial
-from importlib import import_module
-from itertools import product
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from .cores import usable_cores
 
@@ -76,38 +73,31 @@ def grouped_map(
 
 
 _blas_lock = threading.Lock()
-_blas_threads_before: list[int] = []
-"""One entry for each open `single_threaded_blas`; the first is the number to restore."""
+_blas_limits: list[Any] = []
+"""One entry for each open `single_threaded_blas`. Callers may leave in any order, and the last restores the first."""
 
 os.register_at_fork(before=_blas_lock.acquire, after_in_parent=_blas_lock.release, after_in_child=_blas_lock.release)
 
 
 @contextmanager
 def single_threaded_blas() -> Iterator[None]:
-    """Keep NumPy's OpenBLAS from starting threads of its own, in the whole process. Another BLAS is left alone.
+    """Keep NumPy's BLAS from starting threads of its own, in the whole process.
 
     They would compete with those of `ordered_map`, and make the last bits of a sum depend on the number of cores.
     """
-    get_threads, set_threads = _openblas_controls()
     with _blas_lock:
-        _blas_threads_before.append(get_threads())
-        if _blas_threads_before[-1] > 1:
-            set_threads(1)
+        _blas_limits.append(_blas().limit(limits=1))
     try:
         yield
     finally:
         with _blas_lock:
-            before = _blas_threads_before.pop()
-            if before > 1:
-                set_threads(before)
+            _blas_limits.pop().restore_original_limits()
 
 
 @cache
-def _openblas_controls() -> tuple[Callable[[], int], Callable[[int], object]]:
-    """The getter and setter of OpenBLAS's threads. Their names depend on the build that NumPy links to."""
-    with suppress(ImportError, OSError):
-        library = ctypes.CDLL(import_module("numpy._core._multiarray_umath").__file__)
-        for prefix, suffix in product(("scipy_openblas", "openblas"), ("64_", "")):
-            with suppress(AttributeError):
-                return library[f"{prefix}_get_num_threads{suffix}"], library[f"{prefix}_set_num_threads{suffix}"]
-    return lambda: 1, lambda _: None
+def _blas() -> Any:
+    """Cached, because threadpoolctl scans all loaded libraries."""
+    import numpy  # noqa: F401 - loads its BLAS
+    from threadpoolctl import ThreadpoolController
+
+    return ThreadpoolController().select(user_api="blas")

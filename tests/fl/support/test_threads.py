@@ -6,6 +6,7 @@ import threading
 
 import numpy as np
 import pytest
+from threadpoolctl import threadpool_info, threadpool_limits
 
 from bflnode.fl.support import threads
 from bflnode.fl.support.threads import GROUP_ELEMENTS, ITEMS_PER_THREAD, grouped_map, ordered_map, single_threaded_blas
@@ -96,15 +97,14 @@ def test_an_unguarded_script_ends_after_a_fork_an_abandoned_call_and_a_call_at_e
     "openblas" not in np.show_config("dicts")["Build Dependencies"]["blas"]["name"], reason="NumPy has another BLAS"
 )
 def test_blas_has_one_thread_until_the_last_of_overlapping_callers_leaves():
-    get_threads, set_threads = threads._openblas_controls()
-    before, first, second = get_threads(), single_threaded_blas(), single_threaded_blas()
-    set_threads(2)
-    try:
+    def blas_threads():
+        return {pool["num_threads"] for pool in threadpool_info() if "numpy" in pool["filepath"]}
+
+    first, second = single_threaded_blas(), single_threaded_blas()
+    with threadpool_limits(2, "blas"):
         first.__enter__()
         second.__enter__()
         first.__exit__(None, None, None)
-        assert get_threads() == 1
+        assert blas_threads() == {1}
         second.__exit__(None, None, None)
-        assert get_threads() == 2
-    finally:
-        set_threads(before)
+        assert blas_threads() == {2}

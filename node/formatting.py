@@ -124,12 +124,14 @@ def without_password(url: str) -> str:
 
 
 def printable(value: object) -> str:
-    """A value as text that can't control the terminal: names come from other people."""
+    """A value as text that cannot control a terminal, forge a log line or break XML: names come from other people."""
     if value is None:
         return "-"
     if isinstance(value, bool):
         return "yes" if value else "no"
-    return "".join(character if character.isprintable() or _is_spacing(character) else "?" for character in str(value))
+    if (text := str(value)).isprintable():
+        return text
+    return "".join(character if character.isprintable() or _is_spacing(character) else "?" for character in text)
 
 
 def _is_spacing(character: str) -> bool:

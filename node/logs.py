@@ -16,7 +16,7 @@ from io import TextIOWrapper
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
 
-from .p2p.transport.peer_text import printable
+from .formatting import printable
 from .p2p.transport.rate_limits import Rate, TokenBucket
 
 LOG_FORMAT = "%(asctime)s %(levelname)-7s %(name)s: %(message)s"

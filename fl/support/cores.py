@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-OWN_CGROUPS = Path("/proc/self/cgroup")
-CGROUP_ROOT = Path("/sys/fs/cgroup")
+from .cgroups import CGROUP_ROOT, OWN_CGROUPS, cgroup_folders
+
+_QUOTA_FILES = {1: ("cpu.cfs_quota_us", "cpu.cfs_period_us"), 2: ("cpu.max",)}
 
 _limit = 0
 
@@ -32,21 +33,9 @@ def usable_cores(cgroups: Path = OWN_CGROUPS, root: Path = CGROUP_ROOT) -> int:
 
 def _quotas(cgroups: Path, root: Path) -> Iterator[int]:
     """The quotas of this process's cgroup and its ancestors in cores, as far as they can be read."""
-    with suppress(OSError, ValueError):
-        for line in cgroups.read_text(encoding="utf-8").splitlines():
-            _, controllers, path = line.split(":", 2)
-            if not controllers:
-                yield from _quotas_along(root, path, ("cpu.max",))
-            elif "cpu" in controllers.split(","):
-                yield from _quotas_along(root / "cpu", path, ("cpu.cfs_quota_us", "cpu.cfs_period_us"))
-
-
-def _quotas_along(mount: Path, path: str, files: tuple[str, ...]) -> Iterator[int]:
-    """A container may see its own cgroup at the mount point, whatever its path."""
-    for group in (Path(path), *Path(path).parents):
-        folder = mount / group.relative_to("/")
+    for version, folder in cgroup_folders("cpu", cgroups, root):
         with suppress(OSError, ValueError):  # version 2 writes "no limit" as "max", and version 1 as -1
-            words = " ".join((folder / name).read_text(encoding="ascii") for name in files).split()
+            words = " ".join((folder / name).read_text(encoding="ascii") for name in _QUOTA_FILES[version]).split()
             quota_us, period_us = map(int, words)
             if quota_us > 0 and period_us > 0:
                 yield math.ceil(quota_us / period_us)

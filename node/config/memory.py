@@ -1,13 +1,14 @@
 """The memory that a process may use: the machine's, or the limit of its container or service (cgroup v1 or v2)."""
 
-from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from bflnode.fl.support.cgroups import CGROUP_ROOT, OWN_CGROUPS, cgroup_folders
+
 MEMINFO = Path("/proc/meminfo")
-OWN_CGROUPS = Path("/proc/self/cgroup")
-CGROUP_ROOT = Path("/sys/fs/cgroup")
+
+_FILES = {1: ("memory.limit_in_bytes", "memory.usage_in_bytes"), 2: ("memory.max", "memory.current")}
 
 _UNLIMITED_BYTES = 2**62
 """Version 1 writes "no limit" as a number above this one."""
@@ -27,26 +28,14 @@ def memory_limits(meminfo: Path = MEMINFO, cgroups: Path = OWN_CGROUPS, root: Pa
     with suppress(OSError, ValueError, KeyError):
         kib = _counters(meminfo)
         found.append(Memory(1024 * kib["MemTotal:"], 1024 * kib["MemAvailable:"]))
-    with suppress(OSError, ValueError):
-        for line in cgroups.read_text(encoding="utf-8").splitlines():
-            _, controllers, path = line.split(":", 2)
-            if not controllers:
-                found += _limits(root, path, ("memory.max", "memory.current"), "")
-            elif "memory" in controllers.split(","):
-                found += _limits(root / "memory", path, ("memory.limit_in_bytes", "memory.usage_in_bytes"), "total_")
-    return found
-
-
-def _limits(mount: Path, path: str, files: tuple[str, str], prefix: str) -> Iterator[Memory]:
-    """A container may see its own cgroup at the mount point, whatever its path."""
-    for group in (Path(path), *Path(path).parents):
-        folder = mount / group.relative_to("/")
+    for version, folder in cgroup_folders("memory", cgroups, root):
         with suppress(OSError, ValueError, KeyError):  # also for the limit "max"
-            limit, used = (int((folder / name).read_text(encoding="ascii")) for name in files)
-            counters = _counters(folder / "memory.stat")
+            limit, used = (int((folder / name).read_text(encoding="ascii")) for name in _FILES[version])
+            counters, prefix = _counters(folder / "memory.stat"), "total_" if version == 1 else ""
             cache = counters[f"{prefix}active_file"] + counters[f"{prefix}inactive_file"]
             if limit < _UNLIMITED_BYTES:
-                yield Memory(limit, max(0, min(limit, limit - used + cache)))
+                found.append(Memory(limit, max(0, min(limit, limit - used + cache))))
+    return found
 
 
 def _counters(file: Path) -> dict[str, int]:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.node.reports.result_table import visible_text
+from bflnode.node.formatting import printable
 
 from ._comparison import ATTACKER_PAY, Comparison, Condition, Measure
 from ._outcomes import RunOutcome
@@ -241,7 +241,7 @@ def _line_style(index: int) -> dict[str, Any]:
 
 
 def _axis_label(measure: Measure) -> str:
-    return textwrap.fill(visible_text(measure.label), MAX_LABEL_WIDTH)
+    return textwrap.fill(printable(measure.label), MAX_LABEL_WIDTH)
 
 
 def _file_name(measure: Measure) -> str:

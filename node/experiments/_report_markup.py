@@ -5,7 +5,8 @@ import textwrap
 import unicodedata
 from collections.abc import Sequence
 
-from bflnode.node.reports.result_table import ResultTable, visible_text
+from bflnode.node.formatting import printable
+from bflnode.node.reports.result_table import ResultTable
 
 NO_VALUE = "-"
 
@@ -33,12 +34,12 @@ _LATEX = {
 
 def markdown_text(text: str) -> str:
     """Text that Markdown shows literally. An underscore inside a word needs no escape."""
-    return re.sub(r"[\\`*\[\]<|$~&]|(?<![^\W_])_|_(?![^\W_])", r"\\\g<0>", visible_text(text))
+    return re.sub(r"[\\`*\[\]<|$~&]|(?<![^\W_])_|_(?![^\W_])", r"\\\g<0>", printable(text))
 
 
 def latex_text(text: str) -> str:
     """ASCII that LaTeX shows literally. Accents are dropped, and other characters become their code points."""
-    letters = (one for one in unicodedata.normalize("NFKD", visible_text(text)) if not unicodedata.combining(one))
+    letters = (one for one in unicodedata.normalize("NFKD", printable(text)) if not unicodedata.combining(one))
     escaped = "".join(_LATEX.get(one, one if one.isascii() else f"(U+{ord(one):04X})") for one in letters)
     return re.sub("-(?=-)", "-{}", escaped)
 

@@ -11,7 +11,7 @@ import os
 import stat
 import tempfile
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 _log = logging.getLogger(__name__)
@@ -176,13 +176,17 @@ def is_open_to_all(path: Path) -> bool:
 
 
 @contextmanager
-def locked_folder(folder: Path) -> Iterator[None]:
-    """Create a private folder if necessary, and exclude other threads and processes. Raises `OSError`."""
-    make_private_folder(folder)
-    descriptor = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
+def exclusive_lock(descriptor: int) -> Iterator[None]:
+    """Exclude other threads and processes that lock the same file or folder, and close the descriptor afterwards."""
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
         yield
     finally:
         fcntl.flock(descriptor, fcntl.LOCK_UN)  # a forked child may still have the descriptor
         os.close(descriptor)
+
+
+def locked_folder(folder: Path) -> AbstractContextManager[None]:
+    """Create a private folder if necessary, and return its lock. Raises `OSError`."""
+    make_private_folder(folder)
+    return exclusive_lock(os.open(folder, os.O_RDONLY | os.O_CLOEXEC))

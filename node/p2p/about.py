@@ -10,9 +10,9 @@ from bflnode.consensus.chain.edition import FIRST_EDITION
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.codec.encoding import Value, encode
 from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.node.formatting import printable
 
 from .messages import MAX_GENESIS_PARTS, OLDEST_PROTOCOL_VERSION, About
-from .transport.peer_text import printable
 
 DIGEST_BYTES = 8
 """Of a part of the genesis: enough to see a difference; what is agreed on is the chain id."""

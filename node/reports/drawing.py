@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cache
 from html import escape
 
-from .result_table import visible_text
+from bflnode.node.formatting import printable
 
 FONT_SIZE, SMALL_SIZE, TITLE_SIZE = 12, 10, 13
 LINE_HEIGHT = 15
@@ -210,7 +210,7 @@ def _character_width(character: str) -> float:
 
 
 def _escaped(text: str) -> str:
-    return escape(visible_text(text))
+    return escape(printable(text))
 
 
 def _points(points: Iterable[Position]) -> str:

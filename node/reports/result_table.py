@@ -2,13 +2,13 @@
 
 import csv
 import io
-import unicodedata
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from html import escape
 from typing import Any
 
 from bflnode.fl.support.spreadsheet import inert_row
+from bflnode.node.formatting import printable
 
 Record = Mapping[str, Any]
 """A row at full precision. Its values are text, numbers, booleans or None."""
@@ -45,15 +45,17 @@ class ResultTable:
 
     def to_text(self) -> str:
         """The title, the cells in aligned columns, and the notes."""
-        rows = [[visible_text(cell) for cell in row] for row in self._shown_rows()]
-        widths = [max(map(_columns, column)) for column in zip(*rows, strict=True)]
+        from rich.cells import cell_len
+
+        rows = [[printable(cell) for cell in row] for row in self._shown_rows()]
+        widths = [max(map(cell_len, column)) for column in zip(*rows, strict=True)]
         rows.insert(1, ["-" * width for width in widths])
         padded = (
-            [cell + " " * (width - _columns(cell)) for cell, width in zip(row, widths, strict=True)] for row in rows
+            [cell + " " * (width - cell_len(cell)) for cell, width in zip(row, widths, strict=True)] for row in rows
         )
         lines = ("  ".join(row).rstrip() for row in padded)
         notes = [*filter(None, [self.summary]), *(note for note in self.notes if note not in self.details)]
-        return "\n".join([visible_text(self.title), *lines, *map(visible_text, notes)])
+        return "\n".join([printable(self.title), *lines, *map(printable, notes)])
 
     def to_html(self) -> str:
         """A `table` element, in which all text is escaped."""
@@ -113,15 +115,3 @@ def flat_record(figures: Mapping[str, Any]) -> dict[str, Any]:
             if interval := figures.get("intervals", {}).get(key):
                 record[f"{key}_noise_low"], record[f"{key}_noise_high"] = interval
     return record
-
-
-def visible_text(text: str) -> str:
-    """Text without control characters and others that a terminal would obey, or that XML does not allow."""
-    return "".join(
-        one if one.isprintable() or unicodedata.category(one) == "Zs" or one in "\u200c\u200d" else "?" for one in text
-    )
-
-
-def _columns(text: str) -> int:
-    """The width in a terminal."""
-    return sum(0 if unicodedata.combining(one) else 1 + (unicodedata.east_asian_width(one) in "WF") for one in text)

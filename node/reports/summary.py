@@ -5,9 +5,10 @@ from dataclasses import replace
 from html import escape
 
 from bflnode.fl.sums.analyses.results import Findings
+from bflnode.node.formatting import printable
 
 from .cautions import cautions_for
-from .result_table import ResultTable, visible_text
+from .result_table import ResultTable
 from .sections import Section, report_sections
 
 
@@ -30,7 +31,7 @@ class Summary:
 
     def as_text(self) -> str:
         """Plain text with aligned columns."""
-        return "\n\n".join(visible_text(part) if isinstance(part, str) else part.to_text() for part in self._parts)
+        return "\n\n".join(printable(part) if isinstance(part, str) else part.to_text() for part in self._parts)
 
     def as_html(self) -> str:
         """An HTML fragment, in which all text is escaped."""

@@ -21,10 +21,10 @@ from bflnode.consensus.codec.types import AccountId, AtMost, Unsigned
 from bflnode.consensus.store.tables import ACCOUNTS, current_validators
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
+from bflnode.node.formatting import printable
 from bflnode.node.p2p.messages import MAX_ACCOUNT_LIST_BYTES, MAX_VERSION_LENGTH, PRESENCE, AccountList
 from bflnode.node.p2p.network import Network, PeerId, TransportError
 from bflnode.node.p2p.peers import Peer, Peers
-from bflnode.node.p2p.transport.peer_text import printable
 from bflnode.node.state.chain import Chain
 
 from .connectivity import Report, Topology, outage_risk, topology_of

@@ -4,12 +4,11 @@ Each line is `CRC32 JSON`. The node and commands append under a file lock and sy
 unfinished last line stands for nothing that happened. The ledger is never pruned. `budget` adds it up.
 """
 
-import fcntl
 import os
 import zlib
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import lru_cache
@@ -22,7 +21,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.keys.private_files import exclusive_lock, make_private_folder
 from bflnode.storage.durable import sync_folder
 from bflnode.storage.errors import disk_errors
 
@@ -297,21 +296,14 @@ class Ledger:
         last = self._last(task, Event.APPROVED, Event.REJECTED)
         return None if last is None or (last.event is Event.REJECTED and self.binding(task)) else last.event
 
-    @contextmanager
-    def locked(self) -> Iterator[None]:
+    def locked(self) -> AbstractContextManager[None]:
         """Exclude other writers between a check and the entry that depends on it. Not reentrant."""
         with disk_errors(self.path, "locking the privacy ledger"):
             if not self.path.parent.is_dir():
                 self.path.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                 make_private_folder(self.path.parent)
                 sync_folder(self.path.parent.parent)
-            descriptor = os.open(self.path.with_suffix(".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
-            yield
-        finally:
-            fcntl.flock(descriptor, fcntl.LOCK_UN)  # a forked child may still have the descriptor
-            os.close(descriptor)
+            return exclusive_lock(os.open(self.path.with_suffix(".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
 
     def append(self, *entries: Entry) -> None:
         """Add entries durably; the caller holds `locked`."""

@@ -24,11 +24,11 @@ from libp2p.abc import INetStream
 from libp2p.network.stream.exceptions import StreamEOF
 
 from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.node.formatting import printable
 from bflnode.storage.failpoints import Operation, after, before
 
 from .failures import LIBRARY_FAILURES
 from .libp2p_streams import muxed, read_exactly, reset_stream, write_fully
-from .peer_text import printable
 from .pipelining import Pipeline
 
 logger = logging.getLogger(__name__)

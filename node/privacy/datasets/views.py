@@ -5,11 +5,10 @@
 A view is a cache. It is derived again when it is missing, and all views of a table are deleted when it changes.
 """
 
-import fcntl
 import os
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager, suppress
 from functools import lru_cache
 from pathlib import Path
 
@@ -22,7 +21,7 @@ from bflnode.fl.tables.views.derivation import Derivation, NotDerivableError, de
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import MAX_REMEMBERED, NEEDS_SCHEMA, SUFFIX
-from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.keys.private_files import locked_folder, make_private_folder
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError, disk_errors
 
@@ -66,18 +65,10 @@ class ViewCache:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
 
-    @contextmanager
-    def locked(self) -> Iterator[None]:
+    def locked(self) -> AbstractContextManager[None]:
         """Exclude other writers. The ledger's lock may be held already, but must not be taken meanwhile."""
         with disk_errors(self.folder, "locking the views"):
-            make_private_folder(self.folder)
-            descriptor = os.open(self.folder, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
-            yield
-        finally:
-            fcntl.flock(descriptor, fcntl.LOCK_UN)  # a forked child may still have the descriptor
-            os.close(descriptor)
+            return locked_folder(self.folder)
 
     def path(self, name: str, version: str, schema: BlobId) -> Path:
         """Where a view is or will be."""

@@ -9,7 +9,7 @@ import signal
 import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
@@ -27,19 +27,6 @@ from tests.waiting import DEADLINE_S
 
 from .comparison import changes
 from .formats import Description
-from .released import (
-    FORMAT_3,
-    FORMAT_4,
-    FORMAT_5,
-    FORMAT_6,
-    FORMAT_7,
-    FORMAT_8,
-    FORMAT_9,
-    FORMAT_10,
-    FORMAT_11,
-    FORMAT_12,
-    RELEASES,
-)
 
 NETWORK = ("--validators", 2, "--rounds", 2, "--epochs", 2)
 
@@ -90,8 +77,33 @@ AFTERWARDS: tuple[tuple[str, dict[str, Any]], ...] = (
     ("status", {"surprise": 1}),
     ("broadcast_tx", {"transaction": "00"}),
     ("tx", {"reference": "0" * 64}),
+    ("edition", {}),
+    ("audit", {}),
+    ("audit_progress", {}),
+    ("publishing", {"architecture": "mlp/1x8x8/10", "class_names": ""}),
+    ("result", {"task": "0", "number": ""}),
+    ("result", {"task": "99", "number": ""}),
+    ("result", {"task": "0", "number": "", "cluster": 0}),
+    ("reputation", {"account": "", "requester": ""}),
+    ("reputation_history", {"account": "", "requester": ""}),
+    ("rounds", {"task": "0", "count": 1, "before": 2}),
+    ("journal", {"count": 1}),
+    ("privacy_context", {}),
+    ("decisions", {}),
+    ("check_decision", {"decision": "00"}),
+    ("manifest", {"task": "0"}),
+    ("analysis", {"task": "0"}),
+    ("proof", {"kind": "tx", "reference": "TRANSACTION"}),
+    ("members", {}),
+    ("learning_curve", {"task": "0"}),
+    ("account_transactions", {"reference": "", "before": 1000, "payments": True}),
+    ("pending_work", {"task": "0", "start_baseline": False}),
+    ("statement", {"task": "0"}),
+    ("names", {}),
+    ("timeline", {"task": "0"}),
 )
-"""Every method with every parameter, then a request for each kind of error."""
+"""Every method with every parameter, and a request for each kind of error. This network has no decision, manifest or
+analysis; the "studies" archive has the responses for those."""
 
 VERBS = (
     *("status", "health", "peers", "peers list --banned", "journal", "keys", "account", "account --all"),
@@ -99,56 +111,25 @@ VERBS = (
     *("chain head", "chain list --count 5", "chain verify", "block latest", "tx TRANSACTION"),
     *("round latest", "rounds", "clusters", "reward show", "reward explain", "model list", "snapshot list"),
     *("transfer --to ACCOUNT --amount 0.25", "model get --output FOLDER/model", "proof balance --output FOLDER/proof"),
+    *("chain upgrade status", "data list", "keys show", "reputation show", "reputation history", "reward audit"),
+    *("decision list", "task pending", "data policy shard", "data report", "model use", "model eval", "recipe list"),
+    *("proof tx TRANSACTION --output FOLDER/transaction", "page", "notifications test", "members", "data labels"),
+    *("tx list", "tx list --all", "model export --which global -o FOLDER/exported"),
+    *("reward statement", "tx list --totals", "journal --task 0"),
+    "model export --wait --which global -o FOLDER/awaited",
+    *("balance", "tasks", "info", "chain info", "earnings", "keys list", "model info", "model show", "rewards"),
+    "wallet",
 )
-"""Verbs of a running node that print JSON."""
+"""Commands of a running node that print JSON; from `balance` on they are aliases. The frozen archives have the output
+of the commands that need another kind of network."""
 
 AT_REST = ("status", "chain check", "chain prune --dry-run", "chain export FOLDER/chain")
 """Verbs of a stopped node that print JSON."""
 
-METHODS_OF_FORMAT_3: tuple[tuple[str, dict[str, Any]], ...] = (
-    ("edition", {}),
-    ("audit", {}),
-    ("audit_progress", {}),
-    ("publishing", {"architecture": "mlp/1x8x8/10", "class_names": ""}),
-    ("result", {"task": "0", "number": ""}),
-    ("result", {"task": "99", "number": ""}),
-    ("reputation", {"account": "", "requester": ""}),
-    ("reputation_history", {"account": "", "requester": ""}),
-    ("rounds", {"task": "0", "count": 1, "before": 2}),
-    ("journal", {"count": 1}),
-)
-
-VERBS_OF_FORMAT_3 = (
-    *("chain upgrade status", "data list", "keys show", "reputation show", "reputation history", "reward audit"),
-)
-
-ROUTES_OF_FORMAT_3 = (
-    *("/", "/me", "/rounds", "/rounds/1", "/tasks", "/tasks/0", "/validators", "/accounts/ACCOUNT", "/blocks"),
-    *("/blocks/1", "/blocks/999999", "/tx/TRANSACTION", "/search?q=1", "/page.css", "/page.js"),
-    *("/model", "/model?cluster=0&number=1&task=0", "/model?task=99"),
-)
-
-METHODS_OF_FORMAT_4: tuple[tuple[str, dict[str, Any]], ...] = (
-    ("privacy_context", {}),
-    ("decisions", {}),
-    ("check_decision", {"decision": "00"}),
-    ("manifest", {"task": "0"}),
-    ("analysis", {"task": "0"}),
-    ("proof", {"kind": "tx", "reference": "TRANSACTION"}),
-)
-"""This network has no decision, manifest or analysis; the "studies" archive has the responses for those."""
-
-VERBS_OF_FORMAT_4 = (
-    *("decision list", "task pending", "data policy shard", "data report", "model use", "model eval", "recipe list"),
-    "proof tx TRANSACTION --output FOLDER/transaction",
-)
-
-ROUTES_OF_FORMAT_4 = ("/rounds/", "/tasks/0/")
-
-VERBS_OF_FORMAT_5 = ("page", "notifications test")
-"""The "consortium" archive has the output of `data withdraw`, `decision add`, `model importance` and `recipe diff`."""
-
-ROUTES_OF_FORMAT_5 = (
+ROUTES = (
+    *("/", "/me", "/rounds", "/rounds/", "/rounds/1", "/tasks", "/tasks/0", "/tasks/0/", "/validators", "/members"),
+    *("/accounts/ACCOUNT", "/blocks", "/blocks/1", "/blocks/999999", "/tx/TRANSACTION", "/search?q=1"),
+    *("/page.css", "/page.js", "/model", "/model?cluster=0&number=1&task=0", "/model?task=99"),
     *(f"/steward/tasks/TASK/{file}" for file in ("results.zip", "model", "proof")),
     *("/steward/decisions/00", "/steward/decisions/00/file", "/login", "LOGIN", "/steward", "/steward/tasks/TASK"),
     *(f"/steward/{page}" for page in ("datasets", "withdraw", "decisions", "audit", "audit/report.json")),
@@ -156,66 +137,11 @@ ROUTES_OF_FORMAT_5 = (
     *(f"POST /steward/{form}" for form in ("withdraw", "withdraw/confirm", "decisions")),
     *(f"POST /steward/tasks/TASK/{form}" for form in ("approve", "reject")),
     *(f"POST /steward/decisions/00/{form}" for form in ("sign", "apply", "discard")),
+    *(f"POST /steward/datasets/{form}" for form in ("confirm-labels", "undo-labels")),
+    *("/livez", "/readyz", "/metrics"),
 )
 """LOGIN follows the link of `bflnode page`. Earlier requests are redirected and empty forms are refused, whereas a
-missing route gives 404. `test_frozen_consortium` downloads from /tasks/TASK/files."""
-
-ROUTES_OF_FORMAT_6 = ("/members",)
-"""The "invited" archive has the output of `invite`, and of `decision list` with a pending decision."""
-
-METHODS_OF_FORMAT_7: tuple[tuple[str, dict[str, Any]], ...] = (("members", {}), ("learning_curve", {"task": "0"}))
-
-VERBS_OF_FORMAT_7 = ("members",)
-"""The "skewed" archive has the output of `model list --scores`, `--which` and `--class-rates`. No route is new."""
-
-VERBS_OF_FORMAT_8 = ("data labels",)
-"""The "grouped" archive has its output with a finding."""
-
-ROUTES_OF_FORMAT_8 = tuple(f"POST /steward/datasets/{form}" for form in ("confirm-labels", "undo-labels"))
-
-METHODS_OF_FORMAT_9: tuple[tuple[str, dict[str, Any]], ...] = (
-    ("account_transactions", {"reference": "", "before": 1000, "payments": True}),
-    ("result", {"task": "0", "number": "", "cluster": 0}),
-)
-
-VERBS_OF_FORMAT_9 = (
-    "tx list",
-    "tx list --all",
-    "model export --which global -o FOLDER/exported",
-    "balance",
-    "tasks",
-    "info",
-)
-"""The last three are aliases. The "pending" archive has the files of `task result --cluster`. No route is new."""
-
-METHODS_OF_FORMAT_10: tuple[tuple[str, dict[str, Any]], ...] = (
-    ("pending_work", {"task": "0", "start_baseline": False}),
-    ("statement", {"task": "0"}),
-)
-
-VERBS_OF_FORMAT_10 = (
-    *("reward statement", "tx list --totals", "journal --task 0"),
-    *("chain info", "earnings", "keys list", "model info", "model show", "rewards", "wallet"),
-)
-"""The second line has aliases. No route is new."""
-
-VERBS_OF_FORMAT_11 = ("model export --wait --which global -o FOLDER/awaited",)
-"""The "gam" archive has the output of `model curves` and `data mapping`, and the "carried" archive that of `model
-code`. No RPC method or route is new."""
-
-ADDED: dict[str, tuple[tuple[tuple[str, dict[str, Any]], ...], tuple[str, ...], tuple[str, ...]]] = {
-    FORMAT_3: (METHODS_OF_FORMAT_3, VERBS_OF_FORMAT_3, ROUTES_OF_FORMAT_3),
-    FORMAT_4: (METHODS_OF_FORMAT_4, VERBS_OF_FORMAT_4, ROUTES_OF_FORMAT_4),
-    FORMAT_5: ((), VERBS_OF_FORMAT_5, ROUTES_OF_FORMAT_5),
-    FORMAT_6: ((), (), ROUTES_OF_FORMAT_6),
-    FORMAT_7: (METHODS_OF_FORMAT_7, VERBS_OF_FORMAT_7, ()),
-    FORMAT_8: ((), VERBS_OF_FORMAT_8, ROUTES_OF_FORMAT_8),
-    FORMAT_9: (METHODS_OF_FORMAT_9, VERBS_OF_FORMAT_9, ()),
-    FORMAT_10: (METHODS_OF_FORMAT_10, VERBS_OF_FORMAT_10, ()),
-    FORMAT_11: ((), VERBS_OF_FORMAT_11, ()),
-    FORMAT_12: ((), (), ()),
-}
-"""The RPC methods, commands and routes that each release added."""
+missing route gives 404. /metrics comes last, because `_look` parses the last response."""
 
 ANY = "*"
 """Stands for a key that names something of this network, such as a task or a protocol."""
@@ -224,13 +150,8 @@ Seen = dict[str, Counter[str]]
 """How often a value of each type was at a path."""
 
 
-def describe_answers(folder: Path, release: str = RELEASES[-1]) -> Description:
-    """The answers of a network that is made in an empty folder, and the exit codes that were met on the way.
-
-    Only the requests that `release` knows are made.
-    """
-    added = [ADDED[commit] for commit in RELEASES[1 : RELEASES.index(release) + 1]]
-    methods, verbs, routes = (tuple(item for one in added for item in one[part]) for part in range(3))
+def describe_answers(folder: Path) -> Description:
+    """The answers of a network that is made in an empty folder, and the exit codes that were met on the way."""
     answers: dict[str, Seen] = defaultdict(lambda: defaultdict(Counter))
     net, home = folder / "net", folder / "net" / "node0"
     made = run("testnet", "init", *NETWORK, "--output", net)
@@ -247,13 +168,12 @@ def describe_answers(folder: Path, release: str = RELEASES[-1]) -> Description:
                 "TASK": client.call("tasks")[0]["id"],
                 "FOLDER": str(folder),
             }
-            for method, params in (*AFTERWARDS, *methods):
+            for method, params in AFTERWARDS:
                 _ask(client, method, _filled(params, places), answers)
-        if "LOGIN" in routes:
-            places["LOGIN"] = read("page", "--home", home)["login"].removeprefix(url)
-        _look(url, routes, places, answers)
-        with _webhook(home) if "notifications test" in verbs else nullcontext():
-            _take_verbs((*VERBS, *verbs), home, places, answers)
+        places["LOGIN"] = read("page", "--home", home)["login"].removeprefix(url)
+        _look(url, places, answers)
+        with _webhook(home):
+            _take_verbs(VERBS, home, places, answers)
         _note(answers["bflnode testnet status"], "", read("testnet", "status", net))
         codes = _exit_codes(net, home, folder)
     finally:
@@ -317,10 +237,10 @@ def _ask(client: RpcClient, method: str, params: Mapping[str, Any], answers: dic
         answers[f"{method} refused with {error.code}"][""][json.dumps(fault)] += 1
 
 
-def _look(url: str, routes: tuple[str, ...], places: Mapping[str, str], answers: dict[str, Seen]) -> None:
+def _look(url: str, places: Mapping[str, str], answers: dict[str, Seen]) -> None:
     """What HTTP answers beside JSON-RPC."""
     with httpx.Client(trust_env=False, timeout=DEADLINE_S) as browser:
-        for route in (*routes, "/livez", "/readyz", "/metrics"):
+        for route in ROUTES:
             method, path = route.split() if " " in route else ("GET", route)
             found = browser.request(method, url + _placed(path, places))
             answers[f"{method} {path}"][""][f"{found.status_code} {found.headers.get('content-type')}"] += 1

@@ -13,6 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
+from .promises import description_file, stored
 from .released import RELEASES, REPOSITORY, Released
 
 
@@ -36,17 +37,19 @@ def main() -> None:
 def _write(commit: str) -> None:
     from .answers import describe_answers
     from .formats import describe_formats
-    from .promises import description_file, stored
-    from .surface import describe_surface
 
+    _store(commit, "formats", describe_formats())
     with TemporaryDirectory(prefix="d") as folder:
-        surface = describe_surface() | describe_answers(Path(folder), commit)
+        answers = describe_answers(Path(folder))
     for earlier in RELEASES[: RELEASES.index(commit) + 1]:
-        if description_file(earlier, "surface").exists():
-            _add_types(surface["answers"], stored(earlier, "surface")["answers"])
-    for name, description in {"formats": describe_formats(), "surface": surface}.items():
-        description_file(commit, name).parent.mkdir(exist_ok=True)
-        description_file(commit, name).write_text(_text(description), encoding="utf-8")
+        if description_file(earlier, "answers").exists():
+            _add_types(answers["answers"], stored(earlier, "answers")["answers"])
+    _store(commit, "answers", answers)
+
+
+def _store(commit: str, name: str, description: dict[str, dict[str, Any]]) -> None:
+    description_file(commit, name).parent.mkdir(exist_ok=True)
+    description_file(commit, name).write_text(_text(description), encoding="utf-8")
 
 
 def _add_types(answers: dict[str, dict[str, str]], earlier: dict[str, dict[str, str]]) -> None:

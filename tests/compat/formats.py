@@ -1,7 +1,7 @@
 """Describes what is hashed, signed, sent or stored: records with their bounds, enums, transactions, tags, constants.
 
-Whatever has a name is described under the path it is imported by. A description of newer code takes the paths of the
-released one first, so something that moved or was renamed, and can still be imported as before, is still found.
+Records, enums and constants are described under their own names, so their modules may move. After renaming one, rename
+it in every `formats.json` too.
 """
 
 import ast
@@ -10,10 +10,10 @@ import pkgutil
 import re
 import struct
 import types
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import MISSING, fields
 from enum import Enum
-from functools import cache
 from pathlib import Path
 from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
@@ -30,22 +30,14 @@ PLACES = ("consensus", "storage", "node.p2p.messages")
 TAGGED = ("tagged_hash", "salts_hash", "derive_salt", "sign", "verify", "signed_message")
 """Functions whose first text is the tag of what is hashed, or the kind of what is signed."""
 
-METHODS = "consensus.economy.sum_terms.Method"
-"""May grow, because each member has an edition flag; `test_a_released_edition_gains_no_choice` checks those."""
+GROWING_ENUMS = ("Kind", "Method", "ActionKind")
+"""Enums of what is signed that may gain members, because a chain's edition says which members are valid."""
 
-ACTIONS = "consensus.transaction.ActionKind"
-"""May grow likewise: a decision with a new action is invalid before that action's edition."""
-
-KINDS = "consensus.transaction.Kind"
-"""An enum of what is signed that grows: a chain's edition says which kinds may enter."""
-
-GENESIS_RECORDS = ("consensus.genesis.Genesis", "consensus.chain.past.PackedTask")
+GENESIS_RECORDS = ("Genesis", "PackedTask")
 """The genesis holds the second as bytes, so no field's type leads to it."""
 
-LATEST_EDITION = "consensus.edition.LATEST_EDITION"
-
-NEED_FRAMEWORK = ("fl.recipes.runner.flower", "fl.recipes.runner.flare")
-"""Prefixes of the modules that import Flower or NVFlare. Only a recipe's interpreter can import them."""
+NAMESAKES = " | "
+"""Separates the values of constants that have the same name in different modules."""
 
 PROSE = re.compile(r"[A-Za-z]{2,}[,:;.]? [a-z]+[,:;.]? [a-z]{2,}")
 """Three words in a row: a text for people, whose wording is not frozen."""
@@ -54,19 +46,21 @@ Description = dict[str, Any]
 """What JSON can hold."""
 
 
-def describe_formats(released: Description | None = None) -> Description:
-    """The formats of the `bflnode` that is imported, under the names that `released` has for them."""
-    known = released or {"records": {}, "enums": {}, "constants": {}}
+def describe_formats() -> Description:
+    """The formats of the `bflnode` that is imported."""
     modules = list(loaded_modules(PLACES))
-    classes = [member for module in modules for member in vars(module).values() if isinstance(member, type)]
-    records = named([kind for kind in classes if issubclass(kind, Record) and kind is not Record], known["records"])
-    enums = named([kind for kind in classes if issubclass(kind, Enum)], known["enums"])
-    names = {kind: path for path, kind in (records | enums).items()}
-    constants = {path: member_at(path) for path in known["constants"]}
-    constants |= {path: member_at(path) for module in modules for path in constant_paths(module)}
+    classes = {member for module in modules for member in vars(module).values() if _is_our_class(member)}
+    records = _by_name({kind for kind in classes if issubclass(kind, Record) and kind is not Record})
+    enums = _by_name({kind for kind in classes if issubclass(kind, Enum)})
+    names = {kind: name for name, kind in (records | enums).items()}
+    constants: dict[str, set[str]] = {}
+    for module in modules:
+        for name in _constant_names(module):
+            if text := constant_text(getattr(module, name), names):
+                constants.setdefault(name, set()).add(text)
     return {
-        "records": {path: [_field(kind, field, names) for field in fields(kind)] for path, kind in records.items()},
-        "enums": {path: members(kind) for path, kind in enums.items()},
+        "records": {name: [_field(kind, field, names) for field in fields(kind)] for name, kind in records.items()},
+        "enums": {name: members(kind) for name, kind in enums.items()},
         "transactions": {
             str(int(kind)): {
                 "name": kind.name,
@@ -77,7 +71,7 @@ def describe_formats(released: Description | None = None) -> Description:
             for kind, body in BODIES.items()
         },
         "tags": dict.fromkeys(sorted(_tags()), True),
-        "constants": {path: text for path, value in constants.items() if (text := constant_text(value, names))},
+        "constants": {name: NAMESAKES.join(sorted(texts)) for name, texts in constants.items()},
     }
 
 
@@ -90,12 +84,11 @@ def format_changes(released: Description, present: Description) -> dict[str, str
     valid. A constant that lists kinds or protocols may gain new ones.
     """
     records = released["records"]
-    tables = [text.split()[-1] for text in released["constants"].values() if text.startswith(("Table ", "Cell "))]
-    of_genesis = {spelling(path, records) for path in GENESIS_RECORDS} & records.keys()
-    held = _reached({*tables, *of_genesis}, records)
+    values = [text for texts in released["constants"].values() for text in texts.split(NAMESAKES)]
+    tables = [text.split()[-1] for text in values if text.startswith(("Table ", "Cell "))]
+    held = _reached({*tables, *GENESIS_RECORDS} & records.keys(), records)
     closed = _reached(records.keys() - held, records)
-    growing = {spelling(path, released["enums"]) for path in (KINDS, METHODS, ACTIONS)}
-    closed_enums = {field["kind"] for path in closed for field in records[path]} - growing
+    closed_enums = {field["kind"] for path in closed for field in records[path]} - {*GROWING_ENUMS}
     bodies = {transaction["body"] for transaction in released["transactions"].values()}
     in_rounds = {one["body"] for one in released["transactions"].values() if one["is_of_round"]}
     closed -= held - _reached((records.keys() - held - bodies) | in_rounds, records) - bodies
@@ -109,7 +102,8 @@ def format_changes(released: Description, present: Description) -> dict[str, str
     grown = {
         path: text
         for path, text in released["constants"].items()
-        if _has_only_new_members(text, present["constants"].get(path, ""), released)
+        if set(text.split(NAMESAKES)) < set((now := present["constants"].get(path, "")).split(NAMESAKES))
+        or _has_only_new_members(text, now, released)
     }
     return dict(changes(released, present | {"constants": present["constants"] | grown}, may_add))
 
@@ -117,7 +111,7 @@ def format_changes(released: Description, present: Description) -> dict[str, str
 def _has_only_new_members(before: str, now: str, released: Description) -> bool:
     """Whether a set or tuple differs only by added transaction kinds or protocols that the release did not have."""
     old, new = (text.removeprefix("set of ").strip("()").split(", ") for text in (before, now))
-    kinds = released["enums"][spelling(KINDS, released["enums"])]
+    kinds = released["enums"]["Kind"]
     known = {*old, *released["constants"].values(), *(f"Kind.{name}" for name in kinds)}
     return old != new and old == [item for item in new if item in known or not item.startswith(("Kind.", "'/bflnode/"))]
 
@@ -140,35 +134,21 @@ def loaded_modules(places: Iterable[str]) -> Iterator[types.ModuleType]:
         parent = importlib.import_module(f"bflnode.{place}")
         yield parent
         for found in pkgutil.walk_packages(getattr(parent, "__path__", ()), f"{parent.__name__}."):
-            if not found.name.removeprefix("bflnode.").startswith(NEED_FRAMEWORK):
-                yield importlib.import_module(found.name)
+            yield importlib.import_module(found.name)
 
 
-def named(classes: Iterable[type], known: Iterable[str]) -> dict[str, Any]:
-    """Classes by the path that they are imported by: the known one, else where they are declared."""
-    found = {path: member for path in known if (member := member_at(path)) is not None}
-    others = {kind for kind in classes if kind.__module__.startswith("bflnode.")} - set(found.values())
-    return found | {f"{kind.__module__}.{kind.__qualname__}".removeprefix("bflnode."): kind for kind in others}
+def _is_our_class(member: object) -> bool:
+    return isinstance(member, type) and member.__module__.startswith("bflnode.")
 
 
-def member_at(path: str, missing: Any = None) -> Any:
-    """Import a name by its path below `bflnode`, as a program would: through aliases too, wherever its file is."""
-    module, _, name = f"bflnode.{path}".rpartition(".")
-    try:
-        return getattr(importlib.import_module(module), name, missing)
-    except ModuleNotFoundError:
-        return missing
+def _by_name(classes: set[Any]) -> dict[str, Any]:
+    namesakes = [name for name, count in Counter(kind.__name__ for kind in classes).items() if count > 1]
+    assert not namesakes, f"records and enums need unique names, but several are called {namesakes}"
+    return {kind.__name__: kind for kind in classes}
 
 
-def spelling(path: str, known: Iterable[str]) -> str:
-    """The path that a description has for a name, whose module may have moved; unchanged if it lacks the name."""
-    namesakes = [other for other in known if other.rpartition(".")[2] == path.rpartition(".")[2]]
-    return next((other for other in namesakes if member_at(other) is member_at(path)), path)
-
-
-@cache
-def constant_paths(module: types.ModuleType) -> tuple[str, ...]:
-    """Paths of the public constants that a module itself declares."""
+def _constant_names(module: types.ModuleType) -> list[str]:
+    """The constants that a module itself declares."""
     assert module.__file__ is not None, "our packages have files"
     declared = [
         name.id
@@ -178,11 +158,7 @@ def constant_paths(module: types.ModuleType) -> tuple[str, ...]:
         for name in ast.walk(target)
         if isinstance(name, ast.Name)
     ]
-    return tuple(f"{module.__name__}.{name}".removeprefix("bflnode.") for name in declared if _is_constant(name))
-
-
-def _is_constant(name: str) -> bool:
-    return re.fullmatch(r"[A-Z][A-Z0-9_]+", name) is not None
+    return [name for name in declared if re.fullmatch(r"[A-Z][A-Z0-9_]+", name)]
 
 
 def members(kind: type[Enum]) -> dict[str, int | str]:

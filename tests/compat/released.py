@@ -45,6 +45,9 @@ FORMAT_11 = "6ae2c01e"
 FORMAT_12 = "34364b80"
 """Version 0.11.0, whose new chains have edition 12."""
 
+VERSION_0_12 = "ce693060"
+"""Version 0.12.0, which has the format and the edition of 0.11.0."""
+
 RELEASES = (
     FORMAT_1,
     FORMAT_3,
@@ -57,8 +60,9 @@ RELEASES = (
     FORMAT_10,
     FORMAT_11,
     FORMAT_12,
+    VERSION_0_12,
 )
-"""Oldest first. Each has its formats and its surface in `releases/`."""
+"""Oldest first. Each has its `formats.json` in `releases/`."""
 
 PACKAGES = ("node", "consensus", "fl", "storage")
 

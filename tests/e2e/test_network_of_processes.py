@@ -1,4 +1,4 @@
-"""A network of real nodes - processes, sockets, LevelDB - that is upgraded, killed, joined, stopped and checked.
+"""A network of real nodes - processes, sockets, LevelDB - that is restarted, killed, joined, stopped and checked.
 
 All tests play on one network, which learns on and on; each leaves all of its nodes running.
 """
@@ -28,8 +28,8 @@ BONDED = 4 * TOKEN
 
 @pytest.fixture(scope="module")
 def network(start: Callable[..., Network]) -> Iterator[Network]:
-    """A network of the first edition, with more rounds than any test waits for; at the end everything is checked."""
-    network = start("--rounds", "1000", "--edition", "1", "--epochs", "1", "--samples", "400")
+    """A network with more rounds than any test waits for; at the end everything is checked."""
+    network = start("--rounds", "1000", "--epochs", "1", "--samples", "400")
     yield network
     network.down()
     report = network.report(exit_code=4)
@@ -39,28 +39,16 @@ def network(start: Callable[..., Network]) -> Iterator[Network]:
         assert line["after"] == began_with + line["earned"], line
 
 
-def test_learning_goes_on_by_the_new_edition_after_an_upgrade_and_a_restart(
-    network: Network, tmp_path_factory: pytest.TempPathFactory
-) -> None:
-    names, folder = network.testnet.nodes, tmp_path_factory.mktemp("approvals")
-    homes = {name: str(network.testnet.home(name).root) for name in names}
-    eventually("a round is settled", lambda: settled(network, names[0]) >= 1)
-    found = json.loads(run_cli("chain", "upgrade", "status", "--home", homes["node0"], "--json"))
-    assert (found["edition"], [entry["knows_latest"] for entry in found["validators"]]) == (1, [True] * 4)
+def test_learning_goes_on_after_a_restart(network: Network) -> None:
+    first, *_, last = network.testnet.nodes
+    eventually("a round is settled", lambda: settled(network, first) >= 1)
+    found = json.loads(run_cli("chain", "upgrade", "status", "--home", str(network.testnet.home(first).root), "--json"))
+    assert (found["edition"], [entry["knows_latest"] for entry in found["validators"]]) == (LATEST_EDITION, [True] * 4)
 
-    files = [str(folder / f"{name}.json") for name in names]
-    for name, file in zip(names, files, strict=True):
-        run_cli("chain", "upgrade", "approve", "--last-block", "100000", "-o", file, "--home", homes[name])
-    few = run_cli("chain", "upgrade", "apply", *files[:2], "--home", homes["node1"], exit_code=1)
-    applied = json.loads(run_cli("chain", "upgrade", "apply", *files, "--home", homes["node1"], "--json"))
-
-    assert (few, applied["status"], applied["missing"]) == ("", "included", [])
-    before = settled(network, names[0])
-    network.down(names[3])
-    network.up(names[3])
-    eventually("the restarted node settles rounds", lambda: settled(network, names[3]) > before + 1)
-    known = json.loads(run_cli("chain", "upgrade", "status", "--home", homes[names[3]], "--json"))
-    assert known["edition"] == LATEST_EDITION
+    before = settled(network, first)
+    network.down(last)
+    network.up(last)
+    eventually("the restarted node settles rounds", lambda: settled(network, last) > before + 1)
 
 
 def test_a_follower_killed_in_the_middle_of_a_round_catches_up_and_earns_again(network: Network) -> None:

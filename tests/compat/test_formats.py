@@ -118,5 +118,6 @@ def test_only_values_that_mean_the_latest_version_follow_it_and_only_upwards() -
         "/constants/PROTOCOL_VERSION",
         "/records/Genesis/11/kind",
         "/records/Edition/0/kind",
+        "/records/Origin/3/kind",
         "/records/SumTerms/7/kind",
     }

@@ -14,8 +14,8 @@ from bflnode.consensus.chain.genesis import Genesis
 from bflnode.node.config.home import Home, HomeError, require_private_disk
 from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.node.privacy.owner.setup import allow_training_without_noise, consent_to_sums
+from bflnode.node.state.outdated_tasks import OLDEST_TRAINED_EDITION
 from bflnode.node.task_profile import profile_of
-from bflnode.node.tasks.outdated import OLDEST_TRAINED_EDITION
 from bflnode.storage.blob_store import BlobStore
 
 from .founding_file import FoundingFile, read_founding_file

@@ -325,10 +325,10 @@ def require_room(context: Context, task: TaskView, choices: Choices | None = Non
 
     A node that has left may still consent for another dataset than the `bound` one, which `task register` cannot do.
     """
-    if task.takes_part:
-        return
     if task.refusal:
         raise PolicyError(task.refusal)
+    if task.takes_part:
+        return
     if not context.is_client:
         raise PolicyError("this node does not train: set training.enabled to true and restart it")
     if _has_left(task):

@@ -66,6 +66,15 @@ def few_rounds_warning(found: "learning_types.Task", task: "TaskView") -> str:
     return text
 
 
+def outdated_notes(tasks: "list[learning_types.TaskLine]") -> list[str]:
+    """A sentence for each open task that no node trains, for lists that have no room for the remedy."""
+    return [
+        f"task {task['number']} is outdated, so no node trains it: see `bflnode task show {task['number']}`"
+        for task in tasks
+        if task.get("is_outdated")
+    ]
+
+
 def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object]]:
     """A policy as lines, with its budget if the answer has it."""
     from bflnode.node.config.account_names import known_names, with_names

@@ -1,29 +1,15 @@
-"""The limit below which this version only replays, verifies and serves: earlier editions give known wrong results."""
+"""The refusal to create a task on a chain with an earlier edition. `state.outdated_tasks` covers existing tasks."""
 
-from bflnode.consensus.chain.edition import rules_of
-from bflnode.consensus.chain.sum_terms import analysis_version
-from bflnode.consensus.chain.task import Task
-from bflnode.consensus.chain.terms import is_analysis, sums_of, takes_kept_clusters, terms_in_force
-
-OLDEST_TRAINED_EDITION = 12
-
-OUTDATED_TASK = (
-    "it has the rules of an earlier edition, which can give wrong results. Its finished rounds and models stay, and "
-    "its deposit is refunded. Upgrade the chain if needed, and publish it again with `bflnode task publish TASK`"
-)
+from bflnode.consensus.chain.edition import LATEST_EDITION
 
 
 def chain_obstacle(edition: int) -> str:
-    """Why no task can begin under this edition; empty if one can."""
-    if edition >= OLDEST_TRAINED_EDITION:
+    """Why no task can be created on a chain with this edition, and how to upgrade it; empty for the latest."""
+    if edition >= LATEST_EDITION:
         return ""
-    return f"this chain has edition {edition}, whose tasks can give wrong results: see `bflnode chain upgrade status`"
-
-
-def is_outdated(task: Task) -> bool:
-    """Whether the task would have other rules if it began under the oldest edition that still trains."""
-    rules, terms = rules_of(OLDEST_TRAINED_EDITION), task.terms
-    if is_analysis(terms) and (sums := sums_of(terms)) is not None and sums.version < analysis_version(rules):
-        return True
-    lacks_flag = not task.rotates_queue or (takes_kept_clusters(task.specification, terms) and not task.keeps_clusters)
-    return lacks_flag or terms_in_force(terms, rules) != terms
+    return (
+        f"this chain has edition {edition}, whose tasks can give wrong results, and a new task needs edition "
+        f"{LATEST_EDITION}. Update every node (`bflnode chain upgrade status` shows which are ready), have more than "
+        "two thirds of the votes run `bflnode chain upgrade approve -o NAME.json`, and give their files to `bflnode "
+        "chain upgrade apply`. For a testnet, `bflnode testnet up DIR` does all of that"
+    )

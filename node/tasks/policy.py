@@ -1,6 +1,7 @@
 """Which published tasks a node takes, by its settings: for whom it works, and what it accepts as a validator.
 
-Everything here is a person's choice. Whether a task can be learnt at all is said in `data.datasets` and `acceptance`.
+Everything here is a person's choice, except that no node takes an outdated task. Whether a task can be learnt at all
+is said in `data.datasets` and `acceptance`.
 """
 
 import logging
@@ -18,11 +19,10 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import Tasks
 from bflnode.node.formatting import tokens_text
+from bflnode.node.state.outdated_tasks import OUTDATED, is_outdated
 from bflnode.node.state.participation import TOO_LATE, awaited_approval
 from bflnode.node.state.privacy_ledger import Approval, Event, Ledger
 from bflnode.node.task_profile import profile_of
-
-from .outdated import OUTDATED_TASK, is_outdated
 
 _log = logging.getLogger(__name__)
 
@@ -64,7 +64,7 @@ class TaskPolicy:
         task = TASKS.get(reader, duty.task)
         assert task is not None, "a duty's task is there"
         if is_outdated(task):
-            return OUTDATED_TASK
+            return OUTDATED
         is_judging = isinstance(duty, AcceptTask)
         updates = duty.specification.clients_start if is_judging else len(current_validators(reader).validators)
         reasons = costs_against(self._settings, duty.specification, task.terms, updates=updates)
@@ -107,7 +107,7 @@ class TaskPolicy:
 
 
 def _is_outdated_training(reader: StateReader, duty: Duty) -> bool:
-    """A round that is past COMMIT is still revealed, aggregated and paid."""
+    """Whether a duty would start work on an outdated task's round. The duties after COMMIT finish and pay one."""
     task = TASKS.get(reader, duty.slot.task) if isinstance(duty, (Train, PostProbe)) else None
     return task is not None and is_outdated(task)
 

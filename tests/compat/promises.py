@@ -17,7 +17,7 @@ DELETED_CONSTANTS: frozenset[str] = frozenset()
 """Released constants that the product no longer has. None of them decided a stored or sent byte."""
 
 BOUNDED_FIELDS = {
-    "LATEST_EDITION": (("Genesis", "edition"), ("Edition", "number"), ("Origin", "edition")),
+    "LATEST_EDITION": (("Genesis", "edition"), ("Edition", "number"), ("Origin", "first_edition")),
     "LATEST_VERSION": (("SumTerms", "version"),),
 }
 """The records' fields whose upper bound is a version counter."""

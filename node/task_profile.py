@@ -63,7 +63,7 @@ class Personalisation(StrEnum):
     FINE_TUNING = "fine-tuning"
     """Local gradient steps, for a model that was trained with noise."""
     NEWTON_STEPS = "newton-steps"
-    """Local Newton steps, which need no torch. From edition 8, for a table's linear model from any solver."""
+    """Local Newton steps, which need no torch. Also for a table's linear model from another solver."""
     BLEND = "blend"
     """A weighted sum of the global head and heads fitted to the site's embeddings, which needs no torch."""
     LAST_MODEL = "last-model"
@@ -79,12 +79,12 @@ class TaskLike(Protocol):
 
     @property
     def terms(self) -> Terms | None:
-        """The task's further settings; None for a task of the first edition."""
+        """The task's further settings; None for a genesis task without any."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskProfile:
-    """The consequences of a task's kind. A new kind must decide each field; defaults are for released callers."""
+    """The consequences of a task's kind. A new kind must decide each field."""
 
     method: str
     """`gradient`, `newton`, `class-means`, `trees`, `gam` or an analysis' name, as in a task file. For display."""
@@ -124,13 +124,13 @@ class TaskProfile:
     personalisation: Personalisation
     allows_memory: bool
     """A site may average the model that it receives with the model that it last revealed."""
-    keeps_personal_model: bool = False
+    keeps_personal_model: bool
     """A site predicts with a stored model of its own instead of that average, as after regularised training."""
-    smooths_rates: bool = False
+    smooths_rates: bool
     """The personalised model predicts with smoothed class rates, so also the classes that only other sites have."""
-    trains_with_prior: bool = False
+    trains_with_prior: bool
     """A site adds its label prior to the logits in training, so that its update has no class rates."""
-    boosts_small_sites: bool = False
+    boosts_small_sites: bool
     """The local-only baseline of a table tries boosting also with under 200 rows."""
     has_baseline: bool
     """A site can compare the task's model with a local-only baseline."""
@@ -146,21 +146,21 @@ class TaskProfile:
     """The part of validation that needs torch; empty if there is none."""
     valuation_needs_approval: bool
     """Contribution evaluation runs code that a validator's owner must have approved."""
-    aggregation_needs_approval: bool = False
+    aggregation_needs_approval: bool
     """Prototypes come from code that a validator's owner must have approved."""
-    trains_module: bool = False
+    trains_module: bool
     """The model is a recipe's, and bflnode trains it like a built-in network."""
-    has_classes: bool = True
+    has_classes: bool
     """The specification's classes are those of the labels. Otherwise one class stands for all of a site's samples."""
-    takes_imported_data: bool = True
+    takes_imported_data: bool
     """bflnode reads the site's dataset. Otherwise the recipe does."""
-    chooses_group: bool = False
+    chooses_group: bool
     """A site may publish which group's model has the lowest exact loss on its data. No epsilon covers that choice."""
-    scales_sums: bool = False
+    scales_sums: bool
     """A testnet's `--faulty` works without local training, because `training.update_scale` multiplies the sums."""
-    compared_round: int = 0
+    compared_round: int
     """Which successful round has the gradients by which a site is compared with the others; 0 if none has."""
-    is_cancelled_early: bool = False
+    is_cancelled_early: bool
     """That comparison is reliable enough for the requester's node to cancel the task. Needs the terms in force."""
 
     @property
@@ -337,20 +337,14 @@ def method_label(terms: Terms | None) -> str:
     return label + (", with secure aggregation" if sums.is_masked else "")
 
 
-def choose_personalisation(*, is_newton: bool, is_private: bool, has_prior: bool) -> Personalisation:
-    """The personalisation for the three flags that released functions and answers use instead."""
-    if is_newton:
+def _personalisation(method: Method, *, is_private: bool, has_prior: bool) -> Personalisation:
+    if method is Method.CLASS_MEANS:
+        return Personalisation.BLEND
+    if method in (Method.NEWTON, Method.TREES, Method.GAM):
         return Personalisation.NEWTON_STEPS
     if is_private:
         return Personalisation.FINE_TUNING
     return Personalisation.LABEL_PRIOR if has_prior else Personalisation.NONE
-
-
-def _personalisation(method: Method, *, is_private: bool, has_prior: bool) -> Personalisation:
-    if method is Method.CLASS_MEANS:
-        return Personalisation.BLEND
-    is_newton = method in (Method.NEWTON, Method.TREES, Method.GAM)
-    return choose_personalisation(is_newton=is_newton, is_private=is_private, has_prior=has_prior)
 
 
 def _is_linear_table_model(specification: TaskSpecification, terms: Terms | None) -> bool:

@@ -128,9 +128,6 @@ class Rules:
     has_continuation: bool = _since(4)
     """A genesis may continue an earlier chain, and list that chain's tasks. Else every chain starts without history."""
 
-    scales_founding_deadlines: bool = _since(4)
-    """The deadlines of a new chain's founding task grow with the size of its model. Else they ignore the size."""
-
     has_server_optimisers: bool = _since(5)
     """A task may have a server optimiser, such as FedAdam. Else each round's aggregate is the next model."""
 
@@ -171,12 +168,6 @@ class Rules:
     has_class_means: bool = _since(5)
     """A private encoder task may build its head from noisy class means. Else it trains the head with DP-SGD."""
 
-    has_splines: bool = _since(5)
-    """Newton's method may fit a spline for each numeric column. Else its models are linear."""
-
-    has_convnet: bool = _since(5)
-    """A task may train a `convnet`. Else validators may run a version that does not know it."""
-
     has_regularised_training: bool = _since(6)
     """Clients of new tasks smooth labels, shift images and keep a separate personalised model. Else they do not."""
 
@@ -211,20 +202,11 @@ class Rules:
     has_own_models: bool = _since(6)
     """bflnode may train a recipe's model like a built-in network. Else each recipe brings its own training loop."""
 
-    keeps_minimum_steps: bool = _since(7)
-    """New tasks keep the minimum of steps per round with any learning rate or batch size. Else these turn it off."""
-
     serves_best_model: bool = _since(7)
     """Sites of new tasks predict with the global or local-only model if it scores higher. Else they only warn."""
 
-    has_complete_rows: bool = _since(7)
-    """A plan may give all its analyses the same complete rows. Else each model keeps its own complete cases."""
-
     adapts_clusters: bool = _since(7)
     """A task may let the data choose its number of clusters, from similarities that last over rounds."""
-
-    describes_own_training: bool = _since(7)
-    """A manifest may name an own model's hooks and class names. Else nodes of version 0.5 must be able to read it."""
 
     screens_mistakes: bool = _since(7)
     """Screening of new tasks omits opposed updates, checks labels, and takes the median of BatchNorm statistics."""
@@ -237,9 +219,6 @@ class Rules:
 
     has_repeating_tasks: bool = _since(7)
     """A testnet's genesis task can start again whenever it ends. An upgrade does not add such a task."""
-
-    compresses_large_models: bool = _since(7)
-    """New tasks with a large model that bflnode trains default to 8-bit updates. Blocks are checked as before."""
 
     waits_for_downloads: bool = _since(7)
     """COMMIT gives a missing site the time to download the model at 4 Mbit/s. Else a slow link can leave it out."""
@@ -285,9 +264,6 @@ class Rules:
 
     bounds_updates: bool = _since(12)
     """New tasks without noise clip updates near the median norm. Else one site's scaled update can spoil the model."""
-
-    handles_bad_exports: bool = _since(12)
-    """A schema may have the dictionary hint `rare`. Else nodes omit the hint, because version 0.10 refuses it."""
 
     keeps_clusters: bool = _since(12)
     """In new tasks with a model per cluster, an absent site follows its cluster. Else it gets the largest cluster's

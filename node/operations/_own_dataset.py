@@ -6,11 +6,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from hashlib import sha256
-from importlib.metadata import version
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.api._dataset_choice import FIRST_ALLOWED, TASK_NAME, ChoiceFacts, choice_text
@@ -28,7 +25,7 @@ from bflnode.node.privacy.owner._binding import (
     choose_dataset,
     fits,
 )
-from bflnode.node.privacy.owner.enrolment import approval_entry, candidates
+from bflnode.node.privacy.owner.enrolment import approval_entry
 from bflnode.node.privacy.owner.overview import offer
 from bflnode.node.privacy.owner.risk_list import task_risks
 from bflnode.node.privacy.policy import PolicyError
@@ -156,7 +153,6 @@ def review_dataset(
     has_choice = bool(request.dataset) or len(names) > 1
     if not (has_choice or (names and order.body.terms.epsilon_milli)):
         return OwnDataset()
-    status = reader.status()
     if not has_choice:
         try:
             return _with_budget(OwnDataset(), *draft_context(reader, home, order, is_attempt)[:3])
@@ -171,13 +167,7 @@ def review_dataset(
         return OwnDataset()  # the approval makes the dataset
     own = replace(_reviewed(gate, context, task, request), attempts=attempts)
     own = _with_budget(own, gate, context, task)
-    own = replace(own, classes_warning=_classes_warning(gate.store, task, order, own.dataset))
-    if context.is_automatic and own.facts and status["version"] != version("bflnode"):
-        usable = [name for name, refusal in candidates(gate, context, task).items() if not refusal]
-        if usable and usable[0] != own.dataset:  # which a node up to 0.9.0 registers
-            stale = f"the running node has version {status['version']}, and may not use dataset {own.dataset}"
-            return replace(own, obstacle=f"{stale}: restart it")
-    return own
+    return replace(own, classes_warning=_classes_warning(gate.store, task, order, own.dataset))
 
 
 def draft_context(
@@ -192,7 +182,7 @@ def draft_context(
     attempts = tuple(one.id.hex() for one in sent if (is_attempt or partial(publishes_draft, order))(one))
     task = next(filter(None, map(context.task, attempts)), None)
     if task is None:
-        task = _draft_view(reader, home, order)
+        task = _draft_view(home, order)
         context = replace(context, tasks=(*context.tasks, task))
     return gate, context, task, attempts
 
@@ -289,13 +279,13 @@ def _refusal(gate: Gate, context: Context, task: TaskView, choice: DatasetChoice
     return ""
 
 
-def _draft_view(reader: Reader, home: Home, order: Draft) -> TaskView:
+def _draft_view(home: Home, order: Draft) -> TaskView:
     """A draft as the gate will see it. The gate reads the task's small files from the home, so they are stored."""
-    blobs, rules = BlobStore(home.blobs, is_shared=True), rules_of(reader.edition()["edition"])
+    blobs = BlobStore(home.blobs, is_shared=True)
     for content in filter(None, (order.manifest, order.schema, order.plan)):
         blobs.put(content)
-    terms = terms_in_force(order.body.terms, rules) or order.body.terms
+    terms = order.terms_in_force
     view = TaskView(DRAFT_ID, order.body.specification, terms, home.load_account(), status=TaskStatus.PROPOSED)
     if terms.sites and view.requester not in terms.sites:
         view = replace(view, refusal=NOT_NAMED)
-    return replace(view, takes_abstentions=view.profile.colluders is not None and rules.has_abstentions)
+    return replace(view, takes_abstentions=view.profile.colluders is not None)

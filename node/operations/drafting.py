@@ -9,7 +9,6 @@ from typing import Any
 
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import BlobId
-from bflnode.fl.data.manifest import LATEST_VERSION
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, read_model
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE
@@ -21,12 +20,11 @@ from bflnode.node.data.model_files import complete_description, content_id, with
 from bflnode.node.data.recipes import shared_trials
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks._solver_note import changed_solver_note
-from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import with_network_defaults
 from bflnode.node.tasks.evaluation import input_settings
-from bflnode.node.tasks.outdated import chain_obstacle
 from bflnode.node.tasks.publish import Draft, build_draft
 from bflnode.node.tasks.recipe_task import RecipeSite
+from bflnode.node.tasks.roles import missing_indicator_warnings
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import disk_errors
@@ -36,8 +34,8 @@ from ._recorded_draft import with_input_record
 from .datasets import require_code_access
 from .errors import ArgumentError, OperationError
 from .propensity import with_propensity_models
+from .publishing import require_current_edition
 from .results import fetch_result
-from .review import site_counts
 from .waiting import Notify, ignore, long_step
 
 
@@ -47,53 +45,52 @@ def draft_task(
     folder: Path,
     *,
     site: RecipeSite | None = None,
-    is_dry_run: bool = False,
+    is_dry_run: bool = False,  # noqa: ARG001
+    may_repeat: bool = False,
     progress: Progress = silent,
     notify: Notify = ignore,
     dataset: str = "",
 ) -> Draft:
-    """The task, with the defaults that depend on the chain's edition and members. This runs the task's recipe.
+    """The task, with the defaults that depend on the chain's members. This runs the task's recipe.
 
     Args:
         home: the requester's. Its node may be stopped, and can start while the samples are read.
         settings: the task's.
         folder: the base of their relative paths.
         site: the interpreter, data and settings with which a recipe builds its model.
-        is_dry_run: run a recipe or an encoder even if the chain cannot accept it; the review names that obstacle.
+        is_dry_run: has no effect.
+        may_repeat: draft even for an outdated chain, because the request may be answered by a task that exists.
+            The review then names that obstacle, and publishing is refused.
         progress: of reading samples.
         notify: is told while the node fetches an earlier task's result, and while a slow recipe runs.
         dataset: the one whose input record a built-in model publishes; by default the home's only one.
 
     Raises:
         OrderError: the settings conflict, or their files cannot be used.
-        OperationError: the chain lacks a task, a result or a rule that they need.
+        OperationError: the chain needs an upgrade, or lacks a task or a result that the settings name.
     """
     if site is not None and not settings.needs_code_approval:
         raise ArgumentError("--node-config, --python and --recipe-data are for a task file that names a recipe.")
     if site is not None and site.data is not None:
         require_code_access(home, site.data, is_published=True)
     with open_reader(home) as reader:
-        chain = reader.edition()
-        if obstacle := chain_obstacle(chain["edition"]):
-            raise OperationError(obstacle)
+        if not may_repeat:
+            require_current_edition(reader)
         network = reader.publishing(architecture=settings.architecture)
-        validators = network["validators"]
-        counts = site_counts(reader, network)
         settings = with_site_accounts(reader, home, with_propensity_models(reader, settings, notify))
-    settings = with_network_defaults(settings, counts)
+    settings = with_network_defaults(settings, network["counts"])
     if settings.evaluate and settings.initial != settings.evaluate:
         raise OperationError("evaluate and initial name different models: leave out initial")
     with TemporaryDirectory() as scratch, shared_trials():
         if settings.initial:
             model = _initial_file(home, settings, folder, Path(scratch), notify)
             settings = settings.model_copy(update={"initial": str(model)})
-        version = LATEST_VERSION
         site = replace(site or RecipeSite(), home=home)
         with long_step(notify if settings.needs_code_approval else ignore, "running the recipe to prepare the task"):
-            draft = build_draft(settings, folder, progress, site=site, input_version=version, validators=validators)
+            draft = build_draft(settings, folder, progress, site=site, validators=network["validators"])
         draft = with_input_record(home, draft, dataset)
     notes = (*draft.warnings, *filter(None, [changed_solver_note(settings)]))
-    return with_analysis_version(replace(draft, warnings=notes))
+    return replace(draft, warnings=(*notes, *missing_indicator_warnings(draft.settings or settings)))
 
 
 def continued_settings(home: Home, reference: str) -> dict[str, Any]:
@@ -143,7 +140,7 @@ def _initial_file(home: Home, settings: TaskSettings, folder: Path, scratch: Pat
 def _known_description(home: Home, identifier: str) -> ModelDescription | None:
     """The description of a model that a task of this chain has trained.
 
-    A task that only started from the model says nothing about it: version 0.3.0 did not check its classes.
+    A task that only started from the model says nothing about it: a stored task may have had other classes.
     """
     with open_reader(home) as reader:
         for task in reader.tasks():

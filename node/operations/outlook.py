@@ -27,10 +27,7 @@ REMEDIES = {
 
 
 def outlook_notes(home: Home, order: Draft, dataset: str = "") -> Iterator[str]:
-    """A warning if a linear or spline task is unlikely to beat training alone, judged by the requester's dataset.
-
-    `has_gam` says whether the chain's consensus rules allow the advice to name that model.
-    """
+    """A warning if a linear or spline task is unlikely to beat training alone, judged by the requester's dataset."""
     specification, terms = order.body.specification, order.body.terms
     kind = specification.architecture.partition("/")[0]
     if not (order.schema and profile_of(order.body).has_model and kind in ("linear", SPLINES)):

@@ -21,11 +21,6 @@ from .own_data import OwnData, fitting_data
 
 NO_DATASET = "No local dataset fits this task, so the plan was not tried against the disclosure checks."
 
-JOINT = (
-    "Warning: before edition 6, one refused subgroup fails every analysis of a plan of this size: split the plan, or "
-    "upgrade the chain."
-)
-
 
 def trial_notes(home: Home, order: Draft, dataset: str = "") -> Iterator[str]:
     """The analyses of a draft that the disclosure checks would or might stop, judged by the requester's dataset."""
@@ -37,7 +32,6 @@ def trial_notes(home: Home, order: Draft, dataset: str = "") -> Iterator[str]:
     if task.analysis.evaluates_model:
         return
     overlaps = Overlaps([member.task for member in member_tasks(task)])
-    yield from [JOINT] * overlaps.is_joint
     if (own := next(fitting_data(home, order, dataset), None)) is None:
         yield NO_DATASET
         return

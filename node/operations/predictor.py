@@ -75,7 +75,7 @@ class Predictor:
         is_newton: whether the task uses Newton's method, which has its own fine-tuning.
         is_blended: whether the model is a head from class means, which is blended with heads fitted to `prior`.
         rates: the class rates for shared weights that assume equal ones; `prior` overrides them.
-        source: None only where a released program has built the predictor.
+        source: the task, kind and round of the weights.
         records: the input records of this home; None leaves the manifest's.
     """
 
@@ -88,14 +88,14 @@ class Predictor:
     is_newton: bool = False
     is_blended: bool = False
     rates: ClassRates | None = None
-    source: Source | None = None
+    source: Source = field(kw_only=True)
     records: SiteInputs | None = None
     _fitted: list[tuple[bytes, ModelFunction]] = field(default_factory=list, init=False, repr=False, compare=False)
 
     @property
     def is_personal(self) -> bool:
         """Whether the model holds more of the site's data than its class rates."""
-        return any(self.to_json().values()) or (self.source is not None and self.source.kind == LOCAL_ONLY)
+        return any(self.to_json().values()) or self.source.kind == LOCAL_ONLY
 
     @property
     def _input_record(self) -> InputRecord | None:
@@ -121,19 +121,19 @@ class Predictor:
         """The identity of the weights that predict."""
         is_tuned = self.prior is not None and self.site_model().is_fine_tuned
         identifier = content_id(self._fit()[0] if is_tuned else self.weights)
-        kind, number = (self.source.kind, self.source.round) if self.source else (SHARED, None)
+        kind, number = self.source.kind, self.source.round
         if self.class_counts or kind == LOCAL_ONLY:
             rates = SITE if self.model.classes > 1 else None
         elif self.rates is not None:
             rates = self.rates.source
         else:
-            rates = EQUAL if self.source and assumes_equal_rates(self.source.found) else None
+            rates = EQUAL if assumes_equal_rates(self.source.found) else None
         return {"kind": kind, "id": identifier, "round": number, "class_rates": rates}
 
     @property
     def origin(self) -> str:
         """The task and `applied` in one line, for an exported file."""
-        return "" if self.source is None else origin_text({**self.source.found, "applied": self.applied})
+        return origin_text({**self.source.found, "applied": self.applied})
 
     def with_rates(self, rates: ClassRates | None) -> Self:
         """The same shared weights for other class rates; None leaves them as they are."""
@@ -166,11 +166,8 @@ class Predictor:
     def site_model(self) -> SiteModel:
         """The architecture with its way of personalising."""
         network = self.model.network
-        return SiteModel(network, self.is_newton, self.is_fitted, self.is_blended, self.rates, self._smooths_rates)
-
-    @property
-    def _smooths_rates(self) -> bool:
-        return self.source is not None and self.source.smooths_rates
+        smooths_rates = self.source.smooths_rates
+        return SiteModel(network, self.is_newton, self.is_fitted, self.is_blended, self.rates, smooths_rates)
 
     def function(self) -> ModelFunction:
         """Personalise the model, and return the function from inputs to its outputs."""
@@ -201,9 +198,9 @@ class Predictor:
         """
         if self.model.classes < 2 or not (absent := absent_labels(self._adapted_counts)):
             return ""
-        kind = self.source.kind if self.source else PERSONALISED
-        names = class_labels(absent, self.source.found["class_names"] if self.source else None)
-        if self.is_fitted or self._smooths_rates or not self.class_counts:
+        kind = self.source.kind
+        names = class_labels(absent, self.source.found["class_names"])
+        if self.is_fitted or self.source.smooths_rates or not self.class_counts:
             return rare_classes_text(kind, names, f"`{shared}`")
         return (
             f"the {LOCAL_ONLY if kind == LOCAL_ONLY else PERSONALISED} model never predicts {len(absent)} of "
@@ -215,7 +212,7 @@ class Predictor:
     def _adapted_counts(self) -> tuple[int, ...]:
         """`class_counts`, also where the site's rates or a fitted baseline stand in for the label prior."""
         has_site_rates = self.rates is not None and self.rates.source == SITE
-        is_baseline = self.source is not None and self.source.kind == LOCAL_ONLY
+        is_baseline = self.source.kind == LOCAL_ONLY
         if self.dataset is not None and (has_site_rates or is_baseline):
             return self.dataset.train.histogram()
         return self.class_counts
@@ -252,8 +249,6 @@ class Predictor:
 
     def _with_status(self, description: ModelDescription) -> ModelDescription:
         """The shared model's guarantee does not pass to the weights that a site has adapted."""
-        if self.source is None:
-            return replace(description, differential_privacy="")
         return with_status(description, {**self.source.found, "applied": self.applied}, is_personal=self.is_personal)
 
     def _assumed_rates(self, content: bytes) -> ClassRates | None:

@@ -21,6 +21,7 @@ from bflnode.node.privacy.outputs.sample_checks import SampleSets
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state.unconfirmed import IsAttempt
+from bflnode.node.tasks.outdated import chain_obstacle
 from bflnode.node.tasks.publish import Draft
 from bflnode.storage.blob_store import BlobStore
 
@@ -35,10 +36,17 @@ ACCEPTANCE_WAIT_S = 60.0
 """How long publishing waits for validators: they fetch the task's files, which takes seconds where these are small."""
 
 
+def require_current_edition(reader: Reader) -> None:
+    """Raise `OperationError` if the chain must be upgraded before a task can begin."""
+    if obstacle := chain_obstacle(reader.edition()["edition"]):
+        raise OperationError(obstacle)
+
+
 def require_publishable(
     reader: Reader, home: Home, order: Draft, plan: Plan, is_attempt: IsAttempt | None = None
 ) -> None:
     """Raise `OperationError` if the node is stopped, or if the chain would refuse the reviewed task."""
+    require_current_edition(reader)
     require_running(reader, home)
     if plan["obstacle"] and not is_resumed(reader, home, order, is_attempt):
         raise OperationError(plan["obstacle"])
@@ -61,15 +69,16 @@ def publish_draft(
     `record` gets the id of each new transaction before it is sent, so that `is_attempt` can recognise it later. Without
     them, only an attempt with the draft's own settings is resumed. `follow` and `is_new` are as in `send`.
 
-    Raises as `send`, and `PolicyError` if the gate refuses a file that comes from this site's data.
+    Raises as `send` and `require_current_edition`, and `PolicyError` if the gate refuses a file from this site's data.
     """
+    require_current_edition(reader)
     files = review_files(reader, home, order)
     if refusal := file_refusal(files):
         raise PolicyError(". ".join(filter(None, (refusal, earlier_attempt_text(reader, home, order, is_attempt)))))
     if (size_bytes := sum(map(len, order.files))) >= LARGE_MODEL_BYTES:
         notify(f"storing the task's files ({size_text(size_bytes)}), and sending the task")
 
-    may_cancel = not cancellation_obstacle(home, order, reader.edition()["edition"])
+    may_cancel = not cancellation_obstacle(home, order)
 
     def serve_files(transaction: Transaction) -> None:
         files.release(Hash(transaction.id))

@@ -66,41 +66,41 @@ class Plan(learning_types.Publishing):
     """For a private task that trains on a table."""
     dataset_choice: NotRequired[ChoiceFacts]
     """The requester's own dataset, if others fit too."""
-    method: NotRequired[str]
-    training: NotRequired[str]
+    method: str
+    training: str
     """The resolved training settings; empty if sites take no gradient steps."""
-    screening: NotRequired[str]
+    screening: str
     """For a task that trains a model on sums: whether they are bounded. Otherwise empty."""
     comparison: NotRequired[str]
     """For a task that trains a model on sums: whether a site that disagrees is named, and the task then cancelled."""
-    visibility: NotRequired[str]
+    visibility: str
     """The visibility of a participant's updates to other members."""
-    on_chain: NotRequired[learning_types.Disclosure]
-    waiting: NotRequired[str]
-    start: NotRequired[str]
+    on_chain: learning_types.Disclosure
+    waiting: str
+    start: str
     """A sentence on the number of members that the task waits for."""
-    candidate_names: NotRequired[dict[str, str]]
+    candidate_names: dict[str, str]
     """The names of the candidates that have one, by account."""
-    download_bytes: NotRequired[int]
+    download_bytes: int
     """A validator's download volume per learning round, with the expected participants."""
-    disk_bytes: NotRequired[int]
+    disk_bytes: int
     """The most that the task's models take on a validator's disk, which then has those of `kept_rounds`."""
-    kept_rounds: NotRequired[int]
-    model_label: NotRequired[str]
-    defines_inputs: NotRequired[bool]
-    has_clusters: NotRequired[bool]
-    notes: NotRequired[list[str]]
+    kept_rounds: int
+    model_label: str
+    defines_inputs: bool
+    has_clusters: bool
+    notes: list[str]
     """Warnings about the task's kind of model."""
-    spent: NotRequired[dict[str, chain_types.PrivacyTold]]
+    spent: dict[str, chain_types.PrivacyTold]
     """The candidates' privacy loss by the chain. Their limits and policies are not public."""
-    has_schema: NotRequired[bool]
-    outcome: NotRequired[str]
+    has_schema: bool
+    outcome: str
     """The column that the task's schema predicts; empty if it has none."""
     named_sites: NotRequired[list[str]]
     """The accounts that the task names, if it names any."""
     left_out: NotRequired[list[str]]
     """The other members of such a task's network."""
-    unprotected_files: NotRequired[list[str]]
+    unprotected_files: list[str]
     """Files that are published as they are, outside the privacy guarantee."""
     obstacle: str
     """Why the chain would refuse it, and what to do; empty if nothing is known against it."""
@@ -116,17 +116,14 @@ def division_text(pay: str, *, has_clusters: bool = True) -> str:
 def plan_text(plan: Plan) -> str:
     """The text of a dry run, for terminals and notebooks."""
     fewest, expected, most = plan["participants"]
-    model = plan.get("model_label", plan["architecture"])
-    unnamed = (
-        "as in the schema" if plan.get("has_schema") else "unnamed: participants cannot tell whether their data fits"
-    )
+    unnamed = "as in the schema" if plan["has_schema"] else "unnamed: participants cannot tell whether their data fits"
     classes = class_list(plan["class_names"]) or unnamed
-    division = division_text(plan["pay"], has_clusters=plan.get("has_clusters", True))
+    division = division_text(plan["pay"], has_clusters=plan["has_clusters"])
     lines = fact_lines(
         [
-            ("task", f"{plan['name']}: {model}, {plan['rounds']} learning rounds"),
-            *([("outcome", f"column {printable(plan['outcome'])}")] if plan.get("outcome") else []),
-            *([("classes", classes)] if plan.get("defines_inputs", True) else []),
+            ("task", f"{plan['name']}: {plan['model_label']}, {plan['rounds']} learning rounds"),
+            *([("outcome", f"column {printable(plan['outcome'])}")] if plan["outcome"] else []),
+            *([("classes", classes)] if plan["defines_inputs"] else []),
             ("cost", tokens_text(plan["cost"])),
             ("  escrow", f"{plain_tokens(plan['escrow'])}, {plain_tokens(plan['reward'])} per learning round"),
             *((f"    {_part(plan, amount)}", PARTS[name]) for name, amount in plan["parts"].items() if amount),
@@ -134,26 +131,26 @@ def plan_text(plan: Plan) -> str:
             ("  publishing", f"{plain_tokens(plan['price'])}, not refundable"),
             ("balance", tokens_text(plan["balance"])),
             ("participants", f"{expected} expected, minimum {fewest}, maximum {most}"),
-            *([("", plan["waiting"])] if "waiting" in plan else []),
+            ("", plan["waiting"]),
             ("files", f"{size_text(plan['files_bytes'])}, for {plan['validators']} validators to fetch"),
             *_footprint_facts(plan),
             ("candidates", _candidates(plan)),
             *(
                 (f"  {_name(plan, account)}", f"has committed epsilon {spent['agreed_epsilon']:.3g} to other tasks")
-                for account, spent in list(plan.get("spent", {}).items())[:SHOWN_CANDIDATES]
+                for account, spent in list(plan["spent"].items())[:SHOWN_CANDIDATES]
             ),
             *((name, plan.get(name)) for name in _METHOD_KEYS if plan.get(name)),
             ("privacy", plan["privacy"] or "none: datasets that require differential privacy will not take part"),
             *([("own budget", plan["own_budget"])] if "own_budget" in plan else []),
             *([("pacing", _pacing_text(plan["pacing"]))] if "pacing" in plan else []),
-            *chain_facts(plan.get("on_chain")),
+            *chain_facts(plan["on_chain"]),
         ]
     )
-    lines += [plan["start"]] if "start" in plan else []
+    lines.append(plan["start"])
     lines.append("Each site decides by its own policy and privacy budget (epsilon 4 by default), which are not public.")
-    if plan.get("unprotected_files"):
+    if plan["unprotected_files"]:
         lines.append(unprotected_text(plan))
-    lines += map(printable, plan.get("notes", ()))
+    lines += map(printable, plan["notes"])
     lines.append("Unspent escrow is refunded when the task ends, or when you cancel it.")
     if plan["obstacle"]:
         lines.append(f"The task cannot be published now: {plan['obstacle']}.")
@@ -179,8 +176,6 @@ def _pacing_text(pacing: Pacing) -> str:
 
 
 def _footprint_facts(plan: Plan) -> list[tuple[str, object]]:
-    if "disk_bytes" not in plan:
-        return []
     kept = f"the models of {plan['kept_rounds']} rounds (storage.keep_rounds)"
     return [
         ("traffic", f"a validator downloads up to {size_text(plan['download_bytes'])} per learning round"),
@@ -193,7 +188,7 @@ def _part(plan: Plan, amount: int) -> str:
 
 
 def _name(plan: Plan, account: str) -> str:
-    return printable(plan.get("candidate_names", {}).get(account) or short(account))
+    return printable(plan["candidate_names"].get(account) or short(account))
 
 
 def _candidates(plan: Plan) -> str:

@@ -16,7 +16,6 @@ from bflnode.fl.formulas.text import plan_lines
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.attendance_types import SiteCounts, start_text
-from bflnode.node.api.errors import RpcError
 from bflnode.node.api.learning_types import OPEN, Publishing, Task
 from bflnode.node.api.task_names import name_in_use_warning
 from bflnode.node.config.account_names import known_names
@@ -38,6 +37,7 @@ from bflnode.node.state.unconfirmed import IsAttempt, unconfirmed_payments
 from bflnode.node.task_profile import profile_of, training_text
 from bflnode.node.tasks._input_records import missing_record_notes
 from bflnode.node.tasks.notes import participation_notes, publishing_notes, selection_notes, task_notes, visibility_text
+from bflnode.node.tasks.outdated import chain_obstacle
 from bflnode.node.tasks.publish import Draft, waiting_text
 from bflnode.node.tasks.sizing import footprint
 
@@ -81,10 +81,10 @@ def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt
     return plan
 
 
-def cancellation_obstacle(home: Home, order: Draft, edition: int) -> str:
+def cancellation_obstacle(home: Home, order: Draft) -> str:
     """Why this home's node would not cancel the task for a site that disagrees; empty if it would."""
-    in_force = terms_in_force(order.body.terms, rules_of(edition))
-    return publishing_obstacle(home, order.body.specification, in_force, is_wanted=_auto_cancel(order) is not False)
+    is_wanted = _auto_cancel(order) is not False
+    return publishing_obstacle(home, order.body.specification, order.terms_in_force, is_wanted=is_wanted)
 
 
 def _auto_cancel(order: Draft) -> bool | None:
@@ -92,18 +92,18 @@ def _auto_cancel(order: Draft) -> bool | None:
 
 
 def _add_comparison(plan: Plan, home: Home, order: Draft) -> None:
-    profile, in_force = profile_of(order.body), terms_in_force(order.body.terms, rules_of(plan["edition"]))
+    profile = profile_of(order.body)
     if profile.has_model and not profile.trains_locally:
         is_wanted = _auto_cancel(order) is not False
-        plan["comparison"] = comparison_text(home, order.body.specification, in_force, is_wanted=is_wanted)
-    if _auto_cancel(order) and not plan["obstacle"] and (reason := cancellation_obstacle(home, order, plan["edition"])):
+        plan["comparison"] = comparison_text(home, order.body.specification, order.terms_in_force, is_wanted=is_wanted)
+    if _auto_cancel(order) and not plan["obstacle"] and (reason := cancellation_obstacle(home, order)):
         plan["obstacle"] = f"this node could not cancel the task, because {reason}: leave out auto_cancel"
 
 
 def _add_budgets(plan: Plan, reader: Reader, home: Home, order: Draft, named: list[str]) -> None:
     """Add the consequences of the sites' tasks on the chain, if each site has the default privacy budget."""
-    terms = terms_in_force(order.body.terms, rules_of(plan["edition"]))
-    if terms is None or not terms.epsilon_milli:
+    terms = order.terms_in_force
+    if not terms.epsilon_milli:
         return
     limit, own, short_of = TrainingSettings().epsilon, reader.account()["account"], list[str]()
     left = cost_at(limit, DELTA)
@@ -116,7 +116,7 @@ def _add_budgets(plan: Plan, reader: Reader, home: Home, order: Draft, named: li
             short_of.append(account)
     plan["notes"] += _budget_notes(home, short_of, limit)
     if is_of_table(terms) and profile_of(order.body).has_model:
-        is_cancelling = not cancellation_obstacle(home, order, plan["edition"])
+        is_cancelling = not cancellation_obstacle(home, order)
         least = min_cancelling_epsilon(order.body.specification, terms) if is_cancelling else None
         plan["pacing"] = {"dataset": "", "epsilons": paced_epsilons(terms, left), "min_cancelling_epsilon": least}
 
@@ -240,17 +240,14 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
             yield f"Warning: the network has {members} members. If more than {sites} have data, raise participants."
 
 
-def site_counts(reader: Reader, network: Publishing) -> SiteCounts:
+def site_counts(reader: Reader, network: Publishing) -> SiteCounts:  # noqa: ARG001
     """The network's size."""
     return network["counts"]
 
 
 def _member_accounts(reader: Reader) -> list[str]:
     """The accounts include the founding task's treasury, which is no member."""
-    try:
-        return [one["account"] for one in reader.decisions()["members"]]
-    except RpcError:  # a node of version 0.2.0, which runs no analyses
-        return []
+    return [one["account"] for one in reader.decisions()["members"]]
 
 
 def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rounds) -> Plan:
@@ -260,13 +257,13 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
     escrow = specification.rounds * specification.reward
     points = {name: getattr(terms, name) for name in ("value", "reputation", "aggregator", "centre")}
     edition = reader.edition()["edition"]
-    found["price"] *= price_factor(rules_of(edition), specification.rounds)
+    found["price"] *= price_factor(rules_of(LATEST_EDITION), specification.rounds)
     accounts = [one["account"] for one in found["candidates"]] if terms.epsilon_milli else []
     manifest, profile = order.model.manifest, profile_of(order.body)
     files = task_files(specification, terms)
     needs = footprint(specification, terms, specification.clients_start, keep_rounds)
-    members, wait_ms = site_counts(reader, found)["members"], specification.deadlines.registration_ms
-    in_force = terms_in_force(terms, rules_of(edition)) or terms
+    members, wait_ms = found["counts"]["members"], specification.deadlines.registration_ms
+    in_force = order.terms_in_force
     plan: Plan = {
         "name": specification.name,
         "architecture": specification.architecture,
@@ -297,14 +294,14 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         "privacy": privacy_text(in_force, specification.clients_max, expected=specification.clients_start),
         "on_chain": kept_on_chain(replace(order.body, terms=in_force)),
         "start": start_text(specification.clients_start, specification.clients_min, members, wait_ms),
-        "waiting": waiting_text(order.body, rules_of(edition)),
+        "waiting": waiting_text(order.body),
         "spent": {one: spent for one in accounts if (spent := reader.account(reference=one).get("privacy"))},
         "unprotected_files": [name for name in files if name not in (INITIAL_MODEL, "manifest", "plan")],
         "obstacle": "",
         "candidate_names": {},
         **found,  # type: ignore[typeddict-item]  # `OwnDataset.amend` adds the optional `dataset_choice`
     }
-    plan["obstacle"] = _account_obstacle(plan)
+    plan["obstacle"] = chain_obstacle(edition) or _account_obstacle(plan)
     return plan
 
 

@@ -51,7 +51,7 @@ def record_export(home: Home, task: str, file: bytes, notify: Notify, shared: by
         return
     with open_reader(home) as reader:
         found = reader.model(task=task)
-        public = HeldModels(home, reader, _privacy_context(reader)).public(found)
+        public = HeldModels(home, reader, Context.from_json(reader.privacy_context())).public(found)
     fitted_ms = now_ms() if kind == model_name(PERSONALISED) and is_fitted_on_use(found) else None
     public.append(content_fingerprint(shared))
     record = ModelRecord.of(kind, found["task"], content_fingerprint(weights), public, fitted_ms)
@@ -59,10 +59,6 @@ def record_export(home: Home, task: str, file: bytes, notify: Notify, shared: by
         save_records(home, f"{found['task']}.{sha256(weights).hexdigest()}", [record])
     except StorageError as error:
         notify(f"this node may not recognise the model if you publish it with a task: {error}")
-
-
-def _privacy_context(reader: Questions) -> Context:
-    return Context.from_json(reader.privacy_context())
 
 
 def record_held_models(home: Home, reader: Questions | None, context: Context) -> None:
@@ -94,7 +90,7 @@ def remove_own_models(home: Home, tasks: Sequence[str], *, is_dry_run: bool = Fa
     from bflnode.node.state.stored_chain import stopped
 
     with open_reader(home) as reader:
-        context = _privacy_context(reader)
+        context = Context.from_json(reader.privacy_context())
         keys = {reader.task(reference)["id"]: reference for reference in tasks}
         for key, reference in keys.items():
             if (task := context.task(key)) is not None and task.is_open:

@@ -10,13 +10,12 @@ from dataclasses import dataclass
 from math import ceil
 from statistics import fmean
 
-from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.specification import Rule
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.membership import current_key, lineage
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.models import forest
 from bflnode.fl.models._gam import GAM
@@ -66,7 +65,6 @@ class FinishedTask:
     """A task as one site has seen it.
 
     Attributes:
-        rules: the chain's present rules, under which a next task would run.
         sites: the number of participants.
         curve: the site's journal entries of the task, in order.
         schema: of a task on tables; None for other tasks, or if the node no longer has the file.
@@ -74,7 +72,6 @@ class FinishedTask:
     """
 
     task: Task
-    rules: Rules
     sites: int
     curve: Sequence[JournalEntry]
     schema: Schema | None = None
@@ -108,7 +105,7 @@ def finished_task(
     first_round = 0
     if account is not None and task.specification.rule is Rule.PAA:
         first_round = _first_round(state, task, account)
-    return FinishedTask(task, current_rules(state), sites, curve, schema, first_round)
+    return FinishedTask(task, sites, curve, schema, first_round)
 
 
 def _first_round(state: StateReader, task: Task, account: AccountId) -> int:
@@ -183,7 +180,7 @@ def _joined_late(first_round: int) -> NextStep:
 def _gam(finished: FinishedTask) -> NextStep | None:
     """It comes before trees, because it keeps differential privacy. The settings override those that it refuses."""
     schema = finished.schema
-    if finished.network == GAM or not finished.rules.has_gam or schema is None or gam_budget.size_error(schema):
+    if finished.network == GAM or schema is None or gam_budget.size_error(schema):
         return None
     settings: dict[str, int | str | bool] = {"architecture": GAM, "rounds": gam_budget.DEFAULT_ROUNDS}
     if not finished.is_private:
@@ -198,8 +195,6 @@ def _gam(finished: FinishedTask) -> NextStep | None:
 
 def _trees_obstacle(finished: FinishedTask) -> str:
     """Why this network cannot grow trees on this table; empty if it can."""
-    if not finished.rules.has_trees:
-        return "federated trees need a later edition: see `bflnode chain upgrade status`"
     return trees_obstacle(finished.sites, finished.task.specification.classes, finished.schema)
 
 
@@ -237,7 +232,7 @@ def _trees(finished: FinishedTask) -> NextStep:
 
 def _convnet(finished: FinishedTask) -> NextStep | None:
     """For images under a simpler built-in network. With noise, a convolutional network needs pretrained weights."""
-    if finished.network not in SIMPLER_NETWORKS or finished.is_private or not finished.rules.has_convnet:
+    if finished.network not in SIMPLER_NETWORKS or finished.is_private:
         return None
     used = finished.task.specification.architecture
     if min(architecture(used).input_shape[1:]) < MIN_CONVNET_SIDE:  # also a table's row, or an encoder's embedding

@@ -10,7 +10,7 @@ DEFAULT_MODEL_NOTE = "{gam} is usually more accurate, with the same privacy guar
 
 
 def default_model_note(settings: TaskSettings | None, spell: Spelling = toml_spelling) -> str:
-    """Empty if the user has chosen a model, or if `gam` could not run with this table, privacy and chain."""
+    """Empty if the user has chosen a model, or if `gam` could not run with this table and privacy."""
     if settings is None or settings.columns is None or settings.is_given("architecture") or settings.initial:
         return ""
     is_possible = settings.has_model and settings.epsilon and not size_error(settings.columns)

@@ -38,7 +38,7 @@ from .conflicts import (
 from .plans import plan_of, with_used_columns
 from .roles import with_task_schema, with_tree_indicators
 from .sizing import with_valuation_time
-from .sums import resolve_method, with_sum_terms
+from .sums import resolve_method, with_stages, with_sum_terms
 from .task_file import DEFAULT_MIN_STEPS, DEFAULTS, LINEAR_LEARNING_RATE, STANDARD_TASK, TaskSettings, Training
 from .venues import Venue
 
@@ -66,8 +66,6 @@ def resolve_settings(settings: TaskSettings, venue: Venue, spell: Spelling = tom
     check_model_settings(settings, spell)
     settings = resolve_method(settings, spell)
     check_for_venue(settings, venue, spell)
-    settings = settings.with_adaptive_clusters(is_supported=True)
-    settings = settings.with_group_models()
     settings = settings.with_automatic_compression()
     if settings.columns is not None and settings.model_kind == "linear":
         settings = with_table_training(settings)
@@ -122,11 +120,9 @@ def with_table_training(settings: TaskSettings) -> TaskSettings:
 
 def with_default_steps(settings: TaskSettings) -> TaskSettings:
     """Give an image task `DEFAULT_MIN_STEPS`, unless its requester has chosen how long sites train."""
-    has_own_length = settings.training.epochs != Training().epochs
-    is_chosen = has_own_length or settings.is_given("min_steps")
-    is_regularised = settings.local_training != "plain"
-    has_terms = settings.probe_mode == "public"
-    if is_chosen or not (is_regularised and has_terms and trains_on_images_with_prior(settings)):
+    is_chosen = settings.training.epochs != Training().epochs or settings.is_given("min_steps")
+    is_possible = settings.probe_mode == "public" and trains_on_images_with_prior(settings)
+    if is_chosen or settings.local_training == "plain" or not is_possible:
         return settings
     return settings.model_copy(update={"min_steps": DEFAULT_MIN_STEPS}).with_default("min_steps")
 
@@ -219,6 +215,8 @@ def assemble(settings: TaskSettings, inputs: TaskInputs, venue: Venue) -> tuple[
         size = round(update_bytes(specification, terms) / settings.update_share)
         deadlines = task_deadlines(settings, size, specification.deadlines, venue.validators)
         specification = replace(specification, deadlines=deadlines)
+    if terms is not None and not settings.has_model:
+        specification, terms = with_stages(specification, terms, dict(inputs.files).__getitem__)
     check_task(specification, terms)
     return specification, terms
 

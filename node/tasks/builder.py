@@ -138,7 +138,7 @@ def fit_on_chain(names: tuple[str, ...]) -> bool:
 
 
 def manifest_setting(settings: TaskSettings) -> str:
-    """The setting that needs a manifest, and so edition 4; empty if there is none."""
+    """The setting that needs a manifest; empty if there is none."""
     key = next((key for key in ("recipe", "encoder", "intensity") if getattr(settings, key)), "")
     return key or ("" if fit_on_chain(settings.classes) else "long, non-ASCII or over 100 class names")
 
@@ -187,13 +187,13 @@ def with_network_defaults(settings: TaskSettings, counts: SiteCounts) -> TaskSet
 
 def adapts_clusters(settings: TaskSettings) -> bool:
     """Whether the data chooses the number of clusters. Its thresholds suit only the default strategy's updates."""
-    return settings.may_adapt_clusters and _clusters_by_updates(settings)
+    return settings.clusters is None and _clusters_by_updates(settings)
 
 
 def has_group_models(settings: TaskSettings) -> bool:
     """Whether clusters keep their own models. Shapley pay and robust aggregation need one model of all sites."""
     is_suitable = (settings.combination, settings.pay, settings.probe_mode) == ("mean", "bfln", "public")
-    return settings.may_have_group_models and settings.clusters != 1 and is_suitable and _clusters_by_updates(settings)
+    return settings.shared is None and settings.clusters != 1 and is_suitable and _clusters_by_updates(settings)
 
 
 def _clusters_by_updates(settings: TaskSettings) -> bool:
@@ -202,7 +202,7 @@ def _clusters_by_updates(settings: TaskSettings) -> bool:
 
 
 def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:
-    """The fields of a specification that define aggregation, with all defaults resolved."""
+    """The fields of a specification that define aggregation, before adaptive clusters and group models apply."""
     rule = Rule[choice_value(settings.rule)]
     fields = {"clusters": STANDARD_TASK.clusters, "weighting": STANDARD_TASK.weighting, **DEFAULTS_BY_RULE[rule]}
     if settings.prefers_one_model:
@@ -212,10 +212,6 @@ def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:
     given = _field_values(settings, "specification", STANDARD_TASK)
     names = (*fields, "rule", "combination", "hostile_permille", "clip_permille")
     fields |= {name: given[name] for name in names if name in given}
-    if adapts_clusters(settings):
-        fields["clusters"] = MAX_ADAPTIVE_CLUSTERS
-    if has_group_models(settings):
-        fields["shared_permille"] = 0
     return fields | {"similarity": Similarity.PROTOTYPES if uses_prototypes(settings) else Similarity.UPDATES}
 
 
@@ -224,6 +220,10 @@ def build_specification(
 ) -> TaskSpecification:
     """The specification of a task; `deadlines` apply where neither the settings nor the model's size need others."""
     fields = _field_values(settings, "specification", STANDARD_TASK) | aggregation_fields(settings)
+    if adapts_clusters(settings):
+        fields["clusters"] = MAX_ADAPTIVE_CLUSTERS
+    if has_group_models(settings):
+        fields["shared_permille"] = 0
     return replace(
         replace(STANDARD_TASK, **fields),
         name=settings.name,
@@ -242,7 +242,7 @@ def build_specification(
 def task_deadlines(
     settings: TaskSettings, model_bytes: int, deadlines: Deadlines = STANDARD_TASK.deadlines, validators: int = 0
 ) -> Deadlines:
-    """The deadlines for the settings and the model's size; a size of 0 gives those of the released versions."""
+    """The deadlines for the settings and the model's size; a size of 0 allows no time for transfers."""
     from .sizing import LinkRates, sized_deadlines
 
     if settings.needs_code_approval:
@@ -325,10 +325,10 @@ def _optimiser_terms(settings: TaskSettings) -> OptimiserTerms | None:
     return OptimiserTerms(Optimiser[choice_value(chosen.name)], eta, beta1, beta2, round(chosen.tau * PICO))
 
 
-def optional_terms(settings: TaskSettings, key: Hash | None = None, manifest: BlobId = NO_BLOB) -> Terms | None:
-    """The terms of a genesis task, or None if it needs none and so runs on every edition."""
-    terms = build_terms(settings, key, manifest=manifest)
-    return None if terms in (BFLN_TERMS, replace(BFLN_TERMS, screen=Screen.OFF)) else terms
+def needs_terms(settings: TaskSettings) -> bool:
+    """Whether the settings ask for something that only terms can state. The defaults of clustering do not count."""
+    terms = replace(build_terms(settings), adapts_clusters=False, has_group_models=False)
+    return terms not in (BFLN_TERMS, replace(BFLN_TERMS, screen=Screen.OFF))
 
 
 def check_task(specification: TaskSpecification, terms: Terms | None) -> None:

@@ -28,14 +28,12 @@ class Condition:
     Attributes:
         label: its name in messages.
         holds: the test.
-        title: ignored; released programs may pass it.
         advice: a further remedy, appended to the messages about it.
         is_absence: whether it holds in the absence of what `label` names.
     """
 
     label: str
     holds: Callable[[TaskSettings], object]
-    title: str = ""
     advice: str = ""
     is_absence: bool = False
 
@@ -95,7 +93,7 @@ def chosen(key: str, value: str) -> Condition:
 
 def without(condition: Condition) -> Condition:
     """The opposite of a condition."""
-    return Condition(condition.label, lambda settings: not condition.holds(settings), condition.title, is_absence=True)
+    return Condition(condition.label, lambda settings: not condition.holds(settings), is_absence=True)
 
 
 def violations(

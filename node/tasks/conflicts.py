@@ -1,4 +1,4 @@
-"""The one table of settings that cannot be combined, with each other, with a venue or with an edition.
+"""The one table of settings that cannot be combined, with each other or with a venue.
 
 "Unsupported combinations" in docs/reference/task-file.md is generated from it: after a change, run
 `make docs`. `conditions` explains the templates.
@@ -26,7 +26,7 @@ from .builder import (
     Spelling,
     manifest_setting,
     needs_probe_set,
-    optional_terms,
+    needs_terms,
     toml_spelling,
     uses_prototypes,
 )
@@ -142,7 +142,6 @@ _NO_PRIOR = (
     *(_EPSILON, _OWN_LOOP, _ANALYSIS, _MASKED, _OPTIMISER, equals("solver", "newton")),
     *(equals("rule", name) for name, strategy in STRATEGIES.items() if not strategy.has_prior),
 )
-_TERMS = Condition("--pay, --election or classes", lambda s: optional_terms(s) is not None)
 
 _SPLINES = Condition("<architecture=splines>", lambda s: s.model_kind == SPLINES)
 _TREES = Condition("<architecture=trees>", lambda s: s.grows_trees)
@@ -189,7 +188,7 @@ _GAM_ROUNDS = (
 _NO_MODELS_SENT = "sites send sums, and no models that could be compared"
 _LEAVE_SCREEN = (
     "{other} cannot be used with {setting}, because {reason}: leave out <screen>, and validators bound sums that have "
-    "an <epsilon> (from edition 12)"
+    "an <epsilon>"
 )
 _NO_MODEL = "{setting} trains no model, so it cannot use {other}: leave that out"
 _NO_EFFECT = "{setting} has no effect without {other}: set that, or leave it out"
@@ -755,7 +754,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
         Conflict(
             (_OWN_PROBE,),
-            (Condition("any setting that edition 1 lacks", lambda s: _TERMS.holds(s) or manifest_setting(s)),),
+            (Condition("any setting that needs terms", lambda s: needs_terms(s) or manifest_setting(s)),),
             _WITHHELD,
             "{reason}: leave out {setting}",
         ),

@@ -109,7 +109,7 @@ def default_model(fitting: str, *, initial: str = "", is_private: bool = False, 
     """The architecture id of a new task or experiment that names none. Images get `convnet` where they can.
 
     Args:
-        fitting: an id that fits the data and that all editions know. Only a `cnn` is replaced.
+        fitting: an id that fits the data. Only a `cnn` is replaced.
         initial: the name of the architecture whose weights the task starts from; see `initial_network`.
         is_private: whether sites train with DP-SGD, under which `convnet` has not been measured.
         has_convnet: whether the consensus rules, or an experiment's edition, allow `convnet` as the default.

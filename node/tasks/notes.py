@@ -89,7 +89,7 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
 
 
 def selection_notes(terms: Terms) -> Iterator[str]:
-    """The limits of model selection for a task that is published under these rules."""
+    """The limits of model selection for a new task."""
     if terms.selection is None:
         return
     if terms.epsilon_milli:
@@ -136,7 +136,7 @@ def _noise_notes(specification: TaskSpecification, terms: Terms | None, manifest
         yield "At sites with only a few hundred samples, the noise can make the model worse than a local-only baseline."
     if has_private_head:
         yield (
-            "The head is trained with DP-SGD. Class means are more accurate, but need edition 5 and no settings for "
+            "The head is trained with DP-SGD. Class means are more accurate, but need a task without settings for "
             'gradient steps, such as rounds or training: solver = "class-means" names any that are in the way.'
         )
 

@@ -10,13 +10,13 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.chain.edition import Rules
-from bflnode.consensus.chain.terms import approval_time_ms
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.terms import Terms, approval_time_ms, terms_in_force
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.data.class_names import in_ascii
-from bflnode.fl.data.manifest import ANY_VERSION, EncoderSpec, Preprocessing, RecipeSpec
+from bflnode.fl.data.manifest import ANY_VERSION, LATEST_VERSION, EncoderSpec, Preprocessing, RecipeSpec
 from bflnode.fl.data.partition import subset
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, joined, numbered_classes
 from bflnode.fl.dp.people import People, sample_people
@@ -109,6 +109,13 @@ class Draft:
         """The task's model."""
         return task_model(self.body.specification.architecture, self.manifest)
 
+    @property
+    def terms_in_force(self) -> Terms:
+        """The terms as the chain will store them."""
+        terms = terms_in_force(self.body.terms, rules_of(LATEST_EDITION))
+        assert terms is not None, "a draft has terms"
+        return terms
+
 
 @dataclass(frozen=True, slots=True)
 class SealedSet:
@@ -144,7 +151,6 @@ def build_draft(
     progress: Progress = silent,
     *,
     site: RecipeSite | None = None,
-    input_version: int = ANY_VERSION,
     validators: int = 0,
 ) -> Draft:
     """Build a task and its files without publishing anything. This runs the task's recipe, if it has one.
@@ -154,7 +160,6 @@ def build_draft(
         folder: the base of their relative paths.
         progress: of reading samples.
         site: the interpreter, data and settings with which a recipe builds its model.
-        input_version: the version of the image readers that the chain will give the task.
         validators: the chain's number of validators, for the deadlines; 0 if unknown.
 
     Raises:
@@ -165,8 +170,7 @@ def build_draft(
     venue = replace(PUBLISHED, validators=validators)
     if order.needs_code_approval:
         site = site or RecipeSite()
-        tries_loop = site.tries_loop is not False
-        start = start_recipe(order, folder, replace(site, tries_loop=tries_loop))
+        start = start_recipe(order, folder, replace(site, tries_loop=site.tries_loop is not False))
         order, spec = with_recipe(order, start.spec)
         cautions = unchecked_base_notes(order, folder, start.spec)
         declared = declared_settings(start.declaration, order)
@@ -174,7 +178,7 @@ def build_draft(
             order = resolve_settings(order.model_copy(update=declared.settings), PUBLISHED)
         if not (order.initial or site.data):
             cautions += untried_loss_notes(order)
-        probe, validation, sources = _recipe_samples(order, folder, spec, progress, input_version)
+        probe, validation, sources = _recipe_samples(order, folder, spec, progress, LATEST_VERSION)
         packed = {"probe": probe, "validation": validation}
         try_samples(order, folder, site, start, packed)
         with explaining(declared):
@@ -187,8 +191,7 @@ def build_draft(
         ]
         supplied = SuppliedFiles(supplied_models(order, folder, start.weights), tuple(people))
         return replace(task, warnings=(*start.warnings, *cautions, *declared.notes), supplied=supplied)
-    samples = read_samples(order, folder, progress, input_version)
-    return draft_with_samples(order, folder, samples, has_manifests=True, input_version=input_version, venue=venue)
+    return draft_with_samples(order, folder, read_samples(order, folder, progress, LATEST_VERSION), venue=venue)
 
 
 def warn_of_unused(settings: TaskSettings, spell: Spelling = toml_spelling) -> None:
@@ -197,26 +200,18 @@ def warn_of_unused(settings: TaskSettings, spell: Spelling = toml_spelling) -> N
         _log.warning("%s", message)
 
 
-def draft_with_samples(
-    order: TaskSettings,
-    folder: Path,
-    samples: Samples,
-    *,
-    has_manifests: bool = False,
-    input_version: int = ANY_VERSION,
-    venue: Venue = PUBLISHED,
-) -> Draft:
+def draft_with_samples(order: TaskSettings, folder: Path, samples: Samples, *, venue: Venue = PUBLISHED) -> Draft:
     """Like `build_draft`, for the checked settings of a classifier whose samples have been read."""
     preprocessing, manifest = preprocessing_of(order, folder), b""
     try:
-        names = _class_names(order, samples, has_manifests)
+        names = _class_names(order, samples)
         network = _architecture(order, samples, names, preprocessing.encoder)
         if preprocessing or not fit_on_chain(names):
             manifest = classifier_manifest(names or numbered_classes(network.classes), preprocessing)
         model = task_model(network.id, manifest)
         for data in filter(None, (samples.probe, samples.validation)):
             _require_fit(data, network)
-        interface = _interface(order, network, names, preprocessing.with_version(input_version))
+        interface = _interface(order, network, names, preprocessing)
         initial = initial_model(order, folder, network, interface)
     except (DatasetError, UnknownArchitecture) as error:
         raise OrderError(str(error)) from error
@@ -278,15 +273,9 @@ def draft_recipe(
     return _draft(order, RecipeModel(recipe, recipe.table), (initial, probe, validation), venue)
 
 
-def recipe_samples(
-    settings: TaskSettings,
-    folder: Path,
-    spec: RecipeSpec,
-    progress: Progress = silent,
-    input_version: int = ANY_VERSION,
-) -> tuple[bytes, bytes]:
+def recipe_samples(settings: TaskSettings, folder: Path, spec: RecipeSpec) -> tuple[bytes, bytes]:
     """A recipe's probe set and unsealed validation set; each is empty if the task has none. Raises `OrderError`."""
-    return _recipe_samples(settings, folder, spec, progress, input_version)[:2]
+    return _recipe_samples(settings, folder, spec, silent, ANY_VERSION)[:2]
 
 
 def _recipe_samples(
@@ -345,16 +334,15 @@ def _draft(
     return Draft(body, contents, key, manifest_bytes(model), plan=plan, schema=schema, settings=settings)
 
 
-def waiting_text(body: TaskPublish, rules: Rules) -> str:
+def waiting_text(body: TaskPublish) -> str:
     """When a task would start or be cancelled, with the settings of the task file that change it."""
     task, registration_ms = body.specification, body.specification.deadlines.registration_ms
     start = f"starts once {task.clients_start} have registered"
     if task.clients_min < task.clients_start:
         start += f", or after {duration(registration_ms)} (times.registration) with {task.clients_min}"
         start += " (min_participants)"
-    approval_ms = approval_time_ms(task, body.terms, rules)
-    setting = "times.approval" if approval_ms else "twice times.registration"
-    return f"{start}; with fewer it is cancelled after {duration(approval_ms or 2 * registration_ms)} ({setting})"
+    approval_ms = approval_time_ms(task, body.terms, rules_of(LATEST_EDITION))
+    return f"{start}; with fewer it is cancelled after {duration(approval_ms)} (times.approval)"
 
 
 def with_absolute_paths(table: Mapping[str, Any], folder: Path) -> dict[str, Any]:
@@ -407,9 +395,7 @@ def fixed_input_shape(name: str) -> tuple[int, int, int] | None:
     return architecture(name).input_shape if name and name not in ALL_NAMES else None
 
 
-def _read_samples(
-    order: TaskSettings, folder: Path, progress: Progress = silent, input_version: int = ANY_VERSION
-) -> Samples:
+def _read_samples(order: TaskSettings, folder: Path, progress: Progress, input_version: int) -> Samples:
     if not (order.probe or order.validation):
         return Samples(None, None)
     shape = architecture(order.architecture).input_shape if "/" in order.architecture else None
@@ -439,7 +425,7 @@ def _read_samples(
     return Samples(probe, read("validation", MOST_VALIDATION_SAMPLES, options), sources)
 
 
-def _class_names(order: TaskSettings, samples: Samples, has_manifests: bool) -> tuple[str, ...]:
+def _class_names(order: TaskSettings, samples: Samples) -> tuple[str, ...]:
     """The task's class names: those in the order, else of the schema or own data unless these are mere numbers."""
     if order.columns is not None:
         found = order.columns.class_names
@@ -450,7 +436,7 @@ def _class_names(order: TaskSettings, samples: Samples, has_manifests: bool) -> 
     else:
         own = () if samples.any is None else samples.any.class_names
         found = tuple(map(in_ascii, own))
-        has_manifest = order.encoder or order.intensity or (has_manifests and not fit_on_chain(found))
+        has_manifest = order.encoder or order.intensity or not fit_on_chain(found)
         if has_manifest and own != numbered_classes(len(own)):
             return own
     return found if fit_on_chain(found) and found != numbered_classes(len(found)) else ()

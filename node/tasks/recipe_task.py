@@ -108,7 +108,7 @@ class RecipeSite:
         home: the home whose sandbox applies, if there is one.
         readable: further paths that the recipe can read in that sandbox.
         tries_loop: whether a recipe's own `train` gets a trial, as a model that bflnode trains always does. By default
-            it gets one in a published task of edition 8.
+            it gets one in a published task.
         notify: is told before each step that runs the recipe; by default the log is.
     """
 
@@ -355,15 +355,14 @@ def _without_classes(settings: TaskSettings) -> TaskSettings:
 
 def unchecked_base_notes(settings: TaskSettings, folder: Path, spec: RecipeSpec) -> tuple[str, ...]:
     """The warning that sites will not compare an own loop's base model."""
-    if spec.loop is None:
+    if spec.loop is None or spec.loop.frozen or not settings.initial:
         return ()
-    if spec.loop.frozen:
-        cause = ""
-    else:
-        may_have_base = bool(settings.initial) and "get_weights" in defined_names(folder / expanded(settings.recipe))
-        cause = "the initial model records none" if may_have_base and described_start(settings, folder) else ""
-    text = f"Warning: no base model is checked, because {cause}. Make sure that all sites have the same frozen weights."
-    return (text,) if cause else ()
+    if "get_weights" not in defined_names(folder / expanded(settings.recipe)) or not described_start(settings, folder):
+        return ()
+    return (
+        "Warning: no base model is checked, because the initial model records none. Make sure that all sites have the "
+        "same frozen weights.",
+    )
 
 
 def described_model(spec: RecipeSpec, weights: bytes) -> bytes:

@@ -1,7 +1,7 @@
 """The schema of a training task whose settings have a data dictionary and name the roles of its columns."""
 
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.tables.schemas.columns import text_of
+from bflnode.fl.tables.schemas.columns import NumberColumn, text_of
 from bflnode.fl.tables.views.derivation import listed
 from bflnode.fl.tables.views.roles import Roles, with_indicators, with_roles
 
@@ -20,6 +20,17 @@ def with_tree_indicators(settings: TaskSettings) -> TaskSettings:
     if dictionary is None or not (dictionary.is_dictionary and settings.grows_trees):
         return settings
     return settings.model_copy(update={"columns": with_indicators(dictionary)})
+
+
+def missing_indicator_warnings(resolved: TaskSettings) -> tuple[str, ...]:
+    """The warning that boosted trees cannot see the missing values of some numbers in the task's schema."""
+    columns = resolved.columns.columns if resolved.columns is not None and resolved.grows_trees else ()
+    if not (names := [one.name for one in columns if isinstance(one, NumberColumn) and not one.has_indicator]):
+        return ()
+    return (
+        f"Warning: the trees will take a missing value of {listed(names)} for the column's centre. If values can "
+        "be missing, set indicator = true for those columns in the schema that all sites use.",
+    )
 
 
 def with_task_schema(settings: TaskSettings, spell: Spelling = toml_spelling) -> TaskSettings:

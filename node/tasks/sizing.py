@@ -21,7 +21,7 @@ AGGREGATED_BYTES_PER_MS = 50_000
 
 With four models of about 250 MB, one core was measured at 240,000 on an EPYC and at 85,000 on a busy Xeon. With
 `MARGIN`, that Xeon needs 30 % of the first attempt's deadline. Slower validators continue in the next attempts, which
-have 15 times that deadline in all (4 times before edition 8).
+have 15 times that deadline in all.
 """
 
 VALUED_BYTES_PER_MS = 200_000
@@ -31,7 +31,7 @@ SPARE_VALUATION_MS = 86_400_000
 """Cap on the evaluation deadline when it is sized for clients that may not join: an offline centre uses all of it."""
 
 MARGIN = 2
-"""A deadline is this multiple of the estimated time. Validators up to 0.5.0 vote after 60 % of AVAILABLE."""
+"""A deadline is this multiple of the estimated time."""
 
 
 @dataclass(frozen=True, slots=True)

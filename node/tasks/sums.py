@@ -11,16 +11,17 @@ from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.sum_terms import (
     CLASS_MEANS_ROUNDS,
     FIRST_VERSION,
+    LATEST_VERSION,
     MAX_SELECTED_COLUMNS,
-    STAGED_VERSION,
     Method,
     SumTerms,
 )
 from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.consensus.codec.types import BlobId
-from bflnode.fl.formulas.plan import Plan
+from bflnode.fl.formulas.plan import Analysis, Plan
 from bflnode.fl.sums import newton
-from bflnode.fl.sums.methods import update_bytes
+from bflnode.fl.sums.analyses.limits import MIN_RANDOM_SITES
+from bflnode.fl.sums.methods import stages_of, update_bytes
 from bflnode.fl.tables.schemas.columns import comparable
 from bflnode.node.config.toml_file import shown
 from bflnode.node.workers.aggregation_jobs import choice_value
@@ -30,6 +31,9 @@ from .builder import OrderError, Spelling, default_minimum, toml_spelling
 from .conditions import refuse
 from .conflicts import CONFLICTS, Scope
 from .task_file import MILLI, TaskSettings
+
+MAX_ROUNDS = 1_000_000
+"""The bound of `TaskSpecification.rounds`."""
 
 
 def resolve_method(settings: TaskSettings, spell: Spelling = toml_spelling) -> TaskSettings:
@@ -95,10 +99,8 @@ def with_sum_terms(
 ) -> Terms:
     """The terms with the method of the resolved settings; `read` gives the task's schema, manifest and plan.
 
-    An analysis gets the earliest version that has its settings; `with_analysis_version` raises it to the chain's.
-
     Raises:
-        OrderError: the method cannot run with this schema or model.
+        OrderError: the method cannot run with this schema, model or number of participants.
     """
     if settings.trains_locally and not settings.secure_aggregation:
         return terms
@@ -108,30 +110,43 @@ def with_sum_terms(
         is_masked=settings.secure_aggregation,
         colluders=settings.colluders,
         shares_noise=settings.shared_noise,
+        version=FIRST_VERSION if settings.has_model else LATEST_VERSION,
     )
     if plan != NO_BLOB:
-        first = Plan.from_bytes(read(plan)).analyses[0]
-        sums = replace(sums, method=Method[first.kind.upper()], version=STAGED_VERSION, plan=plan)
-        return with_sized_sums(specification, terms, sums, read)
-    sums = replace(
-        sums,
-        has_site_effects=settings.site_effects,
-        columns=_column_positions(settings),
-        version=STAGED_VERSION if settings.report_times or (settings.analysis and settings.epsilon) else FIRST_VERSION,
-        report_times_milli=tuple(sorted({round(time * MILLI) for time in settings.report_times})),
-    )
-    return with_sized_sums(specification, terms, sums, read)
-
-
-def with_sized_sums(
-    specification: TaskSpecification, terms: Terms, sums: SumTerms, read: Callable[[BlobId], bytes]
-) -> Terms:
-    """The terms with `sums` and the size of their vectors; raises `OrderError` if the method cannot run."""
+        analyses = Plan.from_bytes(read(plan)).analyses
+        _check_sites(analyses, specification.clients_start)
+        sums = replace(sums, method=Method[analyses[0].kind.upper()], plan=plan)
+    else:
+        sums = replace(
+            sums,
+            has_site_effects=settings.site_effects,
+            columns=_column_positions(settings),
+            report_times_milli=tuple(sorted({round(time * MILLI) for time in settings.report_times})),
+        )
     try:
         size = update_bytes(sum_task(specification, replace(terms, sums=sums), read))
     except ValueError as error:
         raise OrderError(str(error)) from error
     return replace(terms, sums=replace(sums, update_bytes=size))
+
+
+def with_stages(
+    specification: TaskSpecification, terms: Terms, read: Callable[[BlobId], bytes]
+) -> tuple[TaskSpecification, Terms]:
+    """Add the stages of an analysis' disclosure checks to the task file's rounds. The chain treats them as rounds."""
+    assert terms.sums is not None, "statistics are sums"
+    stages = stages_of(sum_task(specification, terms, read))
+    rounds = min(specification.rounds + stages, MAX_ROUNDS)
+    return replace(specification, rounds=rounds), replace(terms, sums=replace(terms.sums, stages=stages))
+
+
+def _check_sites(analyses: tuple[Analysis, ...], participants: int) -> None:
+    names = ", ".join(one.name for one in analyses if one.site_effects == "random")
+    if names and participants < MIN_RANDOM_SITES:
+        raise OrderError(
+            f"{names}: random intercepts need {MIN_RANDOM_SITES} sites, but the task starts with {participants}: set "
+            'site_effects = "fixed", or raise `participants` if there are more sites'
+        )
 
 
 def _column_positions(settings: TaskSettings) -> tuple[int, ...]:

@@ -187,7 +187,7 @@ class Times(Section):
     training: Seconds = STANDARD_TASK.deadlines.commit_ms // MILLI
     """For one learning round's training."""
     approval: Seconds | None = None
-    """For the minimum of participants, before the task is cancelled; seven days by default. Needs edition 4."""
+    """For the minimum of participants, before the task is cancelled; seven days by default."""
     aggregation: Seconds | None = None
     """For the first attempt at a round's aggregation, and at least as long to verify it; by default it grows with the
     model."""
@@ -317,7 +317,7 @@ def _with_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
         said["training"] = {**defaults, **training}
     if isinstance(said.get("times"), list | tuple) and "report_times" not in said:
         said["report_times"] = said.pop("times")
-    # The key `columns` selects columns, but it is also the released Python name of the schema.
+    # The key `columns` selects columns, but it is also the name of the field that holds the schema.
     if "columns" in said:
         said.setdefault("schema", said.pop("columns") if isinstance(said["columns"], Schema | Mapping | None) else None)
     return said
@@ -486,8 +486,6 @@ class TaskSettings(Section):
     """The dotted keys that `_with_defaults` filled in, which pydantic counts as set."""
 
     _has_random_intercepts: bool = PrivateAttr(False)
-    _may_adapt_clusters: bool = PrivateAttr(False)
-    _may_have_group_models: bool = PrivateAttr(False)
     _may_compress: bool = PrivateAttr(False)
 
     _module: ModuleSpec | None = PrivateAttr(None)
@@ -522,7 +520,7 @@ class TaskSettings(Section):
 
     @property
     def has_random_intercepts(self) -> bool:
-        """Whether `site_effects` was given as "random". That field keeps its released type, and is then true."""
+        """Whether `site_effects` was given as "random". That field is a boolean, and is then true."""
         return self._has_random_intercepts
 
     def is_given(self, key: str) -> bool:
@@ -539,26 +537,14 @@ class TaskSettings(Section):
         return copy
 
     def with_adaptive_clusters(self, *, is_supported: bool) -> Self:
-        """The same settings for a chain on which the data can, or cannot, choose the number of clusters."""
-        copy = self.model_copy()
-        copy._may_adapt_clusters = is_supported
-        return copy
+        """The same settings; without support, with the default as a fixed number of clusters."""
+        from .builder import aggregation_fields
 
-    @property
-    def may_adapt_clusters(self) -> bool:
-        """Whether neither the user nor the chain's edition fixes the number of clusters."""
-        return self._may_adapt_clusters and self.clusters is None
+        return self if is_supported else self.model_copy(update={"clusters": aggregation_fields(self)["clusters"]})
 
     def with_group_models(self) -> Self:
-        """The same settings for a chain on which clusters can, or cannot, keep their own models."""
-        copy = self.model_copy()
-        copy._may_have_group_models = True
-        return copy
-
-    @property
-    def may_have_group_models(self) -> bool:
-        """Whether neither the user nor the chain's edition pulls the clusters' models towards the global one."""
-        return self._may_have_group_models and self.shared is None
+        """The same settings."""
+        return self
 
     def with_automatic_compression(self) -> Self:
         """The same settings for a chain on which large models do, or do not, default to compressed updates."""

@@ -31,7 +31,7 @@ class Venue:
         valuation_deadlines: fields of `Terms` that replace the usual deadlines of contribution evaluation.
         sizes_deadlines: whether deadlines grow with the model.
         validators: the number of validators, to each of which a client uploads; 0 if unknown.
-        omits_default_terms: whether a task with only default terms gets none, and so runs on every edition.
+        omits_default_terms: whether a task with only default terms gets none.
         unsupported: the settings that it refuses.
         required: the settings that it needs because it cannot supply them, checked after all other conflicts.
         tolerated: the settings that only give a warning if they have no effect.
@@ -47,7 +47,7 @@ class Venue:
     omits_default_terms: bool = False
     unsupported: tuple[Conflict, ...] = ()
     required: tuple[Conflict, ...] = ()
-    tolerated: frozenset[str] = frozenset({"probe", "training.batch_size"})  # files written for a release have these
+    tolerated: frozenset[str] = frozenset({"probe", "training.batch_size"})
 
 
 _HELD_OUT = "held out from the dataset"
@@ -106,7 +106,7 @@ TESTNET = Venue(
     valuation_deadlines={"unseal_ms": 60_000, "value_ms": 300_000, "judge_ms": 300_000},
     omits_default_terms=True,
     unsupported=CONFLICTS[Scope.PARTITION] + CONFLICTS[Scope.ONE_MACHINE],
-    tolerated=PUBLISHED.tolerated | {"hostile", "clip", "psi", "rho"},  # released flags
+    tolerated=PUBLISHED.tolerated | {"hostile", "clip", "psi", "rho"},
 )
 """A testnet that partitions one dataset."""
 

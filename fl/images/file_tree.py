@@ -182,7 +182,7 @@ def _members_of_archive(path: Path, progress: Progress) -> Iterator[tuple[PurePo
         with path.open("rb") as file:
             if file.peek(4).startswith(_ZIP_STARTS):
                 kind = "zip"
-                with zipfile.ZipFile(file) as archive:
+                with zipfile.ZipFile(file, metadata_encoding="utf-8") as archive:
                     members = list(_checked(path, zip_members(archive)))
                     whole = len(members)
                     for done, found in enumerate(members):
@@ -196,6 +196,11 @@ def _members_of_archive(path: Path, progress: Progress) -> Iterator[tuple[PurePo
         progress(whole, whole)
     except DatasetError:
         raise
+    except UnicodeError as error:
+        raise DatasetError(
+            f"{path} has names that are not text in UTF-8: pack it again with UTF-8 names (in 7-Zip, with the "
+            "parameter cu=on), or unpack it on the system that made it and give the folder"
+        ) from error
     except (*ARCHIVE_FAILURES, *PARSER_FAILURES) as error:
         why = printable(str(error))
         raise DatasetError(f"{path} cannot be read as a {kind} archive ({why}): get or pack the file again") from error
@@ -223,6 +228,7 @@ def _checked(path: Path, members: Iterable[Member]) -> Iterator[tuple[PurePosixP
         name = _checked_name(path, member.name, unpacked)
         if member.name.endswith("/") or any(map(_is_systems, name.parts)):
             continue
+        member.name.encode()  # raises `UnicodeError` for the surrogates in which tarfile keeps invalid bytes
         if member.read is None and _is_image(name):
             raise DatasetError(
                 f"{path}: {printable(str(name))} is not a regular file: pack it again with links resolved (tar -h)"

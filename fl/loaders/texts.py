@@ -116,7 +116,7 @@ def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
         raise DatasetError(f"{path} has no row with both a text and a label: check --text and --outcome")
     used = table.rows_where(is_used)
     findings = (
-        *close_votes(table, answers),
+        *close_votes(table),
         *check_row_rules(table, answers),
         *check_privacy_unit(used, None, answers),
     )

@@ -4,6 +4,7 @@ What belongs here: from a file's bytes to its text, and from text in TOML or JSO
 reader's business.
 """
 
+import io
 import json
 import os
 import re
@@ -11,7 +12,7 @@ import tomllib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, TextIO, TypeVar
+from typing import Any, BinaryIO, TextIO, TypeVar
 
 NO_BREAK_SPACE = "\N{NO-BREAK SPACE}"
 """What web pages and word processors put in the place of blanks; TOML has no such thing but in quotes."""
@@ -21,6 +22,9 @@ MAX_KEY_PARTS = 32
 
 _MAX_NESTING = 100
 """Levels of lists and tables. Parsers, and the code that walks their values, recurse: this is far below their limit."""
+
+_START_BYTES = 2**16
+"""Bytes in which UTF-16 without a byte order mark is recognised: enough for the header of a wide table."""
 
 _Text = TypeVar("_Text")
 _Parsed = TypeVar("_Parsed")
@@ -33,40 +37,89 @@ class TextFileError(ValueError):
     """A file that holds no text of ours. The message goes on after the file's name, and says what to do."""
 
 
-def read_text(path: Path, most_bytes: int) -> str:
-    """Read a text file.
+class DecodingError(TextFileError):
+    """Bytes that are not valid in the encoding in which they were read. `cause` is the message without the remedy."""
+
+    def __init__(self, encoding: str, line: int) -> None:
+        self.cause = f"is not text in {encoding} (see line {line})"
+        super().__init__(f"{self.cause}: save it again with the encoding UTF-8")
+
+
+@contextmanager
+def open_text(file: BinaryIO, encoding: str | None = None, newline: str | None = None) -> Iterator[TextIO]:
+    """Decode a user's file, without a byte order mark. No code page is guessed, and no byte is replaced.
 
     Args:
-        path: of the file.
+        file: seekable; it is read from its start, and closed when the block ends.
+        encoding: replaces UTF-8, unless the file has a byte order mark or is evidently UTF-16.
+        newline: as for `open`.
+
+    Raises:
+        TextFileError: `encoding` is unknown.
+        DecodingError: the block has read invalid bytes.
+    """
+    with file:
+        found = _unicode_encoding(file.read(_START_BYTES))
+        chosen = encoding if encoding and found == "utf-8" else found
+        file.seek(0)
+        try:
+            text = io.TextIOWrapper(file, chosen, newline=newline)
+        except (LookupError, ValueError):
+            raise TextFileError(f"cannot be read in the unknown encoding {chosen!r}: try utf-8 or cp1252") from None
+        try:
+            yield text
+        except UnicodeError as error:
+            name = chosen if chosen == encoding else chosen.removesuffix("-sig").upper()
+            raise DecodingError(name, _first_invalid_line(text)) from error
+
+
+def _unicode_encoding(start: bytes) -> str:
+    """The encoding that a byte order mark or zero bytes show; otherwise `utf-8`."""
+    found = json.detect_encoding(start)
+    # Without a mark, `json` needs an ASCII character first. A table in another script still has ASCII line feeds.
+    if b"\0" in start and found in ("utf-8", "utf-16-le", "utf-16-be"):
+        for encoding in ("utf-16-le", "utf-16-be"):
+            if start.decode(encoding, "replace").count("\n") > max(1, start.count(b"\n") // 2):
+                return encoding
+    return found
+
+
+def _first_invalid_line(text: io.TextIOWrapper) -> int:
+    """Read the file again, because an error's position refers to a buffered block."""
+    text.seek(0)
+    text.reconfigure(errors="replace")
+    with suppress(UnicodeError):  # `utf-16` insists on a byte order mark
+        return next((number for number, line in enumerate(text, 1) if "\N{REPLACEMENT CHARACTER}" in line), 1)
+    return 1
+
+
+def decode(content: bytes) -> str:
+    """The text of a file in UTF-8 or UTF-16, with line feeds as line ends; raises `DecodingError`."""
+    with open_text(io.BytesIO(content)) as text:
+        return text.read()
+
+
+def read_stream(file: BinaryIO, most_bytes: int) -> str:
+    """Read and `decode` a binary stream, such as `sys.stdin.buffer`.
+
+    Args:
+        file: need not be seekable.
         most_bytes: that such a file can have; one that somebody else gave may be larger than the memory.
 
     Raises:
         OSError: it can't be read.
         TextFileError: it is larger, or no text.
     """
-    with path.open("rb") as file:
-        content = file.read(most_bytes + 1)
+    content = file.read(most_bytes + 1)
     if len(content) > most_bytes:
         raise TextFileError(f"has more than {most_bytes} bytes: is this the right file?")
     return decode(content)
 
 
-def decode(content: bytes) -> str:
-    """The text of a file, with line feeds and without a byte-order mark.
-
-    Editors and shells of Windows write marks, UTF-16 and other line ends. Every text that is read here begins with an
-    ASCII character, by which UTF-16 is known without a mark too.
-
-    Raises:
-        TextFileError: it is neither UTF-8 nor UTF-16, for instance of a Windows code page.
-    """
-    encoding = json.detect_encoding(content)
-    try:
-        text = content.decode(encoding)
-    except UnicodeDecodeError as error:
-        line = content.count(b"\n", 0, error.start) + 1
-        raise TextFileError(f"is not text in UTF-8 (see line {line}): save it again with the encoding UTF-8") from error
-    return text.replace("\r\n", "\n").replace("\r", "\n")
+def read_text(path: Path, most_bytes: int) -> str:
+    """`read_stream` for a file on disk."""
+    with path.open("rb") as file:
+        return read_stream(file, most_bytes)
 
 
 def parse_toml_text(text: str) -> dict[str, Any]:

@@ -16,6 +16,7 @@ from bflnode.fl.tables.schemas._stored_mapping import (
     column_entry_names,
     entry_names,
     erased_entry_names,
+    without_encoding,
 )
 from bflnode.fl.tables.schemas.mapping import answers_beside, parse_answers
 from bflnode.fl.tables.schemas.schema import Schema
@@ -47,7 +48,7 @@ class Replacement:
                 self._table = load_shard(path) if self.replaced.schema and not self.replaced.is_table else self.replaced
         except DatasetError:
             self._is_damaged = True
-        self._mapping = StoredMapping(self.replaced.answers if self.replaced else b"")
+        self._mapping = StoredMapping(without_encoding(self.replaced.answers) if self.replaced else b"")
         self._kind, self._file = source.data or ("", None)
         unit = (self.replaced and self.replaced.unit) or unit
         self._kept_unit = "" if source.table.unit or source.labels.unit else unit

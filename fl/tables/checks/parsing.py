@@ -99,7 +99,7 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
         one for one in table.doubts if one.column not in categorical or CATEGORY_QUESTION not in one.question
     )
     table = replace(table, columns=(*table.columns, *derived.values()), parsed=parsed, doubts=doubts)
-    questions += close_votes(table, answers)
+    questions += close_votes(table)
     if schema.target in parsers or schema.is_dictionary:
         questions += _doubtful_rows(table, schema, answers, parsers)
     # Several date columns can ask for the same line, which TOML allows only once.
@@ -278,20 +278,13 @@ def _column(own: Column, values: Sequence[Value]) -> Column:
     return replace(text_column(own.name, np.array(texts, dtype=np.object_), codes), is_date=own.is_date)
 
 
-def close_votes(table: Table, answers: Answers) -> Iterator[Finding]:
-    """Ask about an encoding, separator, quoting or sheet that one person's rows could overturn."""
+def close_votes(table: Table) -> Iterator[Finding]:
+    """Ask about a separator, quoting or sheet that one person's rows could overturn."""
     for vote in table.structure.votes:
         if vote.margin > np.unique(unit_keys(table.units, table.rows), return_counts=True)[1].max():
             continue
-        if vote.setting == "encoding" and _uses_only_ascii(table, answers):
-            continue
         text = f"The choice of the {vote.setting} depends on a single row or person. Is it {vote.value!r}?"
         yield Finding("", text, (f"{vote.setting} = {toml_value(vote.value)}",), is_serious=True)
-
-
-def _uses_only_ascii(table: Table, answers: Answers) -> bool:
-    names = [*(column.name for column in table.parsed.values()), *answers.leave_out, table.unit]
-    return all(str(cell).isascii() for name in names if name for cell in table.column(name).cells()[0])
 
 
 def _doubtful_rows(

@@ -3,12 +3,13 @@
 import io
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import TextIO
 
 from bflnode.fl.support.progress import Progress
+from bflnode.fl.support.text_file import DecodingError, open_text
 from bflnode.fl.tables.values.table import Doubt, Reading, Remarks, UnreadableTable, Vote
 
-from .decoding import encoding_of
 from .dialect import (
     HEAD_SIZE,
     NO_QUOTING,
@@ -30,7 +31,7 @@ _QUOTED_STARTS = re.compile(r'"[^\n]*\n"')
 
 
 class DelimitedText:
-    """Text files whose encoding and separator have been detected.
+    """Text files whose separator has been detected.
 
     Attributes:
         separator: the character between cells.
@@ -46,13 +47,11 @@ class DelimitedText:
         self._remarks, self._has_asked = remarks, False
         self._size_bytes = sum(source.size_bytes for source, _ in parts)
         self._lines = sum(source.count_lines() for source, _ in parts)
-        self._encodings = []
         beginning = ""
-        for source, _ in parts:
-            with source.open() as file:
-                self._encodings.append(encoding_of(file, reading.encoding, remarks, has_header=not reading.names))
-                with io.TextIOWrapper(file, self._encodings[-1], newline="") as text:
-                    beginning = beginning or text.read(HEAD_SIZE)
+        for index in range(len(parts)):
+            with self.open(index) as text:
+                if beginning := text.read(HEAD_SIZE):
+                    break
         if _JSON_START.match(beginning):
             raise UnreadableTable("is JSON, not a table: save it as .csv or .xlsx")
         self.separator = reading.separator or separator_of(beginning)
@@ -77,9 +76,17 @@ class DelimitedText:
         is_large = self._size_bytes >= MIN_ARROW_BYTES
         return is_one_file and is_large and self.separator in SEPARATORS and not self._reading.for_prediction
 
-    def open(self) -> TextIO:
-        """Open the first part, with its line ends unchanged."""
-        return io.TextIOWrapper(self._parts[0][0].open(), self._encodings[0], newline="")
+    @contextmanager
+    def open(self, index: int = 0) -> Iterator[TextIO]:
+        """Open a part, with its line ends unchanged; raises `TextFileError` as `open_text` does."""
+        source = self._parts[index][0]
+        try:
+            with open_text(source.open(), self._reading.encoding, newline="") as text:
+                yield text
+        except DecodingError as error:
+            if self._parts[1:]:
+                error.cause = f"has a part {source.path.name!r} that {error.cause}"
+            raise
 
     def share_read(self, file: TextIO) -> float:
         """The position in a file from `open`, from 0 to 1."""
@@ -143,7 +150,7 @@ class DelimitedText:
 
     def _part_rows(self, index: int, done_bytes: int) -> Iterator[list[str]]:
         width = 0
-        with self._parts[index][0].open() as file, io.TextIOWrapper(file, self._encodings[index], newline="") as text:
+        with self.open(index) as text:
             rows = rows_of(
                 text,
                 self.separator,
@@ -156,5 +163,5 @@ class DelimitedText:
                     width = len(row)
                     check_shape(self._lines, width, self._reading.max_columns)
                 if number % 1000 == 0:
-                    self._progress(done_bytes + file.tell(), self._size_bytes)
+                    self._progress(done_bytes + text.buffer.tell(), self._size_bytes)
                 yield row

@@ -13,8 +13,7 @@ LEADING_CELLS = 3
 SAMPLE_ROWS = 50
 """Records that are compared with a possible header."""
 
-_BYTE_ORDER_MARKS = ("\ufeff", "ï»¿")
-"""As decoded from Unicode, and from Windows-1252."""
+_BYTE_ORDER_MARK = "\ufeff"
 
 _DASHES = re.compile(r"[-=_+|: ]*")
 _LONG_DASH = re.compile(r"[-=_]{3}")
@@ -64,7 +63,7 @@ class LaterHeaders:
         self._names = name_keys(header)
         cells = {cell for cell in header if cell != "" and not _is_bare_number(cell)} or set(header[:1])
         cased = {case(as_text(cell)) for cell in cells for case in (str, str.lower, str.upper, str.title)}
-        marked = {mark + form for mark in _BYTE_ORDER_MARKS for name in cased for form in (name, f'"{name}"')}
+        marked = {_BYTE_ORDER_MARK + form for name in cased for form in (name, f'"{name}"')}
         self.spellings: set[Cell] = cells | cased | marked
         self.min_names = 2 if len(self._names) > 2 else 1
 
@@ -98,8 +97,7 @@ class LaterHeaders:
 def _text(cell: Cell) -> str:
     """A byte order mark inside a file also keeps the quotes of its cell from being parsed."""
     text = as_text(cell)
-    mark = next(filter(text.startswith, _BYTE_ORDER_MARKS), "")
-    return text.removeprefix(mark).strip('"') if mark else text
+    return text[1:].strip('"') if text.startswith(_BYTE_ORDER_MARK) else text
 
 
 def _texts(row: Sequence[Cell]) -> list[str]:

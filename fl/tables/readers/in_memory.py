@@ -15,7 +15,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.values.cells import Cell
-from bflnode.fl.tables.values.table import MAX_COLUMNS, Column, Reading, Remarks, UnreadableTable, setting_for
+from bflnode.fl.tables.values.table import MAX_COLUMNS, Column, Reading, Remarks, UnreadableTable, name_key, setting_for
 
 from .gathering import MOST_EXACT
 from .layout import UniqueNames
@@ -68,8 +68,12 @@ def memory_table(data: Any) -> MemoryTable | None:
 
 
 def memory_columns(table: MemoryTable, reading: Reading, remarks: Remarks) -> Iterator[Column]:
-    """The columns with all their rows, in order."""
-    names = UniqueNames(remarks)
+    """The columns with all their rows, in order.
+
+    Raises:
+        DatasetError: one of `reading.known_names` has bytes that are not UTF-8. Other columns may hold binary values.
+    """
+    names, used = UniqueNames(remarks), set(map(name_key, reading.known_names))
     for index, (given, values) in enumerate(table.columns):
         name, spellings = names.add(given, index), setting_for(given, table.spellings) or {}
         if isinstance(values, np.ndarray) and values.dtype.kind in "iuf" and not _respells_numbers(spellings):
@@ -79,7 +83,14 @@ def memory_columns(table: MemoryTable, reading: Reading, remarks: Remarks) -> It
                 numbers = widened(numbers, "rounded", values.itemsize) if is_short else numbers
                 yield numeric_column(name, numbers, reading, remarks)
                 continue
-        cells = index_cells(value if type(value) is str else _cell(value, spellings) for value in values)
+        errors = "backslashreplace" if used and name_key(name) not in used else "strict"
+        try:
+            cells = index_cells(value if type(value) is str else _cell(value, spellings, errors) for value in values)
+        except UnicodeDecodeError:
+            raise DatasetError(
+                f"{IN_MEMORY}'s column {name!r} has bytes that are not text in UTF-8: decode them first, as in "
+                f'table[{name!r}] = table[{name!r}].str.decode("cp1252")'
+            ) from None
         remarks.notes.extend(
             f"{name} has missing values, but never its level {level!r}, which pandas.read_csv takes for missing. If "
             "the table came from there, give it keep_default_na=False."
@@ -163,7 +174,7 @@ def _values(column: Any) -> Any:
     return values if values is not None and values.ndim == 1 else list(column)
 
 
-def _cell(value: Any, spellings: Mapping[object, str]) -> Cell:
+def _cell(value: Any, spellings: Mapping[object, str], errors: str) -> Cell:
     if isinstance(value, np.datetime64 | np.timedelta64):
         value = value.astype(f"{value.dtype.kind}8[us]").item()
     elif isinstance(value, np.floating | Decimal):
@@ -178,7 +189,7 @@ def _cell(value: Any, spellings: Mapping[object, str]) -> Cell:
         return value / datetime.timedelta(days=1)
     if isinstance(value, datetime.datetime):
         return str(value).removesuffix(" 00:00:00")
-    return value.decode(errors="replace") if isinstance(value, bytes) else str(value)
+    return value.decode(errors=errors) if isinstance(value, bytes) else str(value)
 
 
 def _number_cell(value: int | float, spelling: str | None) -> Cell:

@@ -13,11 +13,11 @@ import numpy as np
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.support.progress import Progress, silent
+from bflnode.fl.support.text_file import DecodingError, TextFileError
 from bflnode.fl.tables.values.cells import Cell
 from bflnode.fl.tables.values.raw import PackedCells
 from bflnode.fl.tables.values.table import Column, Reading, Remarks, Table, UnreadableTable, setting_for
 
-from .decoding import EncodingError
 from .delimited import DelimitedText
 from .formats import PARQUET_SUFFIXES, folder_files, is_part, partition_values, table_name
 from .gaps import ask_about_days, column_of_numbers
@@ -62,10 +62,9 @@ def read_table(path: Path, reading: Reading = NOTHING_SAID, progress: Progress =
         ) from None
     except OSError as error:
         raise DatasetError(f"{path} cannot be read ({error.strerror}): check the path") from error
-    except EncodingError as error:
-        mapping_file = path.parent / f"{table_name(path)}.toml"
-        raise DatasetError(f"{path} {error.advice(mapping_file)}") from error
-    except UnreadableTable as error:
+    except DecodingError as error:
+        raise DatasetError(f"{path} {error.cause}: {_encoding_advice(path, reading)}") from error
+    except (UnreadableTable, TextFileError) as error:
         raise DatasetError(f"{path} {error}") from error
     if not columns:
         raise DatasetError(f"{path} has no columns: is this the right file?")
@@ -80,6 +79,20 @@ def read_table(path: Path, reading: Reading = NOTHING_SAID, progress: Progress =
         table.column(name)
     stored = table.structure.other_units
     return table if stored is None else _with_variants(table, read_table(path, replace(reading, stored_units=stored)))
+
+
+def _encoding_advice(path: Path, reading: Reading) -> str:
+    mapping = f"the column mapping file, by default {path.parent / table_name(path)}.toml"
+    others = "Central European text is usually cp1250, Cyrillic cp1251, Japanese cp932 and Chinese gb18030"
+    if reading.encoding:
+        return (
+            f"save it as UTF-8 (in Excel, 'CSV UTF-8') and delete the line `encoding` from {mapping}. Or correct "
+            f"that line: Western European text is cp1252 or latin-1. {others}"
+        )
+    return (
+        f"save it as UTF-8 (in Excel, 'CSV UTF-8'). Or name its encoding in {mapping}: for English or Western "
+        f'European text from Windows, write the line `encoding = "cp1252"`. {others}'
+    )
 
 
 def read_source(source: Path | MemoryTable, reading: Reading, progress: Progress = silent) -> Table:

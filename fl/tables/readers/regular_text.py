@@ -68,7 +68,7 @@ def split_regular(text: DelimitedText, reading: Reading, remarks: Remarks) -> Re
     """Split a file for which `DelimitedText.suits_arrow` holds; None, and no remarks, if it is irregular."""
     try:
         return _split(text, reading, remarks)
-    except (_IrregularError, UnreadableTable, UnicodeError, pa.ArrowInvalid, pa.ArrowCapacityError):
+    except (_IrregularError, UnreadableTable, pa.ArrowInvalid, pa.ArrowCapacityError):
         return None
     finally:
         pa.default_memory_pool().release_unused()

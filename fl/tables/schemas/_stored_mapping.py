@@ -12,6 +12,8 @@ from .schema_text import toml_key, toml_value
 
 LEAVE_OUT = "leave_out"
 
+_ENCODING = ("encoding",)
+
 
 @dataclass(slots=True)
 class StoredMapping:
@@ -58,11 +60,20 @@ def editable_lines(text: bytes) -> list[str]:
     """A mapping with one line per entry, to which further lines can be appended.
 
     An erased `leave_out` entry is invalid TOML, so that the file cannot be used until its values are filled in.
+    `encoding` is a comment, for the reason in `without_encoding`.
     """
     return [
-        f"{_name(path)} = {'[FILL IN THE VALUES]' if _is_erased(path, value) else toml_value(value)}"
+        f"# encoding = {toml_value(value)}  # only for a file that still has this encoding"
+        if path == _ENCODING
+        else f"{_name(path)} = {'[FILL IN THE VALUES]' if _is_erased(path, value) else toml_value(value)}"
         for path, value in _entries(text)
     ]
+
+
+def without_encoding(text: bytes) -> bytes:
+    """A mapping for a later export. A code page would garble one in UTF-8, whose persons would then count as new."""
+    entries = dict(_entries(text))
+    return text if entries.pop(_ENCODING, None) is None else _text(entries)
 
 
 def with_lines(text: bytes, lines: Sequence[str]) -> bytes:
@@ -78,7 +89,7 @@ def with_lines(text: bytes, lines: Sequence[str]) -> bytes:
     with suppress(ValueError):
         if dict(_entries(appended)) == entries:
             return appended
-    return "".join(f"{_name(path)} = {toml_value(value)}\n" for path, value in entries.items()).encode()
+    return _text(entries)
 
 
 def without_entries(text: bytes, key: str) -> bytes:
@@ -100,6 +111,10 @@ def _entries(text: bytes) -> Iterator[tuple[tuple[str, ...], Any]]:
             yield path, value
 
     return below((), parse_toml_text(decode(text)))
+
+
+def _text(entries: Mapping[tuple[str, ...], Any]) -> bytes:
+    return "".join(f"{_name(path)} = {toml_value(value)}\n" for path, value in entries.items()).encode()
 
 
 def _is_erased(path: tuple[str, ...], value: object) -> bool:

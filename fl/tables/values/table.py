@@ -212,7 +212,7 @@ class Reading:
     """What a person said about a file; what they left out is found out from the file.
 
     Attributes:
-        encoding: such as `utf-8` or `cp1252`.
+        encoding: of a file that is not Unicode, such as `cp1252`.
         separator: the character between two cells.
         header: the row that has the columns' names, counted from 1 as spreadsheets do; 0 if none has.
         names: of all columns in their order, instead of those in the file.

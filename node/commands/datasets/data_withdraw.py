@@ -215,17 +215,21 @@ def _undo(home: "Home", given: Sequence[str], unit: str, as_json: bool, flags: d
 
 
 def _read_identifiers(source: str) -> list[str]:
-    from bflnode.fl.support.text_file import TextFileError, read_text
+    from bflnode.fl.support.text_file import TextFileError, read_stream, read_text
 
+    name = "standard input" if source == "-" else source
     try:
-        text = sys.stdin.read(MAX_FILE_BYTES + 1) if source == "-" else read_text(Path(source), MAX_FILE_BYTES)
+        if source == "-":
+            text = read_stream(sys.stdin.buffer, MAX_FILE_BYTES)
+        else:
+            text = read_text(Path(source), MAX_FILE_BYTES)
     except OSError as error:
-        raise CommandError(f"cannot read {source}: {error.strerror}") from error
-    except (TextFileError, UnicodeError) as error:
-        raise CommandError(f"{source} {error}") from error
-    lines = [line.strip() for line in text.removeprefix("\ufeff").splitlines()]
-    if len(text) > MAX_FILE_BYTES or not any(lines):
-        raise CommandError(f"{source} is empty or too long: give up to 16 MiB, with one identifier per line")
+        raise CommandError(f"cannot read {name}: {error.strerror}") from error
+    except TextFileError as error:
+        raise CommandError(f"{name} {error}") from error
+    lines = [line.strip() for line in text.splitlines()]
+    if not any(lines):
+        raise CommandError(f"{name} is empty: give one identifier per line")
     # A spreadsheet or R quotes the cells of a single column too.
     return [line[1:-1] if line[1:] and line[0] == line[-1] == '"' else line for line in lines if line]
 

@@ -22,7 +22,7 @@ def atomic_file(
 
     Args:
         path: the file to write; its folder exists.
-        mode: permissions of the new file, before the umask.
+        mode: the widest permissions. Within them, a replaced file keeps its own, and a new one follows the umask.
         suffix: added to the name of the temporary file.
         is_durable: whether to sync the file and its folder, so that the result survives a power failure.
         buffering: as for `open`.
@@ -32,9 +32,15 @@ def atomic_file(
     """
     temporary = path.with_name(path.name + suffix)
     temporary.unlink(missing_ok=True)  # a crash may have left one, with other permissions
+    replaced = path.stat() if is_present(path) else None
+    mode &= 0o777 if replaced is None else replaced.st_mode
     try:
         before(Operation.FILE_WRITE)
         with open(temporary, "xb", buffering, opener=lambda name, flags: os.open(name, flags, mode)) as file:
+            if replaced is not None:
+                with suppress(OSError):  # somebody else's group, or a file system without permissions
+                    os.fchown(file.fileno(), -1, replaced.st_gid)
+                    os.fchmod(file.fileno(), mode)  # undoes the umask
             yield file
             file.flush()
             after(Operation.FILE_WRITE)
@@ -59,7 +65,7 @@ def write_durably(path: Path, data: bytes, *, mode: int = 0o644) -> None:
     Args:
         path: the file; its folder exists.
         data: all of its content.
-        mode: permissions of the new file.
+        mode: as for `atomic_file`.
 
     Raises:
         OSError: the disk fails.

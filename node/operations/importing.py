@@ -31,6 +31,7 @@ from bflnode.node.privacy.policy import Policy
 from ._new_budget import earlier_export, with_likely_unit
 from .datasets import dataset_file, open_datasets
 from .errors import ArgumentError, OperationError
+from .schema_version import with_home_version
 from .sources import read_dataset, stored_table, task_inputs
 from .task_defaults import genesis_schema
 
@@ -107,7 +108,7 @@ def import_dataset(
     if path.exists() and not new.replaces:
         raise OperationError(f"dataset {new.name} already exists: choose another name, or give --force")
     try:
-        return _import(home, new, path, progress, ask)
+        return _import(home, replace(new, source=_with_schema_version(home, new.source)), path, progress, ask)
     except NoDictionaryError as error:
         raise ArgumentError(str(error)) from error
     except (DatasetError, UnknownArchitecture) as error:
@@ -135,6 +136,12 @@ def _check_arguments(new: NewDataset) -> None:
         raise ArgumentError(f"leave out --input-shape: the {'task' if new.task else 'encoder'} sets the image size.")
     if source._input_shape and (source.data is None or source.data[0] != IMAGES):
         raise ArgumentError("--input-shape applies only to a folder or archive of image files: leave it out.")
+
+
+def _with_schema_version(home: Home, source: Source) -> Source:
+    if (schema := source.table.schema) is None:
+        return source
+    return replace(source, table=replace(source.table, schema=with_home_version(home, schema)))
 
 
 def _with_genesis_schema(home: Home, source: Source) -> Source:

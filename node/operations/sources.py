@@ -104,8 +104,11 @@ def table_of_task(home: Home, schema: bytes, known: TableOptions) -> TableOption
         OperationError: the task's schema isn't here.
     """
     wanted = BlobId(schema)
-    if not any(wanted) or (known.schema is not None and schema_blob(known.schema.to_bytes()) == wanted):
+    if not any(wanted):
         return known
+    for own in () if known.schema is None else (known.schema, known.schema.with_default_version(1)):
+        if schema_blob(own.to_bytes()) == wanted:
+            return replace(known, schema=own)
     try:
         stored = Schema.from_bytes(BlobStore(home.blobs, is_shared=True).get(wanted))
         return replace(known, schema=stored, schema_file=None)

@@ -7,6 +7,7 @@ from typing import Any
 import tomli_w
 
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.tables.schemas.schema import LATEST_VERSION
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.home import expanded
 from bflnode.node.config.toml_file import TomlFileError, parse_table
@@ -22,9 +23,13 @@ def with_inline_schema(table: Mapping[str, Any], folder: Path) -> dict[str, Any]
         raise TomlFileError(f"schema: {error}") from error
 
 
-def with_schema_content(content: bytes, path: Path, what: str) -> bytes:
-    """As `with_inline_schema`, for the bytes of a file. Founders thereby agree on a schema, and not on its path."""
-    table = parse_table(content, path, what)
-    if not isinstance(table.get("schema"), str):
-        return content
-    return tomli_w.dumps(with_inline_schema(table, path.parent)).encode()
+def with_schema_content(content: bytes, path: Path, what: str, *, default_version: int = LATEST_VERSION) -> bytes:
+    """As `with_inline_schema`, for the bytes of a file, and with the schema's version stated.
+
+    Founders thereby agree on a schema and on its rules for reading cells, and not on its path.
+    """
+    typed = parse_table(content, path, what)
+    table = with_inline_schema(typed, path.parent)
+    if isinstance(schema := table.get("schema"), Mapping):
+        table["schema"] = {"version": default_version, **schema}
+    return content if table == typed else tomli_w.dumps(table).encode()

@@ -8,6 +8,7 @@ import json
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from enum import IntEnum
 from itertools import accumulate, pairwise
 from typing import TypeVar
 
@@ -37,12 +38,18 @@ STANDARD_CLIP = 5.0
 """Scales from the centre, beyond which a number counts no further: one typing error mustn't rule a model."""
 
 LATEST_VERSION = 2
-"""The schema version sets the rules for reading cells. Version 1 omits the key `version`, which old nodes refuse."""
+"""The schema version sets the rules for reading cells. The canonical bytes of version 1 lack the key `version`."""
 
 ROWS = "rows"
 """The name of the only class of a data dictionary."""
 
 _Entry = TypeVar("_Entry")
+
+
+class _Version(IntEnum):
+    """Marks a version that the user has left out. It is not a field of `Schema`, since pickled models fix those."""
+
+    UNSTATED = LATEST_VERSION
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,15 +132,20 @@ class Schema:
         """The numeric columns that are not inputs: the numeric target or the survival time, if there is one."""
         return tuple(column for column in (self.numeric_target, self.time) if column is not None)
 
-    def without_rare(self) -> "Schema":
-        """The schema without the hints `rare`, whose key the nodes of version 0.10 and earlier refuse."""
-        columns = (replace(one, rare="") if isinstance(one, CategoryColumn) else one for one in self.columns)
-        return replace(self, columns=tuple(columns), rare="")
+    @property
+    def states_version(self) -> bool:
+        """False if the schema was typed without `version`. It then has the latest, unless a home has it as 1."""
+        return self.version is not _Version.UNSTATED
+
+    def with_default_version(self, version: int) -> "Schema":
+        """The schema with this version, unless it states one."""
+        return self if self.states_version else replace(self, version=version)
 
     def without_hints(self) -> "Schema":
         """The schema without any hint on codes. It encodes rows in the same way."""
-        plain = self.without_rare()
-        return replace(plain, columns=tuple(replace(one, codes=(), rises_with="") for one in plain.columns))
+        columns = (replace(one, codes=(), rises_with="") for one in self.columns)
+        plain = (replace(one, rare="") if isinstance(one, CategoryColumn) else one for one in columns)
+        return replace(self, columns=tuple(plain), rare="")
 
     @property
     def feature_names(self) -> tuple[str, ...]:
@@ -154,7 +166,7 @@ class Schema:
     def to_document(self) -> Document:
         """What stands under `schema` in a TOML file."""
         return {
-            **({"version": self.version} if self.version > 1 else {}),
+            **({"version": self.version} if self.states_version else {}),
             **({"target": self.target} if self.target else {}),
             **({"rare": self.rare} if self.rare else {}),
             "clip": plain_number(self.clip),
@@ -183,7 +195,7 @@ class Schema:
         if not isinstance(rare := document.get("rare", ""), str) or (rare and "classes" not in document):
             raise SchemaError('schema.rare: name one of two classes in quotes, such as rare = "yes", or remove it')
         return Schema(
-            version=_check_version(document.get("version", 1)),
+            version=_check_version(document.get("version", _Version.UNSTATED)),
             target=target,
             classes=_entries(document, "classes", read_class),
             columns=_entries(document, "columns", read_column),
@@ -198,7 +210,9 @@ class Schema:
 
         Classes and columns are lists of pairs there: their order counts, and not every reader keeps that of an object.
         """
-        document = self.to_document()
+        document = {"version": int(self.version), **self.to_document()}
+        if self.version == 1:
+            del document["version"]
         ordered = {key: list(value.items()) if isinstance(value, dict) else value for key, value in document.items()}
         return json.dumps(ordered, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
 
@@ -213,7 +227,7 @@ class Schema:
             try:
                 document = json.loads(data)
                 ordered = {key: dict(value) if isinstance(value, list) else value for key, value in document.items()}
-                schema = Schema.from_document(ordered)
+                schema = Schema.from_document(ordered).with_default_version(1)
                 if schema.to_bytes() == data:
                     return schema
             except SchemaError:

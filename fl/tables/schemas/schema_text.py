@@ -30,7 +30,8 @@ def schema_text(schema: Schema, remarks: Mapping[str, str] | None = None) -> str
     document, remarks = schema.to_document(), remarks or {}
     lines = [
         "[schema]",
-        *(f"{key} = {toml_value(document[key])}" for key in ("version", "target", "rare", "clip") if key in document),
+        f"version = {schema.version}",
+        *(f"{key} = {toml_value(document[key])}" for key in ("target", "rare", "clip") if key in document),
     ]
     for key, column in (("numeric_target", schema.numeric_target), ("time", schema.time)):
         if column is not None:

@@ -10,7 +10,10 @@ UTC = "UTC"
 LOCAL = "local"
 """A time counts as written, and its zone is ignored."""
 
-_ZONE = re.compile(r":\d\d(?:[.,]\d+)? ?(?:[AaPp][Mm])?(?:Z| ?([-+])(\d\d):?(\d\d))\Z")
+ZONE = r"(?:Z|[ ]?(?:UTC|GMT)|[ ]?([-+])([01]\d|2[0-3])(?::?([0-5]\d))?)"
+"""The pattern of a zone after a time. Its groups are the offset's sign, hours and minutes; PostgreSQL omits minutes."""
+
+_ZONE = re.compile(rf":\d\d(?:[.,]\d+)? ?(?:[AaPp][Mm])?{ZONE}\Z")
 
 
 def utc_offset_s(text: str) -> int | None:
@@ -18,7 +21,7 @@ def utc_offset_s(text: str) -> int | None:
     if (found := _ZONE.search(text)) is None:
         return None
     sign, hours, minutes = found.groups()
-    return int(f"{sign}{int(hours) * 3600 + int(minutes) * 60}") if sign else 0
+    return int(f"{sign}{int(hours) * 3600 + int(minutes or 0) * 60}") if sign else 0
 
 
 def stated_convention(reading: Reading, name: str) -> str | None:

@@ -5,45 +5,20 @@ What belongs here: reading. What a file may say is a model beside whatever uses 
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_origin
+from typing import Any, Literal, TypeVar, get_origin
 
 from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
 
 from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text
+from bflnode.fl.support.validation_faults import fault_text
 
 from .home import HomeError
-
-if TYPE_CHECKING:
-    from pydantic_core import ErrorDetails
 
 MAX_FILE_BYTES = 1024 * 1024
 """Far more than anybody writes by hand."""
 
 MAX_SHOWN = 80
 """Characters of a name that an error repeats."""
-
-REMEDIES: Mapping[str, str] = {
-    "tuple_type": "give a list in brackets",
-    "model_type": "give a table",
-    "int_type": "give a whole number",
-    "float_type": "give a number",
-    "bool_type": "give true or false",
-    "string_type": "give text in quotes",
-    "int_parsing": "give a whole number",
-    "int_from_float": "give a whole number",
-    "float_parsing": "give a number",
-    "bool_parsing": "give true or false",
-    "byte_size": 'give a number of bytes, or text such as "10GiB"',
-    "byte_size_unit": 'give a number of bytes, or text such as "10GiB"',
-    "finite_number": "give a finite number",
-    "greater_than": "give more than {gt}",
-    "greater_than_equal": "give at least {ge}",
-    "less_than": "give less than {lt}",
-    "less_than_equal": "give at most {le}",
-    "literal_error": "give {expected}",
-    "too_short": "give at least one",
-}
-"""What to give where pydantic refuses a value, as people call it; with the bounds that it names."""
 
 
 class Table(BaseModel):
@@ -134,22 +109,4 @@ def shown(text: str) -> str:
 def first_fault(error: ValidationError) -> tuple[str, str]:
     """Where the first mistake is, such as `p2p.port`, and what it is and how to correct it."""
     first = error.errors()[0]
-    return shown(".".join(str(part) for part in first["loc"])), _fault(first)
-
-
-def _fault(error: "ErrorDetails") -> str:
-    """What is wrong with a setting, and what it is."""
-    kind, value = error["type"], error["input"]
-    if kind == "extra_forbidden":
-        return "there is no such setting, correct or remove it"
-    if kind == "missing":
-        return "it is missing, and has no default: add it"
-    if kind == "value_error":
-        return error["msg"].removeprefix("Value error, ")
-    expected = REMEDIES[kind].format_map(error.get("ctx", {})) if kind in REMEDIES else error["msg"]
-    return f"{expected}, it is {shown(_in_toml(value))}" if isinstance(value, str | int | float) else expected
-
-
-def _in_toml(value: str | float) -> str:
-    """A value as its file has it."""
-    return str(value).lower() if isinstance(value, bool) else repr(value)
+    return shown(".".join(str(part) for part in first["loc"])), fault_text(first, shown)

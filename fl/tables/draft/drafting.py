@@ -97,7 +97,7 @@ _TITLE = f"""\
 # - Extreme values are clipped. Add low and high only for impossible values, which then count as missing.
 # - Numbers under `suspect` count as real values. Rename the key to `missing` if they are missing value codes.
 # - The hints `codes`, `rises_with` (what goes with higher values, or with the second level) and `rare` (a value of at
-#   most a fifth of the persons) only detect other codings. You may remove them; version 0.10 cannot read `rare`.
+#   most a fifth of the persons) only detect other codings. You may remove them.
 
 """
 

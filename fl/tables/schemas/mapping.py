@@ -15,27 +15,20 @@ They stand in a flat TOML file beside the data, one line each, so that a line ca
 Here belong the answers, reading and adding to them. What they do to a table is in `translation`.
 """
 
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
-from typing import Any
 
 from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.support.text_file import TextFileError, atomic_text, decode, parse_toml_text, read_text
 from bflnode.fl.tables.readers.formats import table_name
-from bflnode.fl.tables.values._zones import LOCAL, UTC
 from bflnode.fl.tables.values.table import Reading
-
-from .columns import text_of
 
 SUFFIX = ".toml"
 """Of the file beside the data."""
 
 MAX_BYTES = 2**20
 """Of a file of answers."""
-
-MAX_NUMBER = 1e100
-"""Of factors and offsets; products of it stay finite."""
 
 _TITLE = "# Column mapping file for {name}. The node never sends it to other members.\n"
 
@@ -124,114 +117,13 @@ def parse_answers(content: bytes, path: Path) -> Answers:
         raise DatasetError(f"{path} {error}") from error
     except ValueError as error:
         raise DatasetError(f"{path} is not valid TOML ({printable(str(error))}): correct the syntax") from error
-    how_to_read, about_columns, unit = {}, {}, ""
-    for key, value in document.items():
-        try:
-            if key in _READING:
-                how_to_read[key] = _READING[key](value)
-            elif key in _COLUMNS:
-                about_columns[key] = {name: _COLUMNS[key](one) for name, one in _table(value).items()}
-            elif key == "unit":
-                unit = _text(value)
-            else:
-                raise DatasetError(
-                    f"unknown key; valid keys are {', '.join([*_READING, *_COLUMNS, 'unit'])}. If this file is not the "
-                    "table's column mapping, rename it"
-                )
-        except DatasetError as error:
-            raise DatasetError(f"{path}: {printable(key)}: {error}") from error
-    return Answers(Reading(**how_to_read), **about_columns, unit=unit, _text=b"")
+    if not document:
+        return NOTHING_ANSWERED
+    from .mapping_entries import validated_entries
 
-
-def _text(value: object) -> str:
-    if isinstance(value, str):
-        return value
-    raise DatasetError(f"{printable(repr(value))} should be text in quotes")
-
-
-def _mark(value: object) -> str:
-    if _text(value) in (".", ",", ""):
-        return _text(value)
-    raise DatasetError(f'{printable(repr(value))} should be "." or ","')
-
-
-def _quoting(value: object) -> str:
-    if value in ("double", "none"):
-        return _text(value)
-    raise DatasetError(f'{printable(repr(value))} should be "double" or "none"')
-
-
-def _convention(value: object) -> str:
-    if value in (UTC, LOCAL):
-        return _text(value)
-    raise DatasetError(f'{printable(repr(value))} should be "{UTC}" or "{LOCAL}"')
-
-
-def _value(value: object) -> str:
-    if isinstance(value, str | int | float):
-        return text_of(value)
-    raise DatasetError(f"{printable(repr(value))} should be a value: one text in quotes, or one number")
-
-
-def _number(value: object) -> float:
-    if isinstance(value, int | float) and not isinstance(value, bool) and abs(value) < MAX_NUMBER:
-        return float(value)
-    raise DatasetError(f"{printable(repr(value))} should be a number")
-
-
-def _factor(value: object) -> float:
-    number = _number(value)
-    if not number:
-        raise DatasetError("a factor of 0 makes all values equal: give another number")
-    return number
-
-
-def _row(value: object) -> int:
-    if isinstance(value, int) and not isinstance(value, bool) and value >= 0:
-        return value
-    raise DatasetError(f"{printable(repr(value))} should be the number of the header row, or 0 if there is no header")
-
-
-def _flag(value: object) -> bool:
-    if isinstance(value, bool):
-        return value
-    raise DatasetError(f"{printable(repr(value))} should be true or false")
-
-
-def _values(value: object) -> tuple[str, ...]:
-    if isinstance(value, list):
-        return tuple(map(_value, value))
-    raise DatasetError(f'{printable(repr(value))} should be a list, such as ["999"]')
-
-
-def _table(value: object) -> dict[str, Any]:
-    if isinstance(value, dict):
-        return value
-    raise DatasetError(f"{printable(repr(value))} lacks the column: write KEY.COLUMN = ...")
-
-
-_READING: Mapping[str, Callable[[object], Any]] = {
-    "encoding": _text,
-    "separator": _text,
-    "quoting": _quoting,
-    "header": _row,
-    "names": _values,
-    "decimal": _mark,
-    "day_first": _flag,
-    "sheet": _text,
-    "missing": lambda value: {name: _values(codes) for name, codes in _table(value).items()},
-    "decimal_in": lambda value: {name: _mark(mark) for name, mark in _table(value).items()},
-    "suffix": lambda value: {name: _text(suffix) for name, suffix in _table(value).items()},
-    "keep_all_rows": _flag,
-    "time_zone": lambda value: {name: _convention(one) for name, one in _table(value).items()},
-}
-"""Fields of `Reading`."""
-
-_COLUMNS: Mapping[str, Callable[[object], Any]] = {
-    "leave_out": _values,
-    "column": _text,
-    "factor": _factor,
-    "offset": _number,
-    "value": lambda value: {own: _value(meant) for own, meant in _table(value).items()},
-}
-"""The other fields of `Answers`, each by column."""
+    try:
+        entries = validated_entries(document)
+    except DatasetError as error:
+        raise DatasetError(f"{path}: {error}") from error
+    reading = {one.name: entries.pop(one.name) for one in fields(Reading) if one.name in entries}
+    return Answers(Reading(**reading), **entries)

@@ -77,7 +77,8 @@ def derivation(dictionary: Schema, schema: Schema) -> Derivation:
         raise NotOfferedError(f"does not offer the column{'s' * (len(absent) > 1)} {listed(absent)}")
     if schema.version != dictionary.version:
         raise NotDerivableError(
-            f"was read with schema version {dictionary.version}, but the task's schema has version {schema.version}"
+            f"was read with schema version {dictionary.version}, but the task's schema has version {schema.version}: "
+            f"register the table again with `version = {schema.version}` under [schema] in its dictionary"
         )
     effects = {column.name: list(_column_effects(offered[column.name], column)) for column in columns}
     if schema.classes:

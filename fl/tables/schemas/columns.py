@@ -14,6 +14,9 @@ from bflnode.fl.support.characters import compose, fold_case, is_printable
 
 from .derived import operands
 
+MAX_NUMBER = 1e100
+"""Of the factors and offsets in a column mapping; products of it stay finite."""
+
 MAX_NAME = 200
 """Characters of a column's name, a unit or a level."""
 

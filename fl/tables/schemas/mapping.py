@@ -24,6 +24,8 @@ from bflnode.fl.support.text_file import TextFileError, atomic_text, decode, par
 from bflnode.fl.tables.readers.formats import table_name
 from bflnode.fl.tables.values.table import Reading
 
+from .columns import MAX_NUMBER as MAX_NUMBER
+
 SUFFIX = ".toml"
 """Of the file beside the data."""
 

@@ -8,15 +8,12 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field, PlainValidato
 from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.support.validation_faults import fault_text
 
-from .columns import text_of
-
-MAX_NUMBER = 1e100
-"""Of factors and offsets; products of it stay finite."""
+from .columns import MAX_NUMBER, text_of
 
 
 def _cell_text(value: object) -> str:
     if not isinstance(value, str | int | float):
-        raise ValueError("give one text in quotes, or one number")  # noqa: TRY004 - pydantic reports only this kind
+        raise ValueError("give one text in quotes, or one number")
     return text_of(value)
 
 

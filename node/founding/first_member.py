@@ -20,10 +20,10 @@ from bflnode.node.p2p.transport.hosts import NOBODY, is_wildcard
 from bflnode.node.p2p.transport.peer_identity import public_key
 
 from .founding_file import dictionary_hash, founding_text
-from .genesis import Founded, beacon_of
+from .genesis import Founded
 from .home_setup import HomeSetup
 from .initialisation import Initialised, NewHome, initialise
-from .member import Member, SignedMember, is_host
+from .member import Member, SignedMember, beacon_of, is_host
 from .network_file import MAX_NAME
 from .own_address import require_dialable
 

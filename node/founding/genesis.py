@@ -8,23 +8,27 @@ What belongs here: which members make a network, and what it begins with. How a 
 """
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import Genesis, GenesisAccount, GenesisTask, Mode, default_parameters
-from bflnode.consensus.chain.terms import Election
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import NO_BLOB, Election, Terms, manifest_id, plan_id
+from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, AccountId, Hash
+from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, AccountId
 from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import duration, listed
 from bflnode.node.p2p.transport.hosts import is_loopback
 from bflnode.node.tasks.analysis_version import with_analysis_version
+from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.publish import Draft
 
-from .member import Member, SignedMember
-from .member import beacon_of as beacon_of
+from .member import Member, SignedMember, beacon_of
 from .network_file import Agreement, founding_task
 
 POCKET = TOKEN
@@ -64,50 +68,89 @@ class Founded:
     dictionary: Schema | None = None
 
 
-def found(agreement: Agreement, given: Iterable[SignedMember], edition: int = LATEST_EDITION) -> Founded:
-    """Make the genesis.
+def found(agreement: Agreement, given: Iterable[SignedMember]) -> Founded:
+    """Make the genesis, with the latest edition. Every release of that edition must compute the same bytes.
 
     Args:
         agreement: what the founders agree on.
         given: genuine members in any order; of several of one account the latest counts.
-        edition: consensus rules of the new chain. The result for a released edition must never change, because
-            `join` recomputes genesis files that earlier versions made.
 
     Raises:
         FoundingError: some are missing, contradict each other, or agreed to something else.
         OrderError: the network file asks for what can't be learnt.
     """
+    members = _checked_members(agreement, given)
+    task = _draft(agreement, members)
+    alternates = task.body.terms.election is Election.CACC
+    genesis = _genesis(agreement, members, task.body.specification, task.body.terms, alternates)
+    probe = task.files[1] if agreement.network.probe else b""
+    dictionary = _dictionary(agreement)
+    return Founded(genesis, members, task.files[0], task.schema, probe, task.manifest, task.plan, dictionary)
+
+
+def found_with_task_of(
+    agreement: Agreement, given: Iterable[SignedMember], earlier: Genesis, files: Sequence[bytes]
+) -> Founded:
+    """Compute a genesis of an earlier edition again, but for its founding task, which this version cannot draft.
+
+    The edition and the task's settings are copied unchecked; its requester and escrow are computed. The result has
+    those files of the task that are among `files` or in today's draft, and empty bytes for the others.
+
+    Raises:
+        FoundingError: as in `found`.
+    """
+    members, task = _checked_members(agreement, given), earlier.tasks[0]
+    genesis = _genesis(agreement, members, task.specification, task.terms, task.alternates_proposers)
+    with suppress(OrderError):  # an earlier edition may have allowed more
+        files = (*files, *_draft(agreement, members).files)
+    known = {manifest_of([content]).id: content for content in files if content}
+    return Founded(
+        replace(genesis, edition=earlier.edition),
+        members,
+        initial_model=known.get(task.specification.initial_model, b""),
+        schema=known.get(NO_BLOB if task.terms is None else task.terms.schema, b""),
+        probe_set=known.get(task.specification.probe_set, b""),
+        manifest=known.get(manifest_id(task.terms), b""),
+        plan=known.get(plan_id(task.terms), b""),
+        dictionary=_dictionary(agreement),
+    )
+
+
+def _checked_members(agreement: Agreement, given: Iterable[SignedMember]) -> tuple[SignedMember, ...]:
     latest: dict[AccountId, SignedMember] = {}
     for signed in sorted(given, key=lambda signed: (signed.member.time_ms, signed.signature)):
         latest[signed.member.account] = signed
     members = tuple(latest[account] for account in sorted(latest))
     _check(agreement, sorted((signed.member for signed in members), key=lambda member: member.name))
-    return _founded(agreement, members, beacon_of(members), edition)
+    return members
 
 
-def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Hash, edition: int) -> Founded:
-    network = agreement.network
-    accounts = [signed.member.account for signed in members]
-    participants = sum(signed.member.rows > 0 for signed in members)
-    seed = int.from_bytes(beacon[:7], "big")
-    # `join` must find the genesis again that an earlier release made, whose deadlines did not grow with the model.
-    validators = len(network.validating)
-    venue = replace(network.venue, sizes_deadlines=True, validators=validators)
-    validation = agreement.validation
+def _draft(agreement: Agreement, members: tuple[SignedMember, ...]) -> Draft:
+    network, validation = agreement.network, agreement.validation
+    participants = max(1, sum(signed.member.rows > 0 for signed in members))
+    seed = int.from_bytes(beacon_of(members)[:7], "big")
+    venue = replace(network.venue, validators=len(network.validating))
     sealed = validation.sealed if validation else None
-    task = founding_task(network, agreement.folder, max(1, participants), seed, venue=venue, sealed=sealed)
-    task = with_analysis_version(task)
-    if network.links.model_fields_set and not venue.sizes_deadlines:
-        raise FoundingError(f"edition {edition} does not support links in a founding task: use the latest edition")
+    task = founding_task(network, agreement.folder, participants, seed, venue=venue, sealed=sealed)
+    return with_analysis_version(task)
+
+
+def _genesis(
+    agreement: Agreement,
+    members: tuple[SignedMember, ...],
+    specification: TaskSpecification,
+    terms: Terms | None,
+    alternates_proposers: bool,
+) -> Genesis:
+    network, beacon = agreement.network, beacon_of(members)
+    accounts = [signed.member.account for signed in members]
     validating = [signed.member.account for signed in members if signed.member.name in network.validating]
-    specification = task.body.specification
     escrow = specification.rounds * specification.reward
     parameters = default_parameters()
     pool = network.newcomers * parameters.admission_amount
     stake = STAKE_FACTOR * (escrow + pool + len(accounts) * POCKET)
     admitting = next(signed.member.account for signed in members if signed.member.name == network.admitting)
-    requester = admitting if validation else treasury_account(beacon)  # the treasury cannot publish a key
-    alternates = task.body.terms.election is Election.CACC
+    requester = admitting if agreement.validation else treasury_account(beacon)  # the treasury cannot publish a key
     genesis = Genesis(
         name=network.name,
         time_ms=max(signed.member.time_ms for signed in members),
@@ -118,9 +161,9 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
         queue=(),
         admission_key=admitting,
         admission_pool=pool,
-        tasks=(GenesisTask(specification, requester, escrow, task.body.terms, alternates_proposers=alternates),),
+        tasks=(GenesisTask(specification, requester, escrow, terms, alternates_proposers=alternates_proposers),),
         beacon=beacon,
-        edition=edition,
+        edition=LATEST_EDITION,
         members=tuple(accounts) if network.validators else (),
         has_fixed_validators=bool(network.validators),
     )
@@ -129,9 +172,12 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
             f"{specification.rounds} rounds with a reward of {network.reward:g} tokens exceed the maximum supply: "
             "lower the reward in the network file"
         )
-    probe = task.files[1] if network.probe else b""
-    dictionary = network.columns if network.columns is not None and network.columns.is_dictionary else None
-    return Founded(genesis, members, task.files[0], task.schema, probe, task.manifest, task.plan, dictionary)
+    return genesis
+
+
+def _dictionary(agreement: Agreement) -> Schema | None:
+    columns = agreement.network.columns
+    return columns if columns is not None and columns.is_dictionary else None
 
 
 def _check(agreement: Agreement, members: Sequence[Member]) -> None:

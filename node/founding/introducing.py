@@ -214,7 +214,7 @@ def _offered_columns(store: DatasetStore) -> set[str]:
 
 
 def learnt_first(task: Draft) -> Learnt:
-    """What founders' data have to fit. The edition is not chosen yet, and is the latest by default."""
+    """What founders' data have to fit."""
     terms = terms_in_force(task.body.terms, rules_of(LATEST_EDITION))
     return learnt_by(task.body.specification, terms, task.manifest)
 

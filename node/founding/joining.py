@@ -1,7 +1,8 @@
 """A founder's second step: its node takes the genesis, once it has found in it what it agreed to.
 
 Nobody has to be trusted for it, also not whoever ran `bflnode found`: the node computes the genesis again, from its own
-copy of the network's file and from what all founders have signed.
+copy of the network's file and from what all founders have signed. The exception is the founding task of a genesis with
+an earlier edition, which this version cannot draft. So joining such a network consents to nothing.
 
 What belongs here: `join`.
 """
@@ -10,16 +11,19 @@ import shlex
 from dataclasses import dataclass, fields
 from pathlib import Path
 
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.ledger import genesis_state
 from bflnode.node.config.home import Home, HomeError, require_private_disk
 from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.node.privacy.owner.setup import allow_training_without_noise, consent_to_sums
-from bflnode.node.state.outdated_tasks import OLDEST_TRAINED_EDITION
+from bflnode.node.state.outdated_tasks import is_outdated
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 
 from .founding_file import FoundingFile, read_founding_file
-from .genesis import Founded, found
+from .genesis import Founded, found, found_with_task_of
 from .home_setup import HomeSetup, set_up_home
 from .introducing import member_file
 from .member import Member, read_members
@@ -28,7 +32,7 @@ from .network_file import Agreement, NetworkFile, read_agreement
 
 @dataclass(frozen=True, slots=True)
 class Joining:
-    """A network that a founder's node may join: everything in it has been checked.
+    """A network that a founder's node may join: everything in it has been checked, except as `is_task_checked` says.
 
     Attributes:
         home: of the founder.
@@ -47,6 +51,16 @@ class Joining:
     founded: Founded
     own: Member
     network_key: bytes | None
+
+    @property
+    def is_task_checked(self) -> bool:
+        """Whether the founding task is known to follow from the network file. Otherwise the file's author chose it."""
+        return self.file.genesis.edition == LATEST_EDITION
+
+    @property
+    def is_task_outdated(self) -> bool:
+        """Whether no node would train the founding task."""
+        return any(map(is_outdated, open_tasks(genesis_state(self.file.genesis))))
 
 
 def check_genesis(home: Home, path: Path, agreement: Agreement | None = None) -> Joining:
@@ -67,11 +81,13 @@ def check_genesis(home: Home, path: Path, agreement: Agreement | None = None) ->
         raise HomeError(f"{path} does not list the network's founders: use the file that `bflnode found` made")
     if home.chain.exists() and home.load_genesis().chain_id != file.genesis.chain_id:
         raise HomeError(f"{home.root} has the chain of another network already: use another --home")
-    if file.genesis.edition < OLDEST_TRAINED_EDITION:
-        raise HomeError(f"{path} has edition {file.genesis.edition}: have it regenerated with `bflnode found`")
     own = _own_entry(home, path, file)
     agreement = agreement or read_agreement(home.network_file)
-    founded = found(agreement, file.members, file.genesis.edition)
+    if file.genesis.edition < LATEST_EDITION and file.genesis.tasks:
+        files = (file.manifest, file.schema.to_bytes() if file.schema else b"")
+        founded = found_with_task_of(agreement, file.members, file.genesis, files)
+    else:
+        founded = found(agreement, file.members)
     if founded.genesis.chain_id != file.genesis.chain_id:
         raise HomeError(
             f"{path} does not match the founders' files, it differs in "
@@ -98,10 +114,11 @@ def join(joining: Joining) -> None:
         ):
             blobs.put(file)
         lacks_noise = limit_agreed(founded.genesis.tasks[0].terms) == 0
-        if lacks_noise:
+        if lacks_noise and joining.is_task_checked:
             allow_training_without_noise(home)
+        accepts_epsilon = joining.is_task_checked and not lacks_noise
         set_up_home(
-            home, joining.path, HomeSetup(network_key=joining.network_key, accepts_task_epsilon=not lacks_noise)
+            home, joining.path, HomeSetup(network_key=joining.network_key, accepts_task_epsilon=accepts_epsilon)
         )
     except OSError as error:
         raise HomeError(f"cannot initialise the home {home.root}: {error.strerror}: {error.filename}") from error
@@ -111,8 +128,10 @@ def record_consent(joining: Joining, *, exact: bool) -> None:
     """Write the dataset policy to which the owner has agreed.
 
     A founder has signed `shared_noise` and `colluders` in the network file and has seen the other founders, so they
-    become its peers. Exact analyses need the separate consent `exact`.
+    become its peers. Exact analyses need the separate consent `exact`. An unchecked task changes no policy.
     """
+    if not joining.is_task_checked:
+        return
     profile = profile_of(joining.founded.genesis.tasks[0])
     if profile.offers_shared_noise and joining.own.rows:
         assert profile.colluders is not None, "shared noise needs masks"

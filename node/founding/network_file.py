@@ -309,7 +309,7 @@ def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
 
 
 def provisional_task(network: NetworkFile, folder: Path, sealed: SealedSet = _PENDING) -> Draft:
-    """The founding task before the members and the edition are known; it defines the data that founders need."""
+    """The founding task before the members are known; it defines the data that founders need."""
     participants = len(network.founders) if network.needs_all_updates else 1
     return founding_task(network, folder, participants, venue=network.venue, sealed=sealed)
 
@@ -330,7 +330,7 @@ def founding_task(
         folder: the base of their relative paths.
         participants: the number of founders with data, unless the file sets `participants`.
         seed: the seed of the initial weights, unless the file sets `seed`.
-        venue: `FOUNDING`, or its variant for an earlier edition or a trial.
+        venue: `FOUNDING`, or its variant for a trial.
         sealed: a trial's validation set, for Shapley pay.
 
     Raises:

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Any
 
-from bflnode.node.formatting import short, title_of_task_in
+from bflnode.node.formatting import short, task_label
 
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
@@ -238,7 +238,8 @@ def action_text(action: dict[str, Any], title: str = "") -> str:
     if "people" in action:
         verb = "confirmed the withdrawal list with" if action["action"] == "confirmed" else action["action"]
         return f"{verb.replace('withdrawn', 'withdrew')} {people_text(action['people'])}"
-    task, dataset, note = f"task {title or title_of_task_in(action)}", action["dataset"], action["note"]
+    task = f"task {title or task_label(action['task_name'], action['task'])}"
+    dataset, note = action["dataset"], action["note"]
     consents = f", with consent to: {', '.join(action['consents'])}" if action["consents"] else ""
     return {
         "added": f"added dataset {dataset}",

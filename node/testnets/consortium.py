@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from bflnode.consensus.chain.block import Validator
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import NO_ADMISSION_KEY, Genesis, GenesisAccount, Mode, format_genesis
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import Hash
@@ -111,7 +112,7 @@ def _genesis(testnet: Testnet, seed: int | None) -> Genesis:
         admission_pool=0,
         tasks=(),
         beacon=Hash(secrets.token_bytes(32) if seed is None else _derived(seed, "beacon")),
-        edition=testnet.options.edition,
+        edition=LATEST_EDITION,
         members=tuple(sorted(accounts)),
         has_fixed_validators=True,
     )

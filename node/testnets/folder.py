@@ -52,13 +52,6 @@ PORT_ATTEMPTS = 100
 """Random places to try before saying that no ports are free."""
 
 
-class _DefaultClusters(int):
-    """Tells the released default of `TestnetOptions.clusters` from the same number as a caller's choice."""
-
-
-_DEFAULT_CLUSTERS = _DefaultClusters(STANDARD_TASK.clusters)
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TestnetOptions:
     """What a testnet shall be. The defaults: five nodes, BFLN's settings but for the rule, digits.
@@ -84,7 +77,7 @@ class TestnetOptions:
         shared_permille: least part of everybody's model in each cluster's, as in a task.
         similarity: what clients are compared by.
         base_port: first of consecutive ports; 0 takes free ones.
-        edition: which corrected rules the chain has; the first is understood by nodes of the first release.
+        edition: that of a stored testnet's genesis, for its report. A new testnet always has the latest.
         pay: by clusters (`bfln`), or by what models were worth and by reputation (`shapley`).
         consensus: who may aggregate: centroids of clusters (`cacc`), all validators by stake and record (`race`), or by
             stake alone (`stake`).
@@ -120,7 +113,7 @@ class TestnetOptions:
     dataset: str = "digits"
     dataset_path: str = ""
     alpha: float = 0.5
-    clusters: int = _DEFAULT_CLUSTERS
+    clusters: int = STANDARD_TASK.clusters
     architecture: str = ""
     initial: str = ""
     samples: int = 0
@@ -178,11 +171,6 @@ class TestnetOptions:
     def nodes(self) -> int:
         """The number of nodes at the start; all of them train."""
         return self.validators + self.clients
-
-    @property
-    def fixes_clusters(self) -> bool:
-        """Whether `clusters` was given, so that the data does not choose their number."""
-        return not isinstance(self.clusters, _DefaultClusters)
 
     @property
     def clients_min(self) -> int:
@@ -415,7 +403,7 @@ def _reserve(port: int) -> bool:
 
 def save_testnet(testnet: Testnet) -> None:
     """Write down what was asked for, and which nodes there are."""
-    # These are omitted if unused, because earlier versions refuse unknown keys.
+    # These are omitted if unused, which keeps the file short.
     optional = {"encoder", "recipe", "python", "drafting", "node_config", "clients", "test_share", "faulty", "is_live"}
     optional |= {"repeats", "has_planted_groups", "data", "labels", "image_column", "is_auto", "auto_settings"}
     optional.add("address")

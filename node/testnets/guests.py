@@ -3,12 +3,11 @@
 DIR/guests/NAME holds the path of each guest's home, so that it learns the names of later nodes.
 """
 
-import fcntl
 import itertools
 import os
 import shlex
-from collections.abc import Collection, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Collection
+from contextlib import AbstractContextManager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -24,6 +23,7 @@ from bflnode.node.founding.first_member import check_member_name
 from bflnode.node.founding.home_setup import HomeSetup
 from bflnode.node.founding.initialisation import Initialised, NewHome, initialise
 from bflnode.node.founding.network_file import file_name_fault
+from bflnode.node.keys.private_files import exclusive_lock
 from bflnode.node.task_profile import task_profile
 from bflnode.storage.errors import disk_errors
 
@@ -126,12 +126,9 @@ def _with_own_data(testnet: Testnet, wanted: NewHome, progress: Progress) -> Ini
         raise HomeError(f"{error}. {advice}") from error
 
 
-@contextmanager
-def _locked(testnet: Testnet) -> Iterator[None]:
+def _locked(testnet: Testnet) -> AbstractContextManager[None]:
     """Keep simultaneous guests from taking the same name or shard."""
-    with testnet.genesis_file.open("rb") as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
-        yield
+    return exclusive_lock(os.open(testnet.genesis_file, os.O_RDONLY | os.O_CLOEXEC))
 
 
 def _free_name(name: str, taken: Collection[str]) -> str:

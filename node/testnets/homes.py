@@ -29,6 +29,7 @@ from unicodedata import normalize
 import tomli_w
 
 from bflnode.consensus.chain.block import Validator
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import (
     NO_ADMISSION_KEY,
     Genesis,
@@ -355,7 +356,7 @@ def _load_data(
     if network is not None:
         log_drafted_size([whole], network.id)
     shards, held = _partition(whole, options, settings)
-    needed, names = _needed(settings, options.edition), whole.train.class_names
+    needed, names = _needed(settings), whole.train.class_names
     total = len(whole.train) + len(whole.test)
     test = Shard(held.global_test, held.global_test, preprocessing=whole.preprocessing)
     if network is None:
@@ -429,10 +430,9 @@ def _read_dataset(
     if path is not None and options.dataset == "digits":
         _log.warning("the digits are built in, so %s is not read: leave out --dataset", path)
     how = load_options(settings, Path(), flag_spelling)
-    version = LATEST_VERSION
     how = replace(
         how,
-        preprocessing=how.preprocessing.with_version(version),
+        preprocessing=how.preprocessing.with_version(LATEST_VERSION),
         seed=options.seed,
         test_share=options.test_share or (population.DIGITS_TEST_SHARE if options.dataset == "digits" else TEST_SHARE),
         input_shape=fixed_input_shape(settings.architecture) or shape,
@@ -467,7 +467,7 @@ def _partition(
         return _plant(whole, options, settings)
     sizes = population.held_out_sizes(whole)
     if options.dataset in OWN_DATA:
-        sizes |= {name: 0 for name, is_needed in _needed(settings, options.edition).items() if not is_needed}
+        sizes |= {name: 0 for name, is_needed in _needed(settings).items() if not is_needed}
     held = partition.hold_out(whole, **sizes, seed=options.seed)
     clients = options.nodes + SPARE_SHARDS
     spread = partition.Spread(clients=clients, seed=options.seed, min_train=MIN_SHARD_TRAIN)
@@ -530,8 +530,6 @@ def _make_genesis(
     validators = sorted(home.load_account() for home in homes[: options.validators])
     requester = min(homes[: max(1, len(homes) - options.faulty)], key=Home.load_account)
     settings, key = data.settings, Hash(secrets.token_bytes(32))
-    if options.fixes_clusters:
-        settings = settings.with_adaptive_clusters(is_supported=False)
     validation = data.validation
     if settings.pay == "shapley":
         validation = seal(validation, key)
@@ -560,7 +558,7 @@ def _make_genesis(
         admission_pool=pool,
         tasks=(task,),
         beacon=beacon,
-        edition=options.edition,
+        edition=LATEST_EDITION,
         members=tuple(accounts) if options.clients else (),
         has_fixed_validators=options.clients > 0,
     )
@@ -569,11 +567,8 @@ def _make_genesis(
     return genesis
 
 
-def _needed(settings: TaskSettings, edition: int) -> dict[str, bool]:
-    """Which sets of samples the task has: all nodes get them, so there are none that its rules don't use.
-
-    Nodes of the first release take both for granted.
-    """
+def _needed(settings: TaskSettings) -> dict[str, bool]:
+    """Which sets of samples the task has: all nodes get them, so there are none that its rules don't use."""
     return {"probe": needs_probe_set(settings), "validation": settings.pay == "shapley"}
 
 
@@ -584,13 +579,12 @@ def _chain_name(directory: Path) -> str:
 
 
 def _venue(options: TestnetOptions, data: _Data) -> Venue:
-    """The task has terms unless they would cost it the packing queue or its probe mode. Input versions need terms."""
-    allows_terms = data.settings.probe_mode == "public"
+    """The task has terms unless they would cost it its probe mode. Input versions need terms."""
     return replace(
         TESTNET,
         deadlines=_local_deadlines(options.nodes),
         validators=options.validators,
-        omits_default_terms=not allows_terms and data.test.preprocessing.version <= FIRST_VERSION,
+        omits_default_terms=data.settings.probe_mode != "public" and data.test.preprocessing.version <= FIRST_VERSION,
     )
 
 
@@ -602,8 +596,8 @@ def _local_deadlines(nodes: int) -> Deadlines:
 def local_parameters(options: TestnetOptions) -> Parameters:
     """Time-outs for nodes that share one machine: what each of them needs grows with their number.
 
-    Jail ends after a minute, so that one can see it happen. A chain of the first edition jails by blocks alone, and a
-    hundred take some seconds here: so a thousand are counted.
+    Jail ends after a minute, so that one can see it happen. A hundred blocks take only seconds here, so attendance is
+    counted over a thousand.
     """
     nodes, pause_ms = options.nodes, LIVE_BLOCK_INTERVAL_MS if options.is_live else 0
     return replace(

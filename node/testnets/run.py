@@ -25,6 +25,8 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.config.testnet_notes import with_notes
 from bflnode.node.operations.local_models import HomeWork
 from bflnode.node.privacy.guarantee import is_of_table
+from bflnode.node.queries.reader import open_reader
+from bflnode.node.state.outdated_tasks import OUTDATED
 from bflnode.node.task_profile import TaskProfile, profile_of
 from bflnode.node.wait_notices import long_step
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
@@ -44,6 +46,7 @@ from .running.disk import require_space
 from .running.restarts import Restarts
 from .running.resuming import REPORT_FILE, resume_command
 from .task_series import publish_task, published_tasks
+from .upgrading import upgrade_chain
 
 _log = logging.getLogger(__name__)
 
@@ -127,6 +130,7 @@ def resume_testnet(testnet: Testnet, view: View) -> dict[str, Any]:
     if processes.launcher_client(testnet).is_alive() or processes.is_up(testnet):
         raise HomeError(f"this testnet is running: let it finish, or first run `bflnode testnet down {folder}`")
     _repair(testnet, view)
+    _require_trainable(testnet)
     require_willing_sites(testnet)
     _link_blobs(testnet)
     settled = _settled_rounds(processes.statuses(testnet))
@@ -135,6 +139,19 @@ def resume_testnet(testnet: Testnet, view: View) -> dict[str, Any]:
     view.step(_LOADING)
     with _with_launcher(testnet.directory, lambda: testnet, timings) as (_, client):
         return _run_to_report(testnet, client, view, timings)
+
+
+def _require_trainable(testnet: Testnet) -> None:
+    """Refuse to watch an outdated task run into its deadlines."""
+    with open_reader(testnet.homes[0]) as reader:
+        tasks = (reader.task(reference=line["id"]) for line in reader.tasks() if line.get("is_outdated"))
+        outdated = [task["number"] for task in tasks if task["status_reason"]]  # a last round past COMMIT completes
+    if outdated:
+        folder = shlex.quote(str(testnet.directory))
+        raise HomeError(
+            f"task {outdated[0]} cannot be resumed, because {OUTDATED}. Its finished rounds and models stay: see "
+            f"`bflnode rounds --home {folder}`. Repeat `bflnode testnet run` with a new folder"
+        )
 
 
 def _repair(testnet: Testnet, view: View) -> None:
@@ -162,6 +179,7 @@ def _run_to_report(testnet: Testnet, client: LauncherClient, view: View, timings
         _wait_for_scores(testnet, view, restarts)
     timings.lap("measuring")
     if testnet.options.tasks > 1:
+        upgrade_chain(testnet, view.step)
         _run_later_tasks(testnet, view, restarts)
         timings.lap("later_tasks")
     view.step("stopping nodes")

@@ -2,7 +2,7 @@
 
 import json
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -14,6 +14,7 @@ from bflnode.node.commands.console.option_groups import GroupedCommand, OptionGr
 from bflnode.node.commands.console.options import CommandError, examples
 from bflnode.node.commands.console.output import facts, notify, paragraph, reading_bar, table
 from bflnode.node.config.default_home import DEFAULT_TESTNET
+from bflnode.node.formatting import listed
 from bflnode.node.wait_notices import long_step
 
 from ._testnet_guests import announce_address, with_address
@@ -74,12 +75,15 @@ def up(directory: Path, name: str | None, address: str | None = None, **values: 
     With --address, it creates DIR so that `bflnode invite NAME --home DIR` can admit guests from other machines. Such a
     testnet has a pre-shared key and serves only members. A testnet that was created without an address cannot get one.
 
+    A testnet that an earlier version created is upgraded to the latest edition, which cannot be undone.
+
     Returns once the nodes respond to RPC requests.
     """
     from bflnode.node.keys.private_files import NO_PERMISSIONS, lacks_permissions
     from bflnode.node.testnets import processes
     from bflnode.node.testnets.folder import remember_testnet
     from bflnode.node.testnets.task_series import keep_publishing
+    from bflnode.node.testnets.upgrading import upgrade_chain
 
     if address == "":
         raise click.UsageError("--address is empty: give this machine's IP address or host name.")
@@ -112,6 +116,8 @@ def up(directory: Path, name: str | None, address: str | None = None, **values: 
             remember_testnet(loaded)
         with long_step(notify, "waiting for the nodes to start"):
             found = processes.up(loaded, chosen_names(name))
+        if name is None:  # a block needs the other nodes
+            upgrade_chain(loaded, paragraph)
         keep_publishing(loaded)
     quoted = shlex.quote(str(directory))
     invite = f"bflnode invite NAME --home {quoted}"
@@ -187,19 +193,31 @@ def _require_data(loaded: "Testnet", wanted: "TestnetOptions") -> None:
 
 
 def _show_end(loaded: "Testnet", node: "NodeStatus") -> None:
-    """Say that a testnet's tasks have ended, or when a live testnet's only task will."""
+    """Say that a testnet's tasks are outdated or have ended, or when a live testnet's only task will end."""
     from bflnode.node.queries.reader import open_reader
     from bflnode.node.testnets.task_series import is_endless
 
-    if is_endless(loaded.options):
-        return
     with open_reader(loaded.home(node.name)) as reader:
         tasks = reader.tasks()
     anew = "To start anew, stop the testnet, delete its folder and create it again."
-    if tasks and all(task["status"] in ("done", "cancelled") for task in tasks):
+    if outdated := [task["number"] for task in tasks if task.get("is_outdated")]:
+        paragraph(f"{_outdated_text(loaded, outdated)} {anew}")
+    elif is_endless(loaded.options):
+        return
+    elif tasks and all(task["status"] in ("done", "cancelled") for task in tasks):
         paragraph(f"All tasks have ended; `bflnode task publish` adds one. {anew}")
     elif loaded.options.is_live and not loaded.options.repeats:
         paragraph(f"Its task ends after {loaded.options.rounds:,} rounds. {anew}")
+
+
+def _outdated_text(loaded: "Testnet", numbers: Sequence[int]) -> str:
+    home = f"--home {shlex.quote(str(loaded.directory))}"
+    subject = f"Tasks {listed(numbers)} have" if numbers[1:] else f"Task {numbers[0]} has"
+    series = " The repeating task passes these terms on, so its series stays idle." * loaded.options.repeats
+    return (
+        f"{subject} the outdated terms of an earlier edition, which no node trains.{series} Finished rounds and models "
+        f"stay. `bflnode task publish {numbers[0]} {home}` publishes a task again, with today's terms."
+    )
 
 
 def _require_settings(loaded: "Testnet", values: Mapping[str, Any]) -> None:
@@ -238,7 +256,6 @@ def _require_new(directory: Path) -> None:
 
 def _make_live(directory: Path, values: Mapping[str, Any], address: str) -> None:
     from bflnode.fl.data.planted_groups import GROUPS
-    from bflnode.node.formatting import listed
     from bflnode.node.testnets.demo import check_demo_size, founders_in, live_options
     from bflnode.node.testnets.faulty_nodes import UPDATE_SCALE, faulty_names
     from bflnode.node.testnets.homes import make_testnet

@@ -202,8 +202,16 @@ def _election_option() -> click.Option:
     )
 
 
+def _require_latest_edition(_context: click.Context, _option: click.Parameter, edition: int) -> int:
+    if edition != LATEST_EDITION:
+        cause = "earlier ones can give wrong results" if edition < LATEST_EDITION else "this version knows no later one"
+        raise click.BadParameter(f"a new testnet has edition {LATEST_EDITION}, since {cause}: leave out --edition")
+    return edition
+
+
 def _network_options(max_nodes: int) -> list[click.Option]:
-    editions, ports = click.IntRange(12, LATEST_EDITION), click.IntRange(0, MAX_PORT)
+    ports = click.IntRange(0, MAX_PORT)
+    editions = "Consensus rules version. A new testnet can only have the latest."
     validators = "Number of validators, which also train. --clients N adds nodes that do not validate."
     clients = (
         "Number of further nodes that train and vote in decisions without validating. With --sites: the last N sites "
@@ -214,7 +222,7 @@ def _network_options(max_nodes: int) -> list[click.Option]:
         _option("--clients", "clients", click.IntRange(0, MAX_CLIENTS - 1), clients),
         _faulty_option(),
         _option("--base-port", "base_port", ports, "First of the nodes' consecutive ports. Default: free ports."),
-        _option("--edition", "edition", editions, "Consensus rules version."),
+        _option("--edition", "edition", int, editions, metavar="N", callback=_require_latest_edition),
     ]
 
 
@@ -416,8 +424,8 @@ def _aggregation_options() -> list[click.Option]:
         _setting(
             "shared",
             f"Minimum weight of the global model in each cluster's model under {mixing}; 1 gives one global model. "
-            "By default each group of sites keeps its own model. Where it cannot (Shapley pay, prototypes, editions "
-            f"before 9): {_by_rule('shared_permille')}; 1 with robust aggregation.",
+            "By default each group of sites keeps its own model. Where it cannot (Shapley pay, prototypes): "
+            f"{_by_rule('shared_permille')}; 1 with robust aggregation.",
         ),
     ]
 
@@ -495,7 +503,8 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
     if wants_demo:
         _refuse_misplaced(from_file | typed, "demo")
     has_head_rounds = "encoder" in given and "rounds" in flags  # they select DP-SGD even if they equal the default
-    if is_founded or from_file or assigned or flags.keys() & SETTING_FLAGS or has_head_rounds:
+    fixes_clusters = flags.get("clusters") == _DEFAULTS.clusters  # without the flag, the data chooses their number
+    if is_founded or from_file or assigned or flags.keys() & SETTING_FLAGS or has_head_rounds or fixes_clusters:
         options = TestnetOptions(**given, agreed=nest(from_file | typed))
     else:
         options = TestnetOptions(**given, **option_fields(flags))

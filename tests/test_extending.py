@@ -43,7 +43,6 @@ methods = [
 GRACE = """
 from dataclasses import replace
 
-from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.task import Phase
 from bflnode.node.studies._earlier_task import EarlierTask
 from bflnode.node.tasks.assembly import assemble
@@ -55,7 +54,7 @@ from tests.consensus.setups import SPECIFICATION, Setup
 
 settings = parse_settings({"name": "t", "reward": 1, "architecture": "mlp/1x8x8/10", "times": {"grace": 17}})
 specification, terms = assemble(settings, TaskInputs(settings.architecture, 10, 1000, bytes(range(32))), PUBLISHED)
-copy = EarlierTask(1, specification, terms, {}, rules_of(LATEST_EDITION), 0, toml_spelling).settings({})
+copy = EarlierTask(1, specification, terms, {}, 0, toml_spelling).settings({})
 task = replace(SPECIFICATION, deadlines=specification.deadlines)
 harness = Harness(Setup(actors=4, specifications=(task,), founding_terms=terms))
 harness.register_all([100] * 4)

@@ -36,6 +36,7 @@ from .errors import ArgumentError, OperationError
 from .propensity import with_propensity_models
 from .publishing import require_current_edition
 from .results import fetch_result
+from .schema_version import with_home_version
 from .waiting import Notify, ignore, long_step
 
 
@@ -73,6 +74,8 @@ def draft_task(
         raise ArgumentError("--node-config, --python and --recipe-data are for a task file that names a recipe.")
     if site is not None and site.data is not None:
         require_code_access(home, site.data, is_published=True)
+    if settings.columns is not None:
+        settings = settings.model_copy(update={"columns": with_home_version(home, settings.columns)})
     with open_reader(home) as reader:
         if not may_repeat:
             require_current_edition(reader)

@@ -30,8 +30,7 @@ from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL
 from bflnode.node.api.site_scores import awaits_baseline
 from bflnode.node.api.wait_types import download_text
 from bflnode.node.config.dataset_names import FIRST
-from bflnode.node.config.home import Home, HomeError
-from bflnode.node.config.settings import load_configuration
+from bflnode.node.config.home import Home
 from bflnode.node.data._site_inputs import site_warning
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.model_files import task_model_of
@@ -48,8 +47,7 @@ from bflnode.node.workers.worker_protocol import Memory
 from bflnode.storage.home_lock import running_pid
 
 from .errors import OperationError
-from .results import fetch_result
-from .results import site_weights as site_weights
+from .results import fetch_result, site_weights
 from .waiting import Notify, ignore
 
 FETCH_WAIT_S = 10.0
@@ -174,9 +172,7 @@ class HomeWork:
     """A home as a source of `wait_for_work`. A stopped node is awaited only if it `was_running`."""
 
     def __init__(self, home: Home, *, was_running: bool = False) -> None:
-        self._home, self._was_running, self._trains_baseline = home, was_running, False
-        with suppress(HomeError):  # a running node does not depend on the file
-            self._trains_baseline = load_configuration(home).training.control
+        self._home, self._was_running = home, was_running
 
     def __call__(self, task: str, start_baseline: bool) -> PendingWork:
         """Connects anew, because a restart may change the node's port."""
@@ -187,7 +183,7 @@ class HomeWork:
             self._was_running |= reader.is_running
             try:
                 if reader.is_running:
-                    return query_work(reader, task, start_baseline, trains_baseline=self._trains_baseline)
+                    return query_work(reader, task, start_baseline)
                 items = inferred_items(reader, reader.task(task))
             except (InspectionError, RpcError) as error:
                 if isinstance(error, RpcError) and error.code != NOT_FOUND:

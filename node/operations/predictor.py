@@ -42,7 +42,8 @@ from bflnode.node.workers.worker_protocol import Memory
 
 from ._local_dataset import unbound_choice_note
 from .errors import OperationError
-from .local_models import chosen_kind, global_model, local_model, own_data, site_weights, stored_memory, stored_path
+from .local_models import chosen_kind, global_model, local_model, own_data, stored_memory, stored_path
+from .results import site_weights
 from .waiting import Notify
 
 

@@ -47,7 +47,7 @@ def default_dictionary(home: Home, name: str, remedy: str) -> Schema:
         if name in tables or len(tables) == 1:
             return Schema.from_bytes(summary(store.path(name if name in tables else tables[0])).dictionary)
         if not tables and home.dictionary_file.is_file():
-            return read_schema(home.dictionary_file)
+            return read_schema(home.dictionary_file).with_default_version(1)
     except DatasetError as error:
         raise OrderError(str(error)) from error
     known = f"the registered tables {', '.join(tables)}" if tables else "no registered table"
@@ -66,7 +66,7 @@ def founding_schema(home: Home) -> Schema | None:
         schema = schema_beside(home.network_file) or genesis_schema(home)
     except DatasetError as error:
         raise OrderError(str(error)) from error
-    return None if schema is None or schema.is_dictionary else schema
+    return None if schema is None or schema.is_dictionary else schema.with_default_version(1)
 
 
 def genesis_schema(home: Home) -> Schema | None:

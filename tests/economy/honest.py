@@ -38,6 +38,7 @@ from bflnode.fl.data.partition import Spread, dirichlet, hold_out, shards_of
 from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.loaders import datasets
 from bflnode.fl.train.momentum import share_of_last_round
+from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.data.datasets import data_commitment, summary
 from bflnode.node.keys.sealing import open_sealed
 from bflnode.node.tasks.publish import Draft, build_draft
@@ -131,10 +132,9 @@ class Learning(Harness):
         """As the node's `duty_work` and `valuing` do; committee members believe what their like have computed."""
         match duty:
             case owed.Register():
-                counts = summary(self.shards[actor]).histogram
-                body = TaskRegister(
-                    duty.task, sum(counts), counts, data_commitment(self.shards[actor], Hash(bytes(32)))
-                )
+                shard = self.shards[actor]
+                counts = summary(shard).histogram
+                body = TaskRegister(duty.task, sum(counts), counts, data_commitment(shard, Hash(bytes(32))))
                 return self.sign(actor, body, nonce=self.nonce(actor))
             case owed.Train():
                 if (actor, duty.slot) not in self.sent:
@@ -165,7 +165,7 @@ class Learning(Harness):
             batch_size=specification.batch_size,
             learning_rate=specification.learning_rate_micro / 10**6,
             seed=int(self.chance.integers(2**31)),
-            has_prior=True,
+            training=SiteTraining(has_prior=True),
             ahead=None if part is None else LookAhead(self._path(part.base), share),
         )
         run(job)

@@ -55,7 +55,6 @@ GRADIENT = {
     "trains_module": False,
     "has_classes": True,
     "takes_imported_data": True,
-    "has_error_feedback": False,
     "chooses_group": False,
 }
 PROTECTED = {"publishes_class_counts": False, "needs_current_chain": True, "allows_memory": False}
@@ -107,8 +106,7 @@ KINDS = {
     "compressed": (
         PLAIN,
         replace(PAID, compression=Compression.INT8),
-        {"update_format": "compressed", "label": "local gradient steps, with 8-bit compressed updates"}
-        | {"has_error_feedback": True},
+        {"update_format": "compressed", "label": "local gradient steps, with 8-bit compressed updates"},
     ),
     "compressed, from edition 8": (
         PLAIN,

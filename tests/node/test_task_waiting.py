@@ -4,24 +4,23 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.node.config.toml_file import TomlFileError
-from bflnode.node.tasks.publish import draft, waiting_text
+from bflnode.node.tasks.publish import build_draft, waiting_text
 from bflnode.node.tasks.task_file import read_order
 
 
 def published(folder: Path, settings: str = "") -> TaskPublish:
     (folder / "task.toml").write_text(f'name = "t"\narchitecture = "mlp/1x2x2/2"\nreward = 1\n{settings}')
-    return draft(read_order(folder / "task.toml"), folder).body
+    return build_draft(read_order(folder / "task.toml"), folder).body
 
 
-def test_settings_reach_the_chain_and_defaults_suit_every_edition(tmp_path: Path) -> None:
+def test_settings_reach_the_chain_and_the_plan(tmp_path: Path) -> None:
     plain, patient = published(tmp_path), published(tmp_path, "min_participants = 5\ntimes.approval = 259200")
     assert (plain.specification.clients_min, plain.terms.approval_ms) == (4, 0)
     assert (patient.specification.clients_min, patient.terms.approval_ms) == (5, 259_200_000)
-    assert "cancelled after 7.0 days" in waiting_text(plain, rules_of(4))
-    assert "cancelled after 20.0 min" in waiting_text(plain, rules_of(3))
+    assert "cancelled after 7.0 days" in waiting_text(plain)
+    assert "cancelled after 3.0 days" in waiting_text(patient)
 
 
 @pytest.mark.parametrize(

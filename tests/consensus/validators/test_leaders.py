@@ -1,7 +1,6 @@
 """CACC's leaders and line of aggregators; quotes are from the protocol's section on consensus."""
 
 from collections import Counter
-from dataclasses import replace
 from itertools import pairwise
 
 import pytest
@@ -14,9 +13,9 @@ from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
 from bflnode.consensus.rounds.aggregators import packing_queue
-from bflnode.consensus.store.tables import all_tasks, current_validators, running_rounds
-from bflnode.consensus.validators.leaders import aggregator_line, aggregators, current_leader, in_turn, leader
-from tests.consensus.harness import at_phase, opened
+from bflnode.consensus.store.tables import all_tasks, current_queue, current_validators, running_rounds, task_beacon
+from bflnode.consensus.validators.leaders import aggregator_line, current_leader, in_turn, leader
+from tests.consensus.harness import Harness, at_phase, opened
 
 ACCOUNTS = tuple(AccountId(bytes([number]) * 32) for number in range(1, 6))
 VALIDATORS = ValidatorSet(tuple(Validator(account, 10) for account in ACCOUNTS))
@@ -27,6 +26,10 @@ BEACON = Hash(bytes(32))
 
 def lead(queue: tuple[AccountId, ...], height: int, round_: int, acting: AccountId | None = None) -> AccountId:
     return leader(queue, VALIDATORS, acting, height=height, round_=round_)
+
+
+def line_of(harness: Harness) -> tuple[AccountId, ...]:
+    return tuple(member.account for member in harness.round.line)
 
 
 def test_even_rounds_go_through_the_queue() -> None:
@@ -200,12 +203,12 @@ def test_a_few_micro_tokens_choose_no_turn() -> None:
 def test_the_next_line_is_drawn_by_stakes_of_before_the_beacon_was_known() -> None:
     """Whoever is still a validator counts with its stake at the OPEN before; newcomers are drawn after them."""
     harness = opened(actors=5, stakes=(10, 10, 10, 10))
-    expected = aggregators(harness.tree, replace(harness.slot, attempt=1))
+    stakes = current_validators(harness.tree)
     harness.block(harness.bond(4, 1_000), harness.bond(3, 1_000))
-    assert aggregators(harness.tree, replace(harness.slot, attempt=1)) == expected
     while harness.slot.attempt == 0:
         harness.wait_until_due()
-    assert tuple(member.account for member in harness.round.line) == expected
+    queue, beacon = packing_queue(harness.tree, harness.task), task_beacon(harness.tree, harness.task)
+    assert line_of(harness) == aggregator_line(queue, stakes, beacon, harness.slot, stakes.validators)
     left = ValidatorSet((Validator(A, 10), Validator(E, 10_000)))
     assert aggregator_line((), left, BEACON, SLOT, VALIDATORS.validators[:3]) == (A, E)
 
@@ -217,10 +220,9 @@ def test_line_is_as_long_as_there_are_validators() -> None:
 
 def test_line_of_the_running_round_is_the_recorded_one() -> None:
     harness = opened(edition=1, queue=(2, 3, 1))
-    slot = harness.slot
     expected = tuple(harness.account(actor) for actor in (2, 3, 1))
-    assert aggregators(harness.tree, slot) == expected
+    assert line_of(harness) == expected
     harness.play_to(Phase.AGGREGATE)
     harness.wait_until_due()
-    assert aggregators(harness.tree, slot) == expected
-    assert aggregators(harness.tree, Slot(slot.task, 2, 0))[:2] == expected[1:]
+    assert line_of(harness) == expected
+    assert current_queue(harness.tree)[:2] == expected[1:]

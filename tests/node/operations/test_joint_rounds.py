@@ -1,4 +1,4 @@
-"""The advised joint rounds keep a task's model and training, and an older chain warns of its groups."""
+"""The advised joint rounds keep a task's model and training."""
 
 from contextlib import nullcontext
 from pathlib import Path
@@ -6,7 +6,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import NO_BLOB, terms_in_force
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.fl.models.model_file import ModelDescription
@@ -31,7 +30,7 @@ CASES = {
 }
 
 
-def drafted(settings, rules=RULES):
+def drafted(settings):
     return build_draft(parse_settings({"name": "task", "reward": 0.01, **settings}), Path())
 
 
@@ -67,16 +66,10 @@ def test_the_printed_command_changes_only_what_it_names(case, tmp_path, monkeypa
     assert joint == stored(first) | {"clusters": 1, "rounds": 3, "label_check": False, "shared": joint["shared"]}
 
 
-@pytest.mark.parametrize(("edition", "more", "warns"), [(9, {}, True), (9, {"clusters": 1}, False), (10, {}, False)])
-def test_a_chain_without_stable_groups_warns(edition, more, warns):
-    notes = training_notes(drafted(IMAGES | more, rules_of(edition)))
-    assert any("before edition 10" in note for note in notes) is warns
-
-
 @pytest.mark.parametrize("kind", [{"epsilon": 2}, {"combination": "median"}])
 def test_clusters_that_would_all_get_one_model_warn_until_the_advice_is_followed(kind):
     def warns(settings):
-        return "get the same model" in " ".join(training_notes(drafted(IMAGES | settings, rules_of(10))))
+        return "get the same model" in " ".join(training_notes(drafted(IMAGES | settings)))
 
     two = kind | {"clusters": 2}
     assert warns(two)

@@ -29,7 +29,8 @@ def completed_tasks(site, epsilon, most):
     store = site.gate.store
     for done in range(most):
         shard = load_shard(store.path("shard"))
-        store.add("shard", replace(shard, train=shard.train.take(range(len(shard.train) - 1))))
+        fewer = replace(shard, train=shard.train.take(range(len(shard.train) - 1)))
+        store.save("shard", fewer, store.policy("shard"))
         number = site.publish(epsilon_milli=round(1000 * epsilon))
         if refusal := gate_refusal(site.gate, site.context, site.task(number), "shard", Consent.NONE, named=()):
             assert "training.epsilon is 4" in refusal

@@ -16,13 +16,13 @@ TASK = """
 name = "digits"
 architecture = "mlp/1x8x8/10"
 rounds = 1
-reward = 0.01
+reward = 1000000
 epsilon = 2
 """
 
 
-def test_a_review_names_a_missing_rule_and_only_the_front_end_prints_it(tmp_path, capfd):
-    assert run("testnet", "init", "-v", 1, "--samples", 200, "--edition", 2, "-o", tmp_path / "net").exit_code == 0
+def test_a_review_names_its_obstacle_and_only_the_front_end_prints_it(tmp_path, capfd):
+    assert run("testnet", "init", "-v", 1, "--samples", 200, "-o", tmp_path / "net").exit_code == 0
     home, file = Home(tmp_path / "net" / "node0"), tmp_path / "task.toml"
     file.write_text(TASK)
     capfd.readouterr()
@@ -36,7 +36,7 @@ def test_a_review_names_a_missing_rule_and_only_the_front_end_prints_it(tmp_path
             cancel_task(reader, home, "0")
 
     assert capfd.readouterr() == ("", "")
-    assert plan["obstacle"].startswith("differential privacy needs edition 3")
+    assert plan["obstacle"].startswith("insufficient-funds")
     shown = run("task", "publish", file, "--dry-run", "--home", home.root).stdout.splitlines()
     own = ("own budget", "pacing")  # the command adds this site's dataset
     assert [line for line in shown if not line.startswith(own)] == [

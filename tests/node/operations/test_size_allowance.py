@@ -8,8 +8,6 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.terms import BFLN_TERMS, SHAPLEY_TERMS, terms_in_force, unsupported_term
 from bflnode.consensus.economy.contribution import size_allowances
-from bflnode.node.operations.training_review import training_notes
-from tests.node.operations.test_joint_rounds import IMAGES, drafted
 
 ASKED = replace(SHAPLEY_TERMS, has_size_allowance=True)
 
@@ -23,12 +21,9 @@ ASKED = replace(SHAPLEY_TERMS, has_size_allowance=True)
         (replace(ASKED, sums=SumTerms(Method.NEWTON, 8)), False),
     ],
 )
-def test_only_valued_gradient_steps_without_noise_get_the_allowance_or_the_warning(terms, applies):
-    draft = drafted(IMAGES)
-    draft = replace(draft, body=replace(draft.body, terms=terms))
+def test_only_valued_gradient_steps_without_noise_get_the_allowance(terms, applies):
     editions = rules_of(9), rules_of(10)
     assert [terms_in_force(terms, rules).has_size_allowance for rules in editions] == [False, applies]
-    assert ["withholding data" in " ".join(training_notes(draft)) for rules in editions] == [applies, False]
 
 
 def test_edition_9_rejects_the_term():

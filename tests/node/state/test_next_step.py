@@ -5,7 +5,6 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.specification import Rule
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.store.tables import TASKS
@@ -36,7 +35,7 @@ RISING, FLAT = (0.5, 0.6, 0.7), (0.5, 0.7, 0.7)
 @pytest.fixture(scope="module")
 def draft(tmp_path_factory):
     folder = tmp_path_factory.mktemp("drafts")
-    return lambda settings: build_draft(parse_settings(table(settings)), folder, rules=rules_of(LATEST_EDITION))
+    return lambda settings: build_draft(parse_settings(table(settings)), folder)
 
 
 @pytest.fixture(scope="module")
@@ -45,12 +44,12 @@ def finish(draft):
     harness = ordered()
     running = TASKS.get(harness.tree, harness.task_id)
 
-    def finished(settings, curve, sites=3, edition=LATEST_EDITION, **changes):
+    def finished(settings, curve, sites=3, has_schema=True, **changes):
         made = draft({"rounds": len(curve), **settings})
         ended = {"status": TaskStatus.DONE, "round": len(curve), **changes}
         task = replace(running, specification=made.body.specification, terms=made.body.terms, **ended)
-        schema = Schema.from_bytes(made.schema) if made.schema else None
-        return FinishedTask(task, rules_of(edition), sites, curve, schema)
+        schema = Schema.from_bytes(made.schema) if made.schema and has_schema else None
+        return FinishedTask(task, sites, curve, schema)
 
     return finished
 
@@ -99,7 +98,7 @@ def step_of(scores, finished):
     ],
 )
 def test_trees_are_advised_with_their_cost_where_boosting_won(finish, draft, settings, overrides):
-    step = step_of(BEHIND_ON_A_TABLE, finish(settings, table_curve(), edition=10))
+    step = step_of(BEHIND_ON_A_TABLE, finish(settings, table_curve(), has_schema=False))  # gam needs the schema
 
     assert (step["kind"], step["settings"]) == ("trees", {"architecture": "trees", "rounds": 50, **overrides})
     assert "no differential privacy" in next_step_text(step)
@@ -158,7 +157,7 @@ def test_a_label_finding_comes_before_any_other_step(finish, alone):
 def test_a_wide_table_gets_the_depth_that_fits(finish, draft):
     columns = {f"x{number}": {"centre": 0, "scale": 1} for number in range(60)}
     wide = {"schema": {"target": "y", "classes": {f"c{n}": [n] for n in range(20)}, "columns": columns}}
-    step = step_of(BEHIND_ON_A_TABLE, finish(wide, table_curve(), edition=10))
+    step = step_of(BEHIND_ON_A_TABLE, finish(wide, table_curve()))
 
     assert draft(wide | step["settings"]).body.specification.architecture.endswith(f"x{step['settings']['depth']}")
     with pytest.raises(Exception, match="histograms take"):
@@ -168,8 +167,7 @@ def test_a_wide_table_gets_the_depth_that_fits(finish, draft):
 @pytest.mark.parametrize(
     ("model", "network", "reason"),
     [
-        ("boosting", {"sites": 2, "edition": 10}, "at least 3 sites"),
-        ("boosting", {"edition": 3}, "a later edition"),
+        ("boosting", {"sites": 2, "has_schema": False}, "at least 3 sites"),
         ("linear", {}, "privacy noise"),
     ],
 )

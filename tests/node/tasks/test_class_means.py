@@ -24,14 +24,14 @@ from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.duties.context import Tools
 from bflnode.node.duties.scoring import Scorer
-from bflnode.node.founding.network_file import NetworkFile, draft_for_model, first_task
+from bflnode.node.founding.network_file import NetworkFile, draft_for_model, founding_task
 from bflnode.node.privacy.guarantee import privacy_text, rounds_share
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.served_task import write_choice
-from bflnode.node.tasks.builder import OrderError, unsupported_setting
+from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.inputs import load_options
 from bflnode.node.tasks.notes import task_notes
-from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import nest, parse_settings
 from bflnode.node.testnets.folder import TestnetOptions as Options
 from bflnode.node.testnets.task import task_settings
@@ -63,9 +63,8 @@ def settings_of(settings):
     return parse_settings(nest({"name": "order", "reward": 1, "epsilon": 2, **TEXT, **settings}))
 
 
-def drafted(settings, edition=5):
-    flags = {"has_sums": True, "has_class_means": rules_of(edition).has_class_means}
-    return draft(settings_of(settings), Path(), has_manifests=True, **flags)
+def drafted(settings):
+    return build_draft(settings_of(settings), Path())
 
 
 def notes(task):
@@ -87,7 +86,6 @@ def test_a_private_encoder_task_defaults_to_class_means(settings):
 def test_a_setting_for_gradient_steps_keeps_dp_sgd_and_conflicts_with_class_means(settings):
     task = drafted(settings)
 
-    assert task.body == drafted(settings, edition=4).body
     assert (task.body.terms.sums, "trained with DP-SGD" in notes(task)) == (None, True)
     with pytest.raises(OrderError, match=next(iter(settings))):
         drafted({"shared_noise": True, **settings})
@@ -102,12 +100,11 @@ def test_class_means_refuse_a_warm_start_shapley_pay_and_exact_sums(settings, na
         drafted({"solver": "class-means", **settings})
 
 
-def test_earlier_editions_and_tasks_without_noise_keep_gradient_steps():
-    asked = drafted({"solver": "class-means"}, edition=4).body.terms
+def test_class_means_need_noise_and_edition_5():
+    asked = drafted({"solver": "class-means"}).body.terms
 
-    assert drafted({}, edition=4).body.terms.sums is drafted({"epsilon": 0}).body.terms.sums is None
+    assert drafted({"epsilon": 0}).body.terms.sums is None
     assert [unsupported_term(asked, rules_of(edition)) for edition in (4, 5)] == ["sums.method", ""]
-    assert unsupported_setting(asked, rules_of(4)) == 'solver = "class-means"'
 
 
 def test_the_chain_refuses_other_rounds_and_sums_without_noise():
@@ -119,7 +116,7 @@ def test_the_chain_refuses_other_rounds_and_sums_without_noise():
 def test_the_default_rounds_of_a_testnet_or_a_drafted_network_file_do_not_select_dp_sgd():
     agreed = {"encoder": "resnet18", "epsilon": 2}
     document = tomllib.loads(draft_for_model(TEXT).replace("# epsilon = 0", "epsilon = 2"))
-    founding = first_task(NetworkFile.model_validate(document), Path(), has_sums=True, has_class_means=True)
+    founding = founding_task(NetworkFile.model_validate(document), Path())
 
     assert founding.body.terms.sums.method is Method.CLASS_MEANS
     assert task_settings(Options(agreed=agreed)).solver == "class-means"

@@ -2,7 +2,6 @@
 
 import pytest
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import compresses
 from bflnode.node.experiments.task import with_recipe_kind
 from bflnode.node.tasks import assembly
@@ -16,9 +15,9 @@ RESNET = {"architecture": "resnet18/1x8x8/10"}
 RECIPE = {"recipe": "folder"}
 
 
-def compression(given, *, kind="", edition=7, size_bytes=10_000_001):
+def compression(given, *, kind="", size_bytes=10_000_001):
     settings = with_recipe_kind(parse_settings({"name": "large", "reward": 1, **given}), kind)
-    resolved = assembly.resolve_settings(settings, TESTNET, rules_of(edition))
+    resolved = assembly.resolve_settings(settings, TESTNET)
     return assembly.with_default_compression(resolved, size_bytes).compression
 
 
@@ -31,13 +30,12 @@ def compression(given, *, kind="", edition=7, size_bytes=10_000_001):
         (RECIPE, {"kind": "loss"}, "int8"),
         (RECIPE, {"kind": "own loop"}, "none"),
         (RESNET, {"size_bytes": 10_000_000}, "none"),
-        (RESNET, {"edition": 6}, "none"),
         (RESNET | {"compression": "none"}, {}, "none"),
         (RESNET | {"secure_aggregation": True}, {}, "none"),
         (RESNET | {"rule": "paa", "probe_mode": "aggregator"}, {}, "none"),
     ],
 )
-def test_the_default_depends_on_size_training_masks_and_edition(given, context, expected):
+def test_the_default_depends_on_size_training_and_masks(given, context, expected):
     assert compression(given, **context) == expected
 
 

@@ -70,8 +70,8 @@ def sites(folder, settings):
     return founding_model(first_home(folder, settings, "--sites", "sites"))
 
 
-def notebook(folder, settings, **network):
-    return training_settings(partitioned_home(folder, network), None, "", settings)[0]["architecture"]
+def notebook(folder, settings):
+    return training_settings(partitioned_home(folder, {}), None, "", settings)[0]["architecture"]
 
 
 def experiment(folder, settings, **outer):
@@ -88,23 +88,12 @@ def test_images_get_convnet_unless_the_settings_need_cnn(folder, entry_point, se
     assert entry_point(folder, settings) == f"{name}/{SHAPE}"
 
 
-@pytest.mark.parametrize(("edition", "name"), [(4, "cnn"), (5, "convnet")])
-def test_a_testnet_gets_convnet_if_its_edition_knows_it(folder, edition, name):
-    assert partitioned(folder, {"edition": edition}) == f"{name}/{SHAPE}"
-
-
-@pytest.mark.parametrize(("edition", "name"), [(4, "cnn"), (5, "convnet")])
-def test_a_notebook_gets_convnet_if_the_chain_knows_it(folder, edition, name):
-    assert notebook(folder, {}, edition=edition) == f"{name}/{SHAPE}"
-
-
 def test_a_notebook_continues_from_a_task_with_cnn(folder):
     assert notebook(folder, {"initial": "0"}, architecture="cnn") == f"cnn/{SHAPE}"
 
 
-@pytest.mark.parametrize("outer", [{"edition": 7}, {"methods": [{"name": "private"}]}], ids=str)
-def test_an_older_or_private_experiment_keeps_cnn(folder, outer):
-    assert experiment(folder, {}, **outer) == f"cnn/{SHAPE}"
+def test_a_private_experiment_keeps_cnn(folder):
+    assert experiment(folder, {}, methods=[{"name": "private"}]) == f"cnn/{SHAPE}"
 
 
 @pytest.mark.parametrize(

@@ -40,7 +40,7 @@ from bflnode.node.experiments.run import (
 from bflnode.node.experiments.store import ExperimentFolder, make_folder
 from bflnode.node.experiments.task import EXPERIMENT_KEYS
 from bflnode.node.founding.genesis import found
-from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import nest, read_order, setting_schemas
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.task import flag_spelling
@@ -185,7 +185,7 @@ def write(folder: Path, settings: Mapping[str, Any]) -> Path:
 
 
 def task_file(folder: Path, settings: Mapping[str, Any]) -> Any:
-    return draft(read_order(write(folder, settings)), folder).body
+    return build_draft(read_order(write(folder, settings)), folder).body
 
 
 def network_file(folder: Path, settings: Mapping[str, Any]) -> Any:
@@ -385,10 +385,8 @@ def test_a_private_testnet_has_private_defaults_and_enough_budget(tmp_path: Path
         ("--set schema={}", "^bflnode: schema: (?!schema:)"),
         ("--set times.valuation=100", "times.valuation is for"),
         ("--set times.approval=100", "includes the 120 s of registration"),
-        ("--encoder resnet18 --edition 3", "edition 3 does not support encoder: .*chain upgrade"),
         ("--python python3", "give --recipe"),
         ("--set rho=many", "rho: give a whole number"),
-        ("--epsilon 2 --edition 2", "edition 2 does not support differential privacy"),
         ("--epsilon 2 --architecture cnn", "needs pretrained weights"),
         ("--epsilon 2 --rule paa --probe-mode aggregator", "would publish raw samples"),
         ("--pay shapley --set validation=missing.npz", "missing.npz does not exist"),

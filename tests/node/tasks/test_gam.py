@@ -1,9 +1,7 @@
 """`architecture = "gam"` at each entry point: its defaults, its refusals, and the note on the linear default."""
 
 import pytest
-import tomli_w
 
-from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.sums._gam.budget import MAX_ROUNDS, MIN_ROUNDS
@@ -14,10 +12,8 @@ from bflnode.node.experiments.task import expand_task
 from bflnode.node.operations.training_review import training_notes
 from bflnode.node.privacy.guarantee import privacy_text, rounds_share
 from bflnode.node.task_profile import task_profile
-from bflnode.node.tasks.conflicts import check_edition
-from bflnode.node.tasks.task_file import parse_settings
 from bflnode.node.workers.sum_jobs import sum_task
-from tests.node.command_line import complaint, read, run
+from tests.node.command_line import complaint, run
 from tests.node.tasks.test_sums import NUMERIC, SCHEMA, drafted, folder, initialised, table  # noqa: F401 (a fixture)
 
 GAM = {"architecture": "gam"}
@@ -85,34 +81,19 @@ def test_a_gam_model_is_evaluated_but_starts_no_training(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("settings", "edition", "is_named"),
+    ("settings", "is_named"),
     [
-        ({}, LATEST_EDITION, True),
-        ({"rounds": 3, "schema": NUMERIC}, LATEST_EDITION, True),
-        ({}, 10, False),
-        ({"architecture": "linear"}, LATEST_EDITION, False),
-        ({"epsilon": 0}, LATEST_EDITION, False),
-        ({"analysis": "describe", "epsilon": 1}, LATEST_EDITION, False),
+        ({}, True),
+        ({"rounds": 3, "schema": NUMERIC}, True),
+        ({"architecture": "linear"}, False),
+        ({"epsilon": 0}, False),
+        ({"analysis": "describe", "epsilon": 1}, False),
     ],
 )
-def test_a_plan_names_gam_where_it_could_replace_the_default(tmp_path, settings, edition, is_named):
+def test_a_plan_names_gam_where_it_could_replace_the_default(tmp_path, settings, is_named):
     notes = " ".join(training_notes(drafted(tmp_path, settings)))
 
     assert ('architecture = "gam" is usually more accurate, with the same privacy guarantee' in notes) == is_named
-
-
-@pytest.mark.slow
-def test_an_older_edition_names_an_architecture_that_it_can_publish(tmp_path):
-    home, _ = initialised(tmp_path, "-v 3 --samples 300 --edition 10")
-
-    def obstacle(architecture):
-        (tmp_path / "task.toml").write_text(tomli_w.dumps(table({"architecture": architecture})))
-        return read("task", "publish", tmp_path / "task.toml", "--dry-run", "--home", home.root)["obstacle"]
-
-    assert obstacle("gam").startswith('architecture = "gam" needs edition 11: use "linear"')
-    assert obstacle("linear") == ""
-    with pytest.raises(HomeError, match="edition 10 does not support"):
-        check_edition(parse_settings(table(GAM)), 10)
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from bflnode.fl.data.splitting import split_by_key
 from bflnode.fl.loaders.datasets import load, load_shard, save_shard
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.node.keys.sealing import open_sealed
-from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import TaskSettings
 from tests.fl.images.test_folder import write_tree
 from tests.fl.scans import dicom
@@ -51,7 +51,7 @@ def test_published_samples_do_not_depend_on_headers_or_file_names(tmp_path: Path
     )
     published = []
     for secret in ("Miller", "Okonkwo"):
-        task = draft(settings, export(tmp_path / secret, secret).parent)
+        task = build_draft(settings, export(tmp_path / secret, secret).parent)
         assert task.key is not None
         initial, probe, validation, manifest = task.files
         published.append((initial, probe, open_sealed(validation, task.key), manifest))

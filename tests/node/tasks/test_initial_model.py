@@ -19,7 +19,7 @@ from bflnode.node.config.home import HomeError, make_home
 from bflnode.node.data.model_files import content_id, with_description
 from bflnode.node.experiments.round import model_id
 from bflnode.node.founding.network_file import kept_copy, read_agreement
-from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import read_order
 from tests.consensus import harness
 from tests.consensus.economy.contract_harness import TERMS, ordered
@@ -48,7 +48,7 @@ def order_file(place: Path, **settings) -> Path:
 
 
 def drafted(place: Path, **settings):
-    return draft(read_order(order_file(place, **settings)), place)
+    return build_draft(read_order(order_file(place, **settings)), place)
 
 
 def logits(identifier: str, weights: bytes) -> np.ndarray:
@@ -118,7 +118,9 @@ def test_other_columns_are_refused_and_another_scaling_is_named(tmp_path):
 
     def with_columns(**columns):
         order = read_order(order_file(tmp_path, schema=TABLE))
-        return draft(order.model_copy(update={"columns": Schema.from_document(TABLE | {"columns": columns})}), tmp_path)
+        return build_draft(
+            order.model_copy(update={"columns": Schema.from_document(TABLE | {"columns": columns})}), tmp_path
+        )
 
     assert (with_columns(age=age, cp=pain).files[0], with_columns(age=age, cp=pain).warnings) == (weights, ())
     assert "another unit, scaling or levels for age:" in with_columns(age=age | {"centre": 60}, cp=pain).warnings[0]
@@ -140,15 +142,15 @@ def test_a_head_is_refused_without_its_encoder(tmp_path):
 
 def test_another_intensity_range_or_input_version_is_named(tmp_path):
     manifest = TaskManifest(class_names=PETS, preprocessing=Preprocessing(intensity=(0, 80))).to_bytes().decode()
-    model_file(tmp_path / "start", "mlp/1x4x4/3", PETS, manifest=manifest)
 
     def warnings(high, version):
+        model_file(tmp_path / "start", "mlp/1x4x4/3", PETS, manifest=manifest, input_version=version)
         file = order_file(tmp_path, architecture="mlp/1x4x4/3", classes=PETS, intensity=[0, high])
-        return " ".join(draft(read_order(file), tmp_path, input_version=version).warnings)
+        return " ".join(build_draft(read_order(file), tmp_path).warnings)
 
-    assert warnings(80, 1) == ""
-    assert "intensity range [0.0, 80.0], and this task has [0.0, 90.0]" in warnings(90, 1)
-    assert "trained with input version 1, and this task" in warnings(80, 2)
+    assert warnings(80, 2) == ""
+    assert "intensity range [0.0, 80.0], and this task has [0.0, 90.0]" in warnings(90, 2)
+    assert "trained with input version 1, and this task" in warnings(80, 1)
 
 
 @pytest.mark.parametrize("entry", ENTRY_POINTS)

@@ -8,12 +8,13 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.edition import rules_of
-from bflnode.consensus.chain.genesis import format_genesis
 from bflnode.consensus.chain.terms import NO_BLOB, unsupported_term
 from bflnode.consensus.chain.transaction import TaskPublish
+from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.fl.data._input_record import ImageTransform, InputRecord
-from bflnode.fl.data.manifest import Preprocessing
+from bflnode.fl.data._manifest_inputs import without_record
+from bflnode.fl.data.manifest import Preprocessing, TaskManifest
 from bflnode.fl.data.samples import LabelledData, Shard, load_shard, save_shard
 from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.models.architectures import UnknownArchitecture
@@ -96,7 +97,7 @@ def recipe_order(source, **settings):
     return Order.model_validate({"name": "own", "recipe": "own", "reward": 1, **settings})
 
 
-def recipe_draft(order, images, edition=11):
+def recipe_draft(order, images):
     return build_draft(order, Path(), site=RecipeSite(data=images))
 
 
@@ -127,11 +128,13 @@ def test_recipe_publishes_its_test_transform_and_any_later_change(images, code, 
 def test_continued_recipe_keeps_its_record_and_equals_its_task_from_before_the_upgrade(images):
     start = start_recipe(recipe_order(MODEL), Path(), RecipeSite(data=images))
     Path("start.safetensors").write_bytes(described_model(start.spec, start.weights))
-    old, new = (recipe_draft(recipe_order(MODEL, initial="start.safetensors"), None, one) for one in (10, 11))
-    assert (old.model.manifest.inputs, new.model.manifest.inputs) == (None, RECORD)
-    assert plain_manifest(new.model.manifest, new.body.terms) == old.manifest
-    assert [unsupported_term(one.body.terms, rules_of(10)) for one in (old, new)] == ["", "plain_manifest"]
-    assert has_settings_of(record_to_json(old.body), new.body)
+    new = recipe_draft(recipe_order(MODEL, initial="start.safetensors"), None)
+    assert new.model.manifest.inputs == RECORD
+    plain = TaskManifest(recipe=without_record(start.spec)).to_bytes()
+    assert plain_manifest(new.model.manifest, new.body.terms) == plain
+    old = replace(new.body, terms=replace(new.body.terms, manifest=manifest_of([plain]).id, plain_manifest=None))
+    assert [unsupported_term(one.terms, rules_of(10)) for one in (old, new.body)] == ["", "plain_manifest"]
+    assert has_settings_of(record_to_json(old), new.body)
 
 
 @pytest.mark.release
@@ -145,10 +148,9 @@ def test_own_loop_for_three_channels_on_grey_images_names_a_remedy_that_works(im
     assert recipe_draft(recipe_order(source), images).model.manifest.inputs.shape == (1, 8, 8)
 
 
-def found_home(images, edition=11, count=24):
+def found_home(images, count=24):
     read("found", "--name", "north", "--yes", "--home", "north")
     home = Home(Path("north").absolute())
-    home.genesis_file.write_text(format_genesis(replace(home.load_genesis(), edition=edition)))
     steps = torchvision.transforms
     transform = steps.Compose([steps.Resize(8), steps.ToTensor(), steps.Normalize([0.25], [0.5])])
     dataset = torchvision.datasets.ImageFolder(images, transform)
@@ -211,10 +213,6 @@ def test_record_of_a_replaced_dataset_is_dropped(tmp_path):
         None,
     )
     assert site_inputs(home, TASK, None) == SiteInputs(None, None)
-
-
-def test_built_in_task_of_an_older_chain_has_no_manifest(images):
-    assert built_in_draft(found_home(images, edition=10)).manifest == b""
 
 
 @pytest.mark.parametrize("is_protected", [True, False], ids=["protected", "few persons"])

@@ -3,6 +3,7 @@
 import pytest
 import tomli_w
 
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.fl.methods.prior_rows import PriorRows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.train.fitting import TrainingConfig
@@ -18,26 +19,22 @@ from tests.node.nodes import by_command, running, small_network
 
 
 @pytest.mark.parametrize(
-    ("given", "edition", "steps"),
+    ("given", "steps"),
     [
-        ({"training": {"epochs": 5}}, 7, 20),
-        ({"training": {"learning_rate": 0.01, "batch_size": 8}}, 7, 20),
-        ({"training": {"epochs": 4}}, 7, 0),
-        ({"min_steps": 0}, 7, 0),
-        ({}, 6, 20),
-        ({}, 5, 0),
-        ({"min_steps": 0}, 6, 0),
-        ({"local_training": "plain"}, 6, 0),
-        ({"training": {"epochs": 5}}, 6, 0),
-        ({"training": {"learning_rate": 0.01}}, 6, 0),
-        ({"training": {"epochs": 1}, "min_steps": 9}, 6, 9),
+        ({"training": {"epochs": 5}}, 20),
+        ({"training": {"learning_rate": 0.01, "batch_size": 8}}, 20),
+        ({"training": {"epochs": 4}}, 0),
+        ({"min_steps": 0}, 0),
+        ({}, 20),
+        ({"local_training": "plain"}, 0),
+        ({"training": {"epochs": 1}, "min_steps": 9}, 9),
     ],
 )
-def test_tasks_and_experiments_have_the_same_default(tmp_path, given, edition, steps):
+def test_tasks_and_experiments_have_the_same_default(tmp_path, given, steps):
     settings = parse_settings({"name": "a", "architecture": "mlp/1x8x8/10", "reward": 1, "participants": 4, **given})
     assert resolve_settings(settings, TESTNET).min_steps == steps
 
-    experiment = parse_experiment(tomli_w.dumps({"name": "a", "edition": edition, "task": given}).encode(), tmp_path)
+    experiment = parse_experiment(tomli_w.dumps({"name": "a", "task": given}).encode(), tmp_path)
     (entry,) = experiment.methods
     assert with_task_defaults(PriorRows(**entry.settings), experiment, entry, is_tabular=False).min_steps == steps
 
@@ -58,19 +55,17 @@ def test_only_small_sites_add_epochs(samples, epochs, shifts):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("edition", "steps"), [(6, 0), (7, 20)])
-async def test_a_dry_run_and_task_show_print_the_resolved_settings(tmp_path, edition, steps):
+async def test_a_dry_run_and_task_show_print_the_resolved_settings(tmp_path):
     file = tmp_path / "task.toml"
     file.write_text('name = "a"\narchitecture = "mlp/1x8x8/10"\nreward = 0.1\ntraining.learning_rate = 0.01')
     expected = "epochs 5, batch size 64, learning rate 0.01; "
-    expected += f"regularised; image shifts auto; local label prior; min_steps {steps}"
-    homes = small_network(tmp_path, validators=1, edition=edition, epochs=5, learning_rate_micro=10_000).homes
+    expected += "regularised; image shifts auto; local label prior; min_steps 20"
+    homes = small_network(tmp_path, validators=1, edition=LATEST_EDITION, epochs=5, learning_rate_micro=10_000).homes
     async with running(homes) as [node]:
         planned = (await by_command(node, "task", "publish", file, "--dry-run")).output
         shown = (await by_command(node, "task", "show", 0, "--full")).output
     assert expected in planned
     assert expected in shown
-    assert ("Set min_steps = 20 to keep it" in planned) == (edition == 6)
 
 
 @pytest.mark.parametrize(

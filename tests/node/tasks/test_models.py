@@ -25,7 +25,7 @@ from bflnode.node.founding.network_file import read_agreement
 from bflnode.node.keys.sealing import open_sealed
 from bflnode.node.tasks.notes import task_notes
 from bflnode.node.tasks.policy import costs_against
-from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.node.testnets import models
 from bflnode.node.testnets.folder import load_testnet
@@ -47,8 +47,8 @@ def _offline_in_own_folder(short_path, monkeypatch):
     monkeypatch.setattr(fetching, "_download", lambda *_: pytest.fail("nothing may be downloaded"))
 
 
-def drafted(has_manifests=False, **settings):
-    return draft(parse_settings({"name": "task", "reward": 1, **settings}), Path(), has_manifests=has_manifests)
+def drafted(**settings):
+    return build_draft(parse_settings({"name": "task", "reward": 1, **settings}), Path())
 
 
 def write_task(**settings):
@@ -93,7 +93,7 @@ def test_names_in_samples_get_a_manifest_only_where_the_chain_accepts_one():
     np.savez("probe.npz", x=np.ones((30, 1, 2, 2), np.float32), y=np.arange(30) % 3, class_names=list(TOPICS))
 
     assert drafted(architecture="mlp", probe="probe.npz").manifest == b""
-    assert drafted(True, architecture="mlp", probe="probe.npz").model.manifest.class_names == tuple(TOPICS)
+    assert drafted(architecture="mlp", probe="probe.npz").model.manifest.class_names == tuple(TOPICS)
 
 
 def test_probe_and_validation_sets_are_published_as_embeddings(short_path, monkeypatch):
@@ -172,15 +172,13 @@ def test_unsupported_combinations_are_refused_with_the_reason(settings, reason):
         drafted(**settings)
 
 
-def test_a_dry_run_warns_of_noise_and_of_an_old_edition():
-    home = initialised("-v", 1, "--edition", 3).homes[0].root
+def test_a_dry_run_warns_of_noise():
+    home = initialised("-v", 1).homes[0].root
     publish = ("task", "publish", write_task(**TEXT, classes=list(map(str, range(77))), epsilon=2), "--home", home)
 
     plan = succeed(*publish, "--dry-run")
     assert "minilm + linear/1x1x384/77" in plan
     assert "Warning: with epsilon 2 and 77 classes" in plan
-    assert "bflnode chain upgrade" in plan
-    assert "bflnode chain upgrade" in complaint(run(*publish, "--yes"), 1)
 
 
 def test_founders_agree_on_a_recipe_without_running_or_having_it():

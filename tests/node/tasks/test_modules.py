@@ -18,8 +18,6 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.duties.models import check_model
 from bflnode.node.founding.network_file import NetworkFile, founding_task
 from bflnode.node.operations.training_review import training_notes
-from bflnode.node.task_profile import baseline_training, site_training
-from bflnode.node.tasks.conflicts import missing_rule
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.recipe_task import RecipeSite, described_model
 from bflnode.node.tasks.task_file import parse_settings
@@ -119,42 +117,6 @@ def test_an_own_loss_that_is_published_without_samples_gets_a_note():
     assert [has_note(None), has_note(RecipeSite(data=Path("images.npz").absolute()))] == [True, False]
 
 
-@pytest.mark.parametrize(("edition", "is_first_version"), [(7, True), (8, False)])
-def test_sites_and_baselines_train_an_own_model_by_the_tasks_edition(edition, is_first_version):
-    body = published(**described(OWN_LOSS_CLASSIFIER)).body
-    terms = terms_in_force(body.terms, rules_of(edition))
-
-    for rule in Rule.PRIOR_ROWS, Rule.PAA:
-        assert site_training(replace(body.specification, rule=rule), terms).is_first_version == is_first_version
-    assert baseline_training(terms, is_first=False).is_first_version == is_first_version
-
-
-@pytest.mark.parametrize(
-    ("module", "fault", "cause", "remedy"),
-    [
-        (OWN_LOSS, "turns BatchNorm off", {"training": {"batch_size": 1}}, {"training": {"batch_size": 2}}),
-        (OWN_LOSS_CLASSIFIER, "out of an own loss's softmax", {}, {"local_training": "plain"}),
-    ],
-)
-def test_only_an_older_chain_warns_of_its_faults_in_training(module, fault, cause, remedy):
-    tensors = TENSORS | {"norm.running_var": np.ones(3, np.float32)}
-    spec = replace(LOOP, module=module, tensors=table_of(tensors).tensors, statistics=("norm.running_var",))
-    Path("start").write_bytes(described_model(spec, serialize(tensors)))
-
-    def warns(settings, edition):
-        draft = published(recipe=LOOP.digest, initial="start", **settings)
-        return fault in "".join(training_notes(draft))
-
-    assert [warns(cause, 7), warns(remedy, 7), warns(cause, 8)] == [True, False, False]
-
-
-@pytest.mark.parametrize(("hooks", "warns"), [(("optimiser",), True), (("configure_optimizers",), True), ((), False)])
-def test_only_an_older_chain_warns_of_its_schedulers(hooks, warns):
-    draft = published(**described(replace(OWN_LOSS, hooks=hooks)))
-    found = ["Lightning's rules" in "".join(training_notes(draft)) for edition in (7, 8)]
-    assert found == [warns, False]
-
-
 def test_a_recipe_with_its_own_loop_keeps_unscreened_fedavg_and_its_released_manifest():
     draft = published(**described(None))
 
@@ -170,7 +132,6 @@ def test_the_manifest_gives_validators_head_and_classes_and_must_agree_with_the_
     draft = published(**described(CLASSIFIER), classes=["a", "b", "c"])
 
     assert (draft.model.roles.class_rows, draft.model.manifest.module.class_names) == ({*TENSORS}, ("a", "b", "c"))
-    assert "needs edition 6: give the recipe its own `train`" in missing_rule(draft.settings, rules_of(5)).obstacle
     with pytest.raises(ValueError, match="differ on how the recipe is trained"):
         check_model(
             draft.body.specification, replace(draft.body.terms, recipe_training=RecipeTraining.LOOP), draft.model

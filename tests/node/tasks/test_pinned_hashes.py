@@ -16,7 +16,7 @@ from bflnode.node.experiments.pool import SamePool
 from bflnode.node.experiments.run import make_configured_method, population_options, read_data
 from bflnode.node.experiments.store import make_folder
 from bflnode.node.founding.genesis import found
-from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import read_order
 from bflnode.node.testnets.folder import load_testnet
 from tests.node.command_line import run
@@ -37,7 +37,7 @@ def digest(*parts: bytes) -> str:
 )
 def test_task_file(tmp_path: Path, text: str, pinned: str) -> None:
     (tmp_path / "task.toml").write_text(f'name = "pinned"\nreward = 0.3\n{text}')
-    assert digest(draft(read_order(tmp_path / "task.toml"), tmp_path).body.to_bytes()) == pinned
+    assert digest(build_draft(read_order(tmp_path / "task.toml"), tmp_path).body.to_bytes()) == pinned
 
 
 @pytest.mark.parametrize(

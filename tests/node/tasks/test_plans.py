@@ -11,8 +11,7 @@ from bflnode.fl.formulas.plan import Plan
 from bflnode.fl.formulas.text import plan_lines
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
-from bflnode.node.tasks.analysis_version import with_analysis_version
-from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import read_order
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.workers.sum_jobs import sum_task
@@ -30,7 +29,7 @@ SEVERAL = [
 def drafted(folder, **settings):
     document = {"name": "paper", "reward": 1, "schema": DICTIONARY.to_document(), **settings}
     (folder / "task.toml").write_text(tomli_w.dumps(document))
-    return draft(read_order(folder / "task.toml"), folder, has_sums=True)
+    return build_draft(read_order(folder / "task.toml"), folder)
 
 
 def test_a_task_file_publishes_its_plan_and_only_the_columns_that_it_uses(tmp_path):
@@ -53,16 +52,11 @@ def test_site_effects_reach_the_plan(tmp_path, given, planned):
 def test_a_chain_before_edition_5_refuses_a_plan(tmp_path):
     order = drafted(tmp_path, **ONE)
     assert [unsupported_term(order.body.terms, rules_of(edition)) for edition in (4, 5)] == ["sums.plan", ""]
-    with pytest.raises(HomeError, match=r"an analysis plan .* needs edition 5"):
-        with_analysis_version(order)
 
 
-def test_complete_rows_is_given_once_for_all_analyses_and_needs_edition_7(tmp_path):
-    order = with_analysis_version(drafted(tmp_path, analyses=SEVERAL, complete_rows=True))
+def test_complete_rows_is_given_once_for_all_analyses(tmp_path):
+    order = drafted(tmp_path, analyses=SEVERAL, complete_rows=True)
     assert [one.complete_rows for one in Plan.from_bytes(order.plan).analyses] == [("x", "z", "a")] * 2
-    for refused in (order, drafted(tmp_path, analyses=[ONE | {"complete_rows": ["z"]}])):
-        with pytest.raises(HomeError, match="complete_rows needs edition 7"):
-            with_analysis_version(refused)
 
 
 def test_a_plan_that_was_not_read_is_never_taken_for_none(tmp_path):

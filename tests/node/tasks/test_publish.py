@@ -24,9 +24,9 @@ from bflnode.fl.tensors.weights import parse
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import parse_toml
 from bflnode.node.data.model_files import content_id, with_description
-from bflnode.node.duties.acceptance import NO_BLOB, check_files, known_architecture
+from bflnode.node.duties.acceptance import NO_BLOB, check_files
 from bflnode.node.keys.sealing import open_sealed
-from bflnode.node.tasks.publish import Draft, _read_samples, draft
+from bflnode.node.tasks.publish import Draft, build_draft, read_samples
 from bflnode.node.tasks.task_file import Order, read_order
 from bflnode.storage.blob_store import BlobStore
 
@@ -54,7 +54,7 @@ def write(folder: Path, text: str) -> Path:
 
 
 def drafted(folder: Path, text: str) -> Draft:
-    return draft(read_order(write(folder, text)), folder)
+    return build_draft(read_order(write(folder, text)), folder)
 
 
 def refusal(folder: Path, text: str) -> str:
@@ -71,12 +71,12 @@ def require_acceptable(made: Draft, scratch: Path) -> None:
     stored = {blobs.put(content) for content in made.files}
     named = {specification.initial_model, specification.probe_set, specification.validation_set}
     assert stored == named - {NO_BLOB}
-    check_files(blobs, specification, known_architecture(specification))
+    check_files(blobs, specification, made.model.network)
 
 
 @pytest.mark.parametrize("path", sorted(EXAMPLES.glob("*.toml")), ids=lambda path: path.stem)
 def test_every_example_makes_a_task_that_validators_accept(path: Path, tmp_path: Path) -> None:
-    require_acceptable(draft(read_order(path), path.parent), tmp_path)
+    require_acceptable(build_draft(read_order(path), path.parent), tmp_path)
 
 
 def test_name_architecture_and_reward_are_enough(folder: Path) -> None:
@@ -206,7 +206,7 @@ def test_whatever_is_written_makes_a_transaction_or_a_message(lines: dict[str, o
     """What is accepted here is read again by every node."""
     content = tomli_w.dumps({"name": "order", "reward": 1, **lines}).encode()
     try:
-        made = draft(parse_toml(Order, content, Path("order.toml"), "order"), Path())
+        made = build_draft(parse_toml(Order, content, Path("order.toml"), "order"), Path())
     except HomeError:
         return
     assert TaskPublish.from_bytes(made.body.to_bytes(), max_bytes=MAX_TRANSACTION_BYTES) == made.body
@@ -216,7 +216,7 @@ def test_labels_of_both_sample_sets_mean_the_same(folder: Path) -> None:
     data = LabelledData(np.zeros((4, 1, 6, 5), np.uint8), np.array([0, 0, 1, 1]), ("Newt", "cat"))
     save_shard(folder / "others.npz", Shard(data, data))
     text = f'{VALUED}rule = "paa"\nprobe = "pets.npz"\n'.replace('validation = "pets', 'validation = "others')
-    samples = _read_samples(read_order(write(folder, text)), folder)
+    samples = read_samples(read_order(write(folder, text)), folder)
     assert samples.validation is not None
     assert samples.validation.class_names == PETS
     assert samples.validation.histogram() == (4, 0, 4)

@@ -6,15 +6,22 @@ import pytest
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import default_deadlines
-from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, SHAPLEY_TERMS, Compression, contract_faults
+from bflnode.consensus.chain.terms import (
+    BFLN_TERMS,
+    NO_BLOB,
+    SHAPLEY_TERMS,
+    Compression,
+    contract_faults,
+    unsupported_term,
+)
 from bflnode.node.config.settings import Tasks
 from bflnode.node.duties.acceptance import check_model
 from bflnode.node.founding.genesis import found
 from bflnode.node.tasks.assembly import assemble
-from bflnode.node.tasks.builder import OrderError, TaskInputs, build_specification, unsupported_setting
+from bflnode.node.tasks.builder import OrderError, TaskInputs, build_specification
 from bflnode.node.tasks.notes import publishing_notes
 from bflnode.node.tasks.policy import costs_against
-from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.sizing import Footprint, footprint, with_valuation_time
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.node.tasks.venues import PUBLISHED
@@ -57,11 +64,10 @@ def test_a_large_model_gets_longer_deadlines_that_nodes_still_accept(given, expe
     assert not list(costs_against(Tasks(), task))
 
 
-def test_a_genesis_of_an_earlier_edition_keeps_the_released_deadlines(tmp_path):
+def test_the_deadlines_of_a_founding_task_grow_with_its_model(tmp_path):
     agreed = agreement(tmp_path, NETWORK.replace("mlp/1x2x2/2", "resnet18/1x8x8/2"))
     members = [member(agreed.hash, name) for name in ("north", "south", "east")]
-    old, new = (found(agreed, members, edition).genesis.tasks[0].specification.deadlines for edition in (3, 4))
-    assert old == default_deadlines() != new
+    assert found(agreed, members).genesis.tasks[0].specification.deadlines != default_deadlines()
 
 
 @pytest.mark.parametrize(
@@ -161,19 +167,19 @@ def test_disk_use_counts_the_rounds_that_pruning_keeps(terms, keep_rounds, round
 )
 def test_compression_is_refused_for_sums(tmp_path, given, reason):
     with pytest.raises(OrderError, match=reason):
-        draft(settings(compression="int8", **given), tmp_path, has_sums=True)
+        build_draft(settings(compression="int8", **given), tmp_path)
 
 
 def test_the_chain_and_validators_check_the_terms_of_compression(tmp_path):
-    order = draft(settings(compression="int8"), tmp_path)
+    order = build_draft(settings(compression="int8"), tmp_path)
     task, terms = order.body.specification, order.body.terms
-    assert [unsupported_setting(terms, rules_of(edition)) for edition in (3, 4)] == ["compression", ""]
+    assert [unsupported_term(terms, rules_of(edition)) for edition in (3, 4)] == ["compression", ""]
     for wrong in (replace(terms, compressed_bytes=0), replace(terms, compression=Compression.NONE)):
         assert [fault.field for fault in contract_faults(task, wrong)] == ["terms.compressed_bytes"]
     check_model(task, terms, order.model)
     with pytest.raises(ValueError, match="but its terms say 7"):
         check_model(task, replace(terms, compressed_bytes=7), order.model)
-    masked = draft(settings(secure_aggregation=True), tmp_path).body
+    masked = build_draft(settings(secure_aggregation=True), tmp_path).body
     both = replace(terms, sums=masked.terms.sums, election=masked.terms.election)
     assert [fault.field for fault in contract_faults(masked.specification, both)] == ["terms.compression"]
 

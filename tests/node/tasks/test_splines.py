@@ -13,8 +13,6 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.model_files import content_id, load_model, with_description
 from bflnode.node.experiments.task import expand_task
-from bflnode.node.tasks.conflicts import check_edition
-from bflnode.node.tasks.task_file import parse_settings
 from tests.node.command_line import read
 from tests.node.tasks.test_sums import NUMERIC, SCHEMA, SITES, drafted, initialised, table
 
@@ -48,13 +46,6 @@ def test_experiments_refuse_splines_instead_of_taking_gradient_steps():
     experiment = {"name": "x", "data": {"kind": "sites"}, "task": SPLINES | {"schema": SCHEMA}}
     with pytest.raises(HomeError, match='architecture = "splines" is for tasks on sums'):
         expand_task(experiment, default_clients=3)
-
-
-@pytest.mark.parametrize("settings", [table(SPLINES), table({"architecture": "convnet", "schema": None})])
-def test_new_architectures_need_edition_5(settings):
-    check_edition(parse_settings(settings), 5)
-    with pytest.raises(HomeError, match="edition 4 does not support"):
-        check_edition(parse_settings(settings), 4)
 
 
 def test_a_spline_model_loads_and_is_evaluated_but_starts_no_training(tmp_path):
@@ -94,19 +85,3 @@ def test_the_dry_run_warns_until_its_advice_is_followed(tmp_path):
     epsilon = float(re.search(r"set epsilon = (\d+)", noisy)[1])
     assert forecast(home, tmp_path, {"schema": schema, **SPLINES, "epsilon": epsilon}) == ""
     assert forecast(home, tmp_path, {}).startswith("No local dataset fits")
-
-
-@pytest.mark.parametrize(
-    "settings", [SPLINES, {"architecture": "trees"}, {"architecture": "convnet/1x8x8/10", "schema": None}]
-)
-def test_edition_4_names_an_architecture_that_it_can_publish(tmp_path, settings):
-    home, _ = initialised(tmp_path, "-v 3 --samples 300 --edition 4")
-
-    def obstacle(architecture):
-        (tmp_path / "task.toml").write_text(tomli_w.dumps(table(settings | {"architecture": architecture})))
-        return read("task", "publish", tmp_path / "task.toml", "--dry-run", "--home", home.root)["obstacle"]
-
-    name, other = re.match(
-        r'architecture = "(\w+)" needs edition 5: use "(\w+)"', obstacle(settings["architecture"])
-    ).groups()
-    assert obstacle(settings["architecture"].replace(name, other)) == ""

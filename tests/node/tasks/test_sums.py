@@ -16,7 +16,7 @@ from bflnode.node.founding.genesis import found
 from bflnode.node.founding.network_file import draft_for_tables
 from bflnode.node.privacy.policy import load_policies
 from bflnode.node.tasks.builder import with_default_participants
-from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import nest, parse_settings
 from bflnode.node.testnets.folder import load_testnet
 from tests.node.command_line import complaint, read, run
@@ -45,7 +45,7 @@ def table(settings):
 
 
 def drafted(folder, settings):
-    return draft(parse_settings(table(settings)), folder, has_sums=True)
+    return build_draft(parse_settings(table(settings)), folder)
 
 
 def initialised(folder, flags):
@@ -79,17 +79,16 @@ def test_tables_default_to_newton_with_local_noise_from_a_zero_model(folder, sch
         {"epsilon": 0},
     ],
 )
-def test_settings_of_gradient_steps_keep_the_released_task(folder, settings):
+def test_settings_of_gradient_steps_turn_off_newtons_method(folder, settings):
     (folder / "start").write_bytes(drafted(folder, {}).files[0])
-    body = drafted(folder, settings).body
-    assert (body.terms.sums, body) == (None, draft(parse_settings(table(settings)), folder).body)
+    assert drafted(folder, settings).body.terms.sums is None
 
 
-def test_a_drafted_network_file_uses_newton_from_edition_4_on(folder):
+def test_a_drafted_network_file_uses_newton(folder):
     (folder / "schema.toml").write_text(tomli_w.dumps({"schema": SCHEMA}))
     agreed = agreement(folder, draft_for_tables(folder / "schema.toml", SITES))
-    old, new = (found(agreed, [member(agreed.hash, name) for name in SITES], edition) for edition in (3, 4))
-    assert (old.genesis.tasks[0].terms.sums, new.genesis.tasks[0].terms.sums.method) == (None, Method.NEWTON)
+    (task,) = found(agreed, [member(agreed.hash, name) for name in SITES]).genesis.tasks
+    assert task.terms.sums.method is Method.NEWTON
 
 
 @pytest.mark.parametrize(
@@ -208,13 +207,3 @@ def test_the_founding_tasks_treasury_does_not_count_as_a_member(folder):
         notes = read("task", "publish", folder / "task.toml", "--dry-run", "--home", home.root)["notes"]
         warnings.append([note for note in notes if "raise participants" in note])
     assert warnings == [[], ["Warning: the network has 4 members. If more than 3 have data, raise participants."]]
-
-
-def test_an_older_edition_keeps_gradient_steps_and_refuses_masks(folder):
-    home, _ = initialised(folder, "-v 3 --samples 300 --edition 3")
-    plans = []
-    for settings in ({}, MASKED):
-        (folder / "task.toml").write_text(tomli_w.dumps(table(settings)))
-        plans.append(read("task", "publish", folder / "task.toml", "--dry-run", "--home", home.root))
-    assert (plans[0]["method"], plans[0]["obstacle"]) == ("local gradient steps", "")
-    assert plans[1]["obstacle"].startswith("secure_aggregation needs edition 4")

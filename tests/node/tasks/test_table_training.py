@@ -25,9 +25,8 @@ DEFAULTS = [
 
 
 def published(folder, settings, edition=LATEST_EDITION):
-    rules = rules_of(edition)
-    body = build_draft(parse_settings(table({"epsilon": 0, **settings})), folder, rules=rules).body
-    return body.specification, terms_in_force(body.terms, rules)
+    body = build_draft(parse_settings(table({"epsilon": 0, **settings})), folder).body
+    return body.specification, terms_in_force(body.terms, rules_of(edition))
 
 
 @pytest.mark.parametrize(
@@ -38,12 +37,6 @@ def test_a_published_task_has_the_defaults_unless_it_chooses(folder, settings, r
     specification, terms = published(folder, settings)
 
     assert (specification.learning_rate_micro / 1e6, site_training(specification, terms).min_steps) == (rate, steps)
-
-
-def test_a_chain_without_a_minimum_of_steps_gets_only_the_rate(folder):
-    specification, terms = published(folder, {}, edition=5)
-
-    assert (specification.learning_rate_micro, terms.min_steps) == (10_000, 0)
 
 
 @pytest.mark.slow
@@ -66,12 +59,11 @@ def test_an_experiments_task_has_the_same_defaults(tmp_path, settings, rate, ste
     assert (experiment.training.learning_rate, task.training.learning_rate, task.min_steps) == (rate, rate, steps)
 
 
-@pytest.mark.parametrize(("edition", "rate", "steps"), [(8, 0.01, 20), (7, 0.001, 0)])
-def test_an_experiments_methods_have_the_defaults_of_its_edition(tmp_path, edition, rate, steps):
-    experiment = experiment_of(tmp_path, {"edition": edition, "methods": [{"name": "prior-rows"}, {"name": "local"}]})
+def test_an_experiments_methods_have_the_same_defaults(tmp_path):
+    experiment = experiment_of(tmp_path, {"methods": [{"name": "prior-rows"}, {"name": "local"}]})
     found = [entry_options(experiment, entry, is_tabular=True).min_steps for entry in experiment.methods]
 
-    assert (experiment.training.learning_rate, found) == (rate, [steps, steps])
+    assert (experiment.training.learning_rate, found) == (0.01, [20, 20])
 
 
 @pytest.mark.parametrize(

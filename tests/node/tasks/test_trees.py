@@ -11,9 +11,8 @@ from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.model_files import content_id, with_description
-from bflnode.node.tasks.analysis_version import with_analysis_version
-from bflnode.node.tasks.builder import unsupported_setting
-from bflnode.node.tasks.publish import build_draft, draft
+from bflnode.node.tasks.publish import build_draft
+from bflnode.node.tasks.roles import missing_indicator_warnings
 from bflnode.node.tasks.task_file import nest, parse_settings
 from tests.node.command_line import complaint, run
 
@@ -27,7 +26,7 @@ def schema(numbers=2, classes=2):
 
 def drafted(folder, **settings):
     given = {"name": "t", "reward": 1, "architecture": "trees", "schema": schema(), **settings}
-    return draft(parse_settings(nest({key: one for key, one in given.items() if one is not None})), folder)
+    return build_draft(parse_settings(nest({key: one for key, one in given.items() if one is not None})), folder)
 
 
 @pytest.mark.parametrize("classes", [1, 2, 5])
@@ -83,7 +82,6 @@ def test_consensus_refuses_trees_with_noise_without_masks_or_before_edition_5(tm
     faults = {fault.field for fault in contract_faults(task.specification, changed)}
     assert faults == {"terms.epsilon_milli", "terms.sums.is_masked"}
     assert (unsupported_term(task.terms, rules_of(4)), unsupported_term(task.terms, rules_of(5))) == ("sums.method", "")
-    assert unsupported_setting(task.terms, rules_of(4)) == 'architecture = "trees"'
 
 
 @pytest.mark.parametrize("epsilon", [None, 1])
@@ -110,19 +108,15 @@ def test_only_edition_6_has_the_second_version(tmp_path):
 DICTIONARY = {"schema": {"columns": {"x0": {}, "x1": {}, "y": {}}}, "outcome": "y"}
 
 
-@pytest.mark.parametrize(
-    ("edition", "given", "inputs"), [(6, DICTIONARY, 4), (5, DICTIONARY, 2), (6, {"schema": schema()}, 2)]
-)
-def test_missing_numbers_get_an_indicator_or_a_warning(tmp_path, edition, given, inputs):
-    settings, rules = parse_settings({"name": "t", "reward": 1, "architecture": "trees", **given}), rules_of(edition)
-    task = with_analysis_version(build_draft(settings, tmp_path))
+@pytest.mark.parametrize(("given", "inputs"), [(DICTIONARY, 4), ({"schema": schema()}, 2)])
+def test_missing_numbers_get_an_indicator_or_a_warning(tmp_path, given, inputs):
+    settings = parse_settings({"name": "t", "reward": 1, "architecture": "trees", **given})
+    task = build_draft(settings, tmp_path)
     assert Schema.from_bytes(task.schema).features == inputs
-    assert ("missing value of x0, x1" in str(task.warnings)) == (inputs == 2)
-    assert ("before edition 6" in str(task.warnings)) == (edition == 5)
+    assert ("missing value of x0, x1" in str(missing_indicator_warnings(task.settings))) == (inputs == 2)
 
 
-@pytest.mark.parametrize("edition", [5, 6])
-def test_a_model_is_evaluated_with_its_own_indicators_although_the_task_names_the_dictionary(tmp_path, edition):
+def test_a_model_is_evaluated_with_its_own_indicators_although_the_task_names_the_dictionary(tmp_path):
     common = {"name": "t", "reward": 1, **DICTIONARY}
     trained = build_draft(parse_settings(common | {"architecture": "trees"}), tmp_path)
     weights, model = trained.files[0], trained.body.specification.architecture

@@ -19,7 +19,7 @@ from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Valuation, Wo
 from bflnode.node.duties.valuation import Valuer
 from bflnode.node.keys.sealing import seal
 from bflnode.node.runtime.node import Node
-from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import Order
 from tests.node.nodes import let_pass, running, send, small_network, until
 
@@ -59,7 +59,7 @@ async def order(
         pay="shapley",
         validation=str(requester.home.shard),
     )
-    made = draft(wanted, folder)
+    made = build_draft(wanted, folder)
     accounts, durations = tuple(centre.key.account for centre in centres), dict.fromkeys(DURATIONS, DURATION_MS)
     terms = replace(made.body.terms, centres=accounts, **durations)
     assert made.key is not None

@@ -26,7 +26,7 @@ REFUSED = ("colluders", "site_effects", "valued", "split.")
 
 
 def published(folder, settings):
-    return build_draft(read_order(write(folder, settings)), folder, rules=rules_of(LATEST_EDITION)).body
+    return build_draft(read_order(write(folder, settings)), folder).body
 
 
 def experiment(folder, settings):

@@ -3,9 +3,8 @@
 Run with `python -m benchmarks.compression`. The last round's base model gives the global accuracy, and its model after
 local training the personalised accuracy. The control has no compression, and a server learning rate that is higher by
 0.001: it shows how far an unrelated small change moves the result. With differential privacy, all runs of a seed get
-the same noise, unless you ask for `--fresh-noise`. `--feedback` adds a run in which each client adds its rounding error
-to its next update (error feedback), and compares it with the run without. The SGD cases have unscaled inputs, so that
-one large gradient can round the rest of its block to zero.
+the same noise, unless you ask for `--fresh-noise`. The SGD cases have unscaled inputs, so that one large gradient can
+round the rest of its block to zero.
 
 Global accuracy is measured on 157 held-out digits, or up to 2,000 images of Fashion-MNIST. Alpha is 0.5, and the format
 was not tuned on these seeds. Reusing noise would be unsafe on a node, where any change of the weights draws new noise.
@@ -26,9 +25,6 @@ import tomli_w
 from scipy.stats import t as student
 from sklearn.datasets import load_digits
 
-from bflnode.fl.methods.method import Sent
-from bflnode.fl.tensors.compression import UpdateFormat, compress
-from bflnode.fl.tensors.weights import Tensors
 from bflnode.node.commands.training.experiment import run
 
 FASHION = {"kind": "fashion-mnist", "samples": 4000, "test_samples": 4000}
@@ -82,17 +78,6 @@ def same_noise() -> AbstractContextManager[object]:
     return patch("bflnode.fl.dp.dp_sgd._secret_of", lambda _model, _data, _config, privacy: privacy.secret)
 
 
-def error_feedback() -> AbstractContextManager[object]:
-    """Let the clients of one run add each update's rounding error to their next update."""
-    residuals: dict[int, Tensors] = {}
-
-    def encoded_update(layout: UpdateFormat, sent: Sent) -> bytes:
-        update, residuals[sent.client] = compress(layout, sent.tensors, sent.received, residuals.get(sent.client))
-        return bytes(update)
-
-    return patch("bflnode.node.experiments.round.encoded_update", encoded_update)
-
-
 def write_outliers(path: Path) -> None:
     """Save the digits with pixels from 0 to 1, except that the first pixel is 1,000 in one of 100 images."""
     pixels, labels = load_digits(return_X_y=True)
@@ -120,15 +105,6 @@ def accuracies(case: dict[str, Any], task: dict[str, Any], seeds: list[int], las
     }
 
 
-def feedback_accuracies(case: dict[str, Any], seeds: list[int], last: int) -> dict[str, list[float]]:
-    """`accuracies` with compression and error feedback."""
-    runs = []
-    for seed in seeds:
-        with error_feedback():
-            runs.append(accuracies(case, {"compression": "int8"}, [seed], last))
-    return {name: [one[name][0] for one in runs] for name in METRICS}
-
-
 def change_text(before: list[float], after: list[float]) -> str:
     """The mean of the differences by seed, the half-width of its 95 % confidence interval, and their range."""
     changes = [new - old for old, new in zip(before, after, strict=True)]
@@ -142,9 +118,8 @@ def change_text(before: list[float], after: list[float]) -> str:
 @click.option("--last", default=1, type=click.IntRange(1), help="Average the accuracy over so many last rounds.")
 @click.option("--control/--no-control", default=True, help="Also run the control.")
 @click.option("--fresh-noise", is_flag=True, help="Let each run draw its own privacy noise, as nodes do.")
-@click.option("--feedback", is_flag=True, help="Also run with error feedback.")
-def main(names: tuple[str, ...], seeds: int, last: int, *, control: bool, fresh_noise: bool, feedback: bool) -> None:
-    further = control * " change in the control |" + feedback * " error feedback against int8 |"
+def main(names: tuple[str, ...], seeds: int, last: int, *, control: bool, fresh_noise: bool) -> None:
+    further = control * " change in the control |"
     click.echo("| case | accuracy | uncompressed | change with int8 |" + further)
     for name in names or CASES:
         nudged = {"server_step": 1.001 if "task" in CASES[name] else 1.251}  # the default is 1 with an epsilon
@@ -152,11 +127,8 @@ def main(names: tuple[str, ...], seeds: int, last: int, *, control: bool, fresh_
         tasks = (exact, {"compression": "int8"}, exact | nudged)[: 2 + control]
         with nullcontext() if fresh_noise else same_noise():
             plain, *others = (accuracies(CASES[name], task, numbers, last) for task in tasks)
-            pairs = [(plain, other) for other in others]
-            if feedback:
-                pairs.append((others[0], feedback_accuracies(CASES[name], numbers, last)))
         for metric in METRICS:
-            changes = " | ".join(change_text(before[metric], after[metric]) for before, after in pairs)
+            changes = " | ".join(change_text(plain[metric], other[metric]) for other in others)
             click.echo(f"| {name} | {metric} | {statistics.mean(plain[metric]):.3f} | {changes} |")
 
 

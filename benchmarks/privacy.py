@@ -28,7 +28,6 @@ import torch
 from numpy.typing import NDArray
 from torch.nn.functional import cross_entropy
 
-from bflnode._compat.names.fl.train_local import train
 from bflnode.fl.data.partition import subset
 from bflnode.fl.data.samples import LabelledData, Shard, split_by_class
 from bflnode.fl.dp.accounting import CLIP, cost_at, delta_for, right_picks
@@ -43,8 +42,10 @@ from bflnode.fl.tables.values.table import Reading
 from bflnode.fl.tensors import arithmetic as aggregation
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import evaluate
+from bflnode.fl.train.local import evaluate, measured_round
 from bflnode.fl.train.optimisers import EPSILON, FIRST_DECAY, SECOND_DECAY
+from bflnode.fl.train.settings import SiteTraining
+from bflnode.fl.train.site_round import SiteRound
 
 HOSPITALS = {"cleveland": 303, "hungarian": 294, "switzerland": 45, "va": 200}
 """Patients of each. Of Switzerland's 123 some are drawn, to have a small hospital."""
@@ -173,7 +174,14 @@ def learnt_alone(hospitals: Sequence[Shard], seed: int) -> Outcome:
     """Learn as long without a network."""
     chosen = _architecture("linear", hospitals[0])
     config = replace(ORDINARY, epochs=ROUNDS * ORDINARY.epochs, seed=seed)
-    models = [train(chosen, chosen.initial_weights(seed), shard, config).model for shard in hospitals]
+    models = [
+        measured_round(
+            SiteRound(chosen, shard.train, config, SiteTraining()),
+            parse(chosen.initial_weights(seed), chosen.table),
+            shard.test,
+        ).model
+        for shard in hospitals
+    ]
     found = [evaluate(chosen, model, shard.test) for model, shard in zip(models, hospitals, strict=True)]
     return Outcome(mean(one.accuracy for one in found), mean(one.loss for one in found))
 
@@ -185,7 +193,11 @@ def _architecture(kind: str, shard: Shard) -> Architecture:
 
 def _trained(way: Way, chosen: Architecture, base: bytes, shard: Shard, private: TrainingConfig) -> bytes:
     if way.epsilon is None:
-        return train(chosen, base, shard, replace(ORDINARY, seed=private.seed), has_prior=True).model
+        return measured_round(
+            SiteRound(chosen, shard.train, replace(ORDINARY, seed=private.seed), SiteTraining(has_prior=True)),
+            parse(base, chosen.table),
+            shard.test,
+        ).model
     noise = noise_multiplier(way.epsilon, len(shard.train), ROUNDS * private.epochs, way.edition)
     return train_privately(chosen, base, shard, private, Privacy(noise, private.seed.to_bytes(8, "big"))).model
 

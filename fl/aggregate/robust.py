@@ -161,11 +161,6 @@ def _krum_needs(hostile: int) -> int:
 def _krum_scores(models: Sequence[Tensors], hostile: int) -> NDArray[np.float64]:
     """Sums of squared distances to the n - f - 2 nearest others."""
     count = len(models)
-    if count < _krum_needs(hostile):
-        raise RobustRuleError(
-            f"Krum needs at least 2f + 3 models, {_krum_needs(hostile)} for f = {hostile}, and there are {count}: "
-            "lower the proportion of malicious models or the number of clusters"
-        )
     distances = np.zeros((count, count))
     firsts, seconds = np.tril_indices(count, -1)
     pairs = [(models[first], models[second]) for first, second in zip(firsts.tolist(), seconds.tolist(), strict=True)]

@@ -42,9 +42,6 @@ SKETCH_BUCKETS, SKETCH_LEVELS = 128, 7
 Block = NDArray[np.float64]
 """One range of a flattened tensor, with a row for each client."""
 
-OnBlock = Callable[[str, slice, Block], None]
-"""Is shown each block of the sent models, with its tensor's name and its range. It must not change the block."""
-
 _SIGNS = 1.0 - 2.0 * np.unpackbits(np.arange(256, dtype=np.uint8)).reshape(256, 8)
 """For each byte, +1 for its bits 0 and -1 for its bits 1, from the most significant."""
 
@@ -83,7 +80,6 @@ def measure_fully(
     statistics: Collection[str] | None = None,
     *,
     min_sketched_weights: int = 0,
-    on_block: OnBlock | None = None,
     comparison: "UpdateSums | None" = None,
     on_progress: Callable[[int], None] | None = None,
 ) -> FullMeasurements:
@@ -94,14 +90,11 @@ def measure_fully(
         starts: the model that each client started from; one object for equal models saves time.
         statistics: the tensors to ignore besides integers; see `statistics_among`.
         min_sketched_weights: a model with fewer learned weights gets no sketches.
-        on_block: see `OnBlock`. Both callbacks run on the calling thread, in the order of the blocks.
         comparison: is filled in the same pass.
-        on_progress: is told the number of weights that are done.
+        on_progress: is told the number of weights that are done, on the calling thread.
     """
 
     def after_block(place: _Place) -> None:
-        if on_block is not None:
-            on_block(place.name, place.span, np.stack(wide_elements(sent, place.name, place.span)))
         if on_progress is not None:
             on_progress(place.offset + place.size)
 

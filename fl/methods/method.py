@@ -147,7 +147,7 @@ class Sent:
     def with_delta(self, delta: ArrayLike) -> dict[str, Tensor]:
         """The tensors that this client would have sent with another `delta`. Statistics and integers stay as sent.
 
-        The vector may also have entries for the statistics, as `delta` had in version 0.11.0; they are not used.
+        The vector may also have entries for the statistics; they are not used.
 
         Raises:
             MethodError: the vector has another length.

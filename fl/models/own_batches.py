@@ -10,8 +10,7 @@ import torch
 from torch import nn
 from torch.nn.utils.rnn import PackedSequence
 
-from bflnode.fl.data.sample_trees import TARGET_NAMES as TARGET_NAMES
-from bflnode.fl.data.sample_trees import is_graph
+from bflnode.fl.data.sample_trees import TARGET_NAMES, is_graph
 
 from .batches import Tree
 

@@ -15,8 +15,10 @@ from typing import Any
 import torch
 from torch import nn
 
+from bflnode.fl.data.sample_trees import TARGET_NAMES
+
 from .batches import Tree, full_precision, map_tensors
-from .own_batches import TARGET_NAMES, Arguments, BatchForm, Parameters, call_model, tree_text
+from .own_batches import Arguments, BatchForm, Parameters, call_model, tree_text
 from .own_head import OwnModelError, logits_of
 from .own_lightning import lightning_hooks, own_methods
 

@@ -203,7 +203,6 @@ class OwnNetwork(Architecture):
         sample_shape: the shape in which the model takes a stored input; empty for the stored one.
         lazy_shape: that of the input which has given lazy layers their sizes; empty without such layers.
         scores: with an own loss, the class scores that a trial has found.
-        restricts_softmax: whether a site leaves its absent classes out of its update. Tasks of version 0.5 do not.
         guard: notices a change of the tensors that are not exchanged.
         test_loss_failure: a trial's error if the own loss works only in training mode, as a detector's does.
     """
@@ -221,7 +220,6 @@ class OwnNetwork(Architecture):
     sample_shape: tuple[int, ...] = ()
     lazy_shape: tuple[int, ...] = ()
     scores: ClassScores | None = None
-    restricts_softmax: bool = False
     guard: FrozenGuard = field(default_factory=FrozenGuard, compare=False)
     test_loss_failure: str = ""
 
@@ -442,7 +440,6 @@ def own_network(
         progress=TaskProgress(settings=settings or {}),
         sample_shape=spec.sample_shape if spec else (),
         lazy_shape=lazy_shape,
-        restricts_softmax=spec is None or bool(spec.scores or spec.hooks or spec.labels),
         guard=FrozenGuard.of(template, entries, sent_frozen, names),
     )
 

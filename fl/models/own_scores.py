@@ -6,7 +6,7 @@ falls fastest towards each sample's own class.
 
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -28,13 +28,11 @@ class ClassScores:
         layer: the path of the module that returns them.
         classes: their number; 2 for a single score.
         are_probabilities: whether they come from a sigmoid or a softmax.
-        softmax: "Softmax" or "LogSoftmax" if the layer ends so, "loss" if the loss applies one, and otherwise empty.
     """
 
     layer: str
     classes: int
     are_probabilities: bool
-    softmax: str = ""
 
 
 def scores_in(output: Any) -> torch.Tensor | None:
@@ -96,12 +94,8 @@ def find_scores(
             return found if scores[0].numel() > 1 else None
         loss_of = partial(_loss_of, model.get_submodule(layer), loss)
         undecided = torch.full_like(scores, 1 / found.classes if found.are_probabilities else 0).requires_grad_()
-        if not _favours_labels(torch.autograd.grad(value := loss_of(undecided), undecided)[0], labels):
-            return None
-        if (operation := _last_operation(scores)).endswith("Softmax"):
-            return replace(found, softmax=operation)
-        ignores_shifts = not found.are_probabilities and torch.isclose(value, loss_of(undecided + 1))
-        return replace(found, softmax="loss" if ignores_shifts else "")
+        gradient = torch.autograd.grad(loss_of(undecided), undecided)[0]
+        return found if _favours_labels(gradient, labels) else None
     return None
 
 

@@ -68,7 +68,6 @@ class ClientJob:
         measures_global: whether the general model is measured on the global test set.
         joint: canonical tensors of the other clients' joint model; empty if the labels are not checked.
         known_classes: the classes of those clients.
-        has_binary_report: whether the label report is one bit, as from edition 8.
         other_bases: the other groups' models, from which a newcomer trains instead if one has a lower loss.
         restarts_momentum: whether `received` does not continue the previous round's model.
     """
@@ -85,7 +84,6 @@ class ClientJob:
     measures_global: bool
     joint: bytes = b""
     known_classes: tuple[int, ...] = ()
-    has_binary_report: bool = False
     other_bases: tuple[bytes, ...] = ()
     restarts_momentum: bool = False
 

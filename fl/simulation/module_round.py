@@ -48,18 +48,12 @@ def _warn_once(text: str) -> None:
 
 @dataclass(frozen=True)
 class LoadedModule:
-    """An imported recipe with the task's values for its settings, and its network.
-
-    Attributes:
-        has_second_training_version: whether it is trained and measured as at the sites of an edition-8 task.
-    """
+    """An imported recipe with the task's values for its settings, and its network."""
 
     code: ModuleType
     settings: Mapping[str, Any]
     network: OwnNetwork
     _labelled: dict[tuple[Path, str], LazyData] = field(default_factory=dict)
-    bounds_batches: bool = False
-    has_second_training_version: bool = False
 
     @property
     def loads_data(self) -> bool:
@@ -140,7 +134,7 @@ class ModulePlayer(Player):
     def _play_group(self, jobs: Sequence[ClientJob], /) -> list[ClientResult]:
         """Play the jobs in turn; also raises `RecipeError`."""
         module, play = self._population.module, super()._play_group
-        limits = Batching(jobs[0].config.batch_size) if jobs and module.bounds_batches else current_batching()
+        limits = Batching(jobs[0].config.batch_size) if jobs else current_batching()
         kernels = own_model_kernels(choose_device(jobs[0].config.device).type if jobs else "cpu")
         with running(module.code, *EXPLAINED_ERRORS), kernels, repeatable_torch(1), batching(limits):
             return [self._play_with_loss(job) if module.network.head is None else play([job])[0] for job in jobs]
@@ -170,17 +164,14 @@ class ModulePlayer(Player):
             kept=kept,
             samples=len(local.shard.train),
             histogram=(len(local.shard.train),),
-            received_accuracies=tuple(map(self._accuracy, received)),
-            post_accuracies=tuple(map(self._accuracy, post)),
+            received_accuracies=tuple(one.get("accuracy", nan) for one in received),
+            post_accuracies=tuple(one.get("accuracy", nan) for one in post),
             global_accuracy=metrics.get("global", {}).get("accuracy"),
             loss=update.loss,
             seconds=seconds,
             device=str(next(update.model.parameters()).device),
             metrics=metrics,
         )
-
-    def _accuracy(self, metrics: Metrics) -> float:
-        return metrics.get("accuracy", nan)
 
     def _measured_clients(self, model: nn.Module, job: ClientJob, local: Local) -> list[Metrics]:
         """The metrics of each measured client. Only the centralised baseline has several."""
@@ -206,9 +197,7 @@ class ModulePlayer(Player):
 
     def _loss_metrics(self, model: nn.Module, test: LabelledData, own: Metrics) -> Metrics:
         """A mixture of models has no single layer with class scores, and so only a loss."""
-        module = self._population.module
-        has_scores = isinstance(model, OwnClassifier)
-        scores = module.network.scores if has_scores else None
+        scores = self._population.module.network.scores if isinstance(model, OwnClassifier) else None
         return own_loss_metrics(cast(OwnClassifier, model), test, scores, own, is_strict=True)
 
 

@@ -9,9 +9,7 @@ rounded difference could make a variance negative. Every other tensor is flatten
     float32(base + float32(scale * code))
 
 Both operations round to nearest even and are not fused, so all machines decode the same bits. Only decoding is part of
-the protocol. `encode` rounds to the nearest code. Tasks from before edition 8 use `compress`, which also adds the
-rounding error of one round to the update of the next (error feedback; Seide et al. 2014, "1-bit stochastic gradient
-descent"). No torch.
+the protocol. `encode` rounds to the nearest code. No torch.
 """
 
 from collections.abc import Iterator

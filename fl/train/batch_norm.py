@@ -26,7 +26,17 @@ MAX_SAMPLES = 1024
 def recalibrate_on(
     module: nn.Module, forward: Callable[[Tree], object], samples: Any, batch_size: int, seed: int
 ) -> None:
-    """`recalibrate` with `load_batches`: `forward` gets each batch of the samples on the module's device."""
+    """Replace the running statistics by the mean of the batch statistics under the present weights.
+
+    Unlike `torch.optim.swa_utils.update_bn`, this takes any forward pass and keeps the step counters.
+
+    Args:
+        module: changed in place; nothing happens if it has no BatchNorm layer. Frozen layers stay as they are.
+        forward: runs the module on a batch of the samples, which is on the module's device.
+        samples: the training data.
+        batch_size: of training. Single samples are trained with the running statistics, which then stay.
+        seed: chooses the samples.
+    """
     if order := calibration_order(module, len(samples), batch_size, seed):
         estimate_statistics(module, forward, load_batches(samples, order, next(module.parameters()).device))
 
@@ -55,7 +65,7 @@ def estimate_statistics(
     batches: Iterable[Tree],
     enter_training_mode: Callable[[], object] | None = None,
 ) -> None:
-    """`recalibrate` on the batches of `calibration_order`. `enter_training_mode` replaces `module.train`."""
+    """`recalibrate_on` for the batches of `calibration_order`. `enter_training_mode` replaces `module.train`."""
     enter_training_mode = enter_training_mode or module.train
     enter_training_mode()
     layers = [layer for layer in _layers(module) if layer.training and layer.track_running_stats]

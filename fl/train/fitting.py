@@ -426,11 +426,6 @@ class _LoaderCourse(_Course):
         return self.drawn[number]
 
 
-def follows_pytorch(module: nn.Module, config: TrainingConfig) -> bool:
-    """Whether the module is a user's own, whose layers are trained in the modes that a PyTorch loop gives them."""
-    return own_part(module) is not None
-
-
 def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     """Train any module; with `otherwise`, also returns whether that has changed it."""
     module, device = one.module, one.device
@@ -441,7 +436,7 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     own = own_part(module)
     order = None if own is None else batch_order(one.data)
     course = _LoaderCourse(one, order) if order else _Course(one, min(one.config.batch_size, len(one.data)))
-    own_modes = OwnModes(module) if order or follows_pytorch(module, one.config) else None
+    own_modes = None if own is None else OwnModes(module)
 
     def shifted(batch: Tree) -> Tree:
         return torch.from_numpy(shift_images(as_float(batch[0].numpy()), random).copy()), batch[1]

@@ -27,7 +27,6 @@ from bflnode.fl.support.devices import DeviceUse, gpu_error
 from bflnode.fl.tensors.weights import Tensors, parse, serialize
 
 from .clipping import bounded
-from .clipping import clipped as clipped
 from .fine_tuning import own_model
 from .fitting import (
     DivergenceError,

@@ -18,9 +18,9 @@ from bflnode.fl.data.class_matching import (
     map_datasets,
     with_classes,
 )
+from bflnode.fl.data.sample_trees import TARGET_NAMES
 from bflnode.fl.data.samples import DatasetError, Labels, numbered_classes
 from bflnode.fl.data.stored_samples import SampleSplit
-from bflnode.fl.models.own_batches import TARGET_NAMES
 from bflnode.fl.models.own_network import OwnModelError, OwnNetwork
 
 from ._unlabelled import uses_default_loss, without_unlabelled

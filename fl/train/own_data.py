@@ -62,7 +62,6 @@ class LazyInputs:
         self.has_pairs = _is_pair(first, self.form)
         self.has_graphs = has_graph(first)
         self.labels: Labels | None = None
-        self._present: set[int] = set()
         self.shape: tuple[int, ...] = (len(self.dataset), *(_pair(first, 0)[0].shape if self.has_pairs else ()))
 
     def __len__(self) -> int:

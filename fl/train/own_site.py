@@ -21,7 +21,6 @@ from bflnode.fl.data.samples import LabelledData, read_npz
 from bflnode.fl.models.architectures import MASKED_BIAS
 from bflnode.fl.models.batches import mixed_precision
 from bflnode.fl.models.inference import as_errors, finite, inference_batch, repeatable_torch, representations
-from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.models.own_batches import BatchForm
 from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwork
 from bflnode.fl.models.own_scores import ClassScores, as_logits, class_labels, scores_in
@@ -312,11 +311,10 @@ def _measured_by_own_loss(
         (outcome,) = together([current.work(module, start)])
     losses, logged = outcome.losses, _logged(site, module)
     trained = outcome.trained
-    personal = get_tensors(module) if outcome.is_fine_tuned else trained
-    require_finite(personal, losses, site.config)
+    require_finite(trained, losses, site.config)
     del module, outcome  # before another copy is loaded
-    post, _ = evaluate_model(site, personal if personalises else between(start, trained, share))
-    outputs = {"trained": trained} | dict.fromkeys(("personal", "average") if personalises else (), personal)
+    post, _ = evaluate_model(site, trained if personalises else between(start, trained, share))
+    outputs = {"trained": trained} | dict.fromkeys(("personal", "average") if personalises else (), trained)
     training = {"metrics": logged | {"loss": losses[-1]}, "samples": len(current.data)}
     return {"received": received, "training": training, "post": post}, outputs
 

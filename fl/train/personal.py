@@ -23,8 +23,9 @@ from bflnode.fl.tensors.weights import Tensors
 
 from .batch_norm import calibration_order, estimate_statistics
 from .fine_tuning import MAX_SAMPLES
-from .fitting import TrainingConfig, follows_pytorch
+from .fitting import TrainingConfig
 from .interpolation import between, continued_average
+from .own_modes import own_part
 from .prior import WithPrior
 
 MAX_MISFIT = 1.5
@@ -98,7 +99,7 @@ class _Passes:
         device, size = model.log_prior.device, inference_batch(model, data.inputs)
         chosen = _subsample(model, len(data), config.seed)
         calibration = calibration_order(
-            model, len(data), config.batch_size, config.seed, normalises_single_samples=follows_pytorch(model, config)
+            model, len(data), config.batch_size, config.seed, normalises_single_samples=own_part(model) is not None
         )
         shared = calibration if is_lazy(data) and batch_limit(model) and len(chosen) == len(data) else []
         rest = np.setdiff1d(chosen, np.concatenate(shared)) if shared else chosen

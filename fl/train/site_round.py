@@ -38,14 +38,12 @@ class RoundOutcome:
         model: predicts for the site: the personalised model if there is one, and otherwise the trained one.
         losses: the mean training loss of each epoch.
         average: the new moving average; empty unless the round has personalised a classifier.
-        is_fine_tuned: whether a model with an own loss has been trained further, and so differs from `trained`.
     """
 
     trained: Tensors
     model: Classifier | WithPrior
     losses: Losses
     average: Tensors
-    is_fine_tuned: bool = False
 
 
 @dataclass(frozen=True, slots=True)

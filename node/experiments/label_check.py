@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.rounds.label_check import CONFUSED, NO_REPORT, has_binary_label_reports, label_report
+from bflnode.consensus.rounds.label_check import NO_REPORT, label_report
 from bflnode.consensus.store.tables import current_rules
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.scoring.label_check import finding_text
@@ -67,8 +67,7 @@ class LabelChecks:
             raise ExperimentError(
                 f"a model of the last round cannot be read ({error}): {self._folder.remedy}"
             ) from error
-        job = replace(job, joint=serialize(dict(tensors)), known_classes=joint.known_classes)
-        return replace(job, has_binary_report=has_binary_label_reports(self._terms))
+        return replace(job, joint=serialize(dict(tensors)), known_classes=joint.known_classes)
 
     def _has_confirmed(self, client: int) -> bool:
         """Earlier reports are read from the chain, so that a resumed run knows them."""
@@ -81,13 +80,12 @@ class LabelChecks:
         return client in self._reported
 
     def collect(self, run: str, results: "Mapping[int, ClientResult]") -> None:
-        """Make the round's `reports`. A client's finding is logged once; in edition 7, after two rounds in a row."""
-        previous, self.reports = self.reports, {}
+        """Make the round's `reports`. A client's finding is logged once."""
+        self.reports = {}
         for client, result in results.items():
             if (report := report_for(result.labels, self._terms)) != NO_REPORT:
                 self.reports[client] = report
-            is_due = has_binary_label_reports(self._terms) or previous.get(client, NO_REPORT) & CONFUSED
-            if result.labels.fails and is_due and client not in self._warned:
+            if result.labels.fails and client not in self._warned:
                 self._warned.add(client)
                 module = self._model.manifest.module
                 names = (module.class_names if module else ()) or result.class_names

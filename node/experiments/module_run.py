@@ -67,10 +67,10 @@ def loaded_module(folder: ExperimentFolder, digest: str) -> Iterator[LoadedModul
         if callable(getattr(code, "train", None)):
             raise ExperimentError(_OTHER_KIND.format("loop"))
         with running(code, *EXPLAINED_ERRORS):
-            network = own_network(code, settings, spec=None)
+            network = own_network(code, settings)
         if (kind := "loss" if network.head is None else "classifier") != experiment.recipe_kind:
             raise ExperimentError(_OTHER_KIND.format(kind))
-        module = LoadedModule(code, settings, network, bounds_batches=True, has_second_training_version=True)
+        module = LoadedModule(code, settings, network)
         if network.hooks.form.collate is not None and not module.loads_data:
             raise ExperimentError("in an experiment, collate takes the samples of load_data: define load_data")
         yield module

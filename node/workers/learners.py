@@ -172,7 +172,7 @@ def _train_and_personalise(learner: Learner, job: TrainJob, report: Report, thre
     """Do a task's two jobs in a row, for a baseline or any other job that does not defer its personalisation."""
     files, started_s, trained = job.personal, monotonic(), f"{job.output_path}.trained"
     assert files is not None, "the job has a personalised model"
-    if not job.site_training.personalises:
+    if not job.training.personalises:
         raise ValueError("the job names the files of a personalised model, but its training makes none")
     output = f"{job.output_path}.new"  # the output may replace the base model, which personalisation still reads
     try:
@@ -180,7 +180,7 @@ def _train_and_personalise(learner: Learner, job: TrainJob, report: Report, thre
         result = learner.train(first, report, threads)
         if result.needs_personal_job:
             settings = {field.name: getattr(job, field.name, None) for field in fields(PersonalJob)}
-            settings |= {"trained_path": trained, "training": job.site_training, "generators": result.generators}
+            settings |= {"trained_path": trained, "generators": result.generators}
             post = run_personalisation(PersonalJob(**cast(Any, settings)), threads)
             result = replace(result, post=post.evaluation, post_accuracy=post.accuracy, post_metrics=post.metrics)
         else:
@@ -299,7 +299,7 @@ class BuiltInLearner:
                 trained = train_privately(chosen.network, bytes(start), shard, config, privacy, report_epoch)
             else:
                 trained = measured_round(
-                    SiteRound(chosen.network, shard.train, config, job.site_training),
+                    SiteRound(chosen.network, shard.train, config, job.training),
                     parse(start, chosen.table),
                     shard.test,
                     report_epoch,
@@ -362,7 +362,7 @@ class BuiltInLearner:
 
     def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
         """The base model with momentum. Validators compare the losses that follow, so variances stay clipped too."""
-        from bflnode.fl.train.local import clipped
+        from bflnode.fl.train.clipping import clipped
 
         start = lazily_combined(base_path, ahead, self.model)
         return ComputedModel(self.model.table, lambda part: clipped(part_of(start, part)))
@@ -514,18 +514,16 @@ class ModuleLearner(ExternalLearner):
             "start": lazily_combined(job.base_path, job.ahead, self.model),
             "before": None if predicts_with_start else lazily_combined(job.base_path, job.memory, self.model),
         }
-        paths = {}
 
         def store(received: Iterator[tuple[str, Part, Tensors]]) -> None:
-            with _trained_copies(job, is_wanted=not paths) as copies:
-                names = ["trained", *paths, *["trained"] * len(copies)]
-                wanted = (
+            with _trained_copies(job) as copies:
+                pieces = (
                     (index, part, tensors)
                     for name, part, tensors in received
-                    for index, kept in enumerate(names)
-                    if kept == name
+                    if name == "trained"
+                    for index in range(1 + len(copies))
                 )
-                write_trained_parts(job, self.model, [*paths.values(), *copies], wanted)
+                write_trained_parts(job, self.model, copies, pieces)
 
         report(0.0, f"loading {self.model.label}")
         counter = _StepCounter(report)
@@ -534,11 +532,11 @@ class ModuleLearner(ExternalLearner):
             models,
             Path(job.shard_path),
             config,
-            job.site_training,
+            job.training,
             share=job.share,
             store=store,
             on_steps=counter,
-            deferral=None if files is None else Deferral(["trained", *paths], returns_generators=job.is_repeatable),
+            deferral=None if files is None else Deferral(["trained"], returns_generators=job.is_repeatable),
         )
         return TrainResult(
             received_accuracy=found.received.metrics.get("accuracy", math.nan),

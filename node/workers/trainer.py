@@ -186,7 +186,7 @@ class JobRunner(ABC):
     async def stop(self) -> None:
         """End the worker processes; the next job starts another."""
 
-    async def stop_recipes(self, is_over: Callable[[bytes], bool]) -> None:  # noqa: B027 - released subclasses lack it
+    async def stop_recipes(self, is_over: Callable[[bytes], bool]) -> None:  # noqa: B027 - a runner without processes has none
         """End the idle recipe processes of the tasks that are over. A busy one needs another call after its job."""
 
     @abstractmethod

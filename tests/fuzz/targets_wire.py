@@ -28,7 +28,7 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.rounds.clustering import centroids, cluster, matrix_from_triangle, triangle_from_matrix
 from bflnode.consensus.store.state_proof import MAX_PROOF_BYTES, StateProof, prove, verify_proof
 from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, AgreementStatus, RoundStatus, Step, Tally
-from bflnode.fl.tensors.compression import DecodedModel, compress, update_format
+from bflnode.fl.tensors.compression import DecodedModel, encoded, update_format
 from bflnode.fl.tensors.weights import InvalidWeights, Tensor, parse, read_table, serialize, table_of
 from bflnode.node.invitations.invitation import DialBackRequest, JoinMessage, JoinStep, JoinTerms, Role
 from bflnode.node.p2p.about import chain_fault, genesis_digests, version_fault
@@ -353,7 +353,7 @@ def wire_targets() -> dict[str, Target]:
         "update": Target(
             decode=_update,
             refusals=(InvalidWeights,),
-            seeds=lambda: [bytes(compress(_UPDATES, {name: 2 * own for name, own in _TENSORS.items()}, _TENSORS)[0])],
+            seeds=lambda: [encoded(_UPDATES, {name: 2 * own for name, own in _TENSORS.items()}, _TENSORS)],
         ),
         "frames": Target(
             decode=_frames,

@@ -11,8 +11,8 @@ from .cells import SUPPRESSED
 from .design import Term
 from .fitting import BASELINE, END_OF_GROUP, OUTCOME, SITE_VARIANCE
 from .imputation.checked import FIT_ROUNDS, MAX_SWEEPS
-from .limits import MIN_CELL
-from .regressions.disclosure import MIN_RANDOM_SITES, ROLES
+from .limits import MIN_CELL, MIN_RANDOM_SITES
+from .regressions.disclosure import ROLES
 from .results import INTERCEPT
 from .state import State, Status
 

@@ -20,7 +20,9 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.tensors.weights import Tensor, Tensors, parse
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import train
+from bflnode.fl.train.local import measured_round
+from bflnode.fl.train.settings import SiteTraining
+from bflnode.fl.train.site_round import SiteRound
 from tests.waiting import DEADLINE_S
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -185,7 +187,17 @@ def test_more_members_lose_less_of_what_all_have_learnt() -> None:
     digits, chosen = load_digits(), architecture("mlp/1x8x8/10")
     start = chosen.initial_weights(1)
     parts = [Shard(digits.train.take(np.arange(client, 400, 4)), digits.test) for client in range(4)]
-    sent = [parse(train(chosen, start, part, TrainingConfig(epochs=2)).model, chosen.table) for part in parts]
+    sent = [
+        parse(
+            measured_round(
+                SiteRound(chosen, part.train, TrainingConfig(epochs=2), SiteTraining()),
+                parse(start, chosen.table),
+                part.test,
+            ).model,
+            chosen.table,
+        )
+        for part in parts
+    ]
     coalitions = Coalitions([parse(start, chosen.table)] * 4, sent)
     found = [coalition_loss(chosen, coalitions, members, digits.test) for members in range(16)]
     by_size = [[loss for members, loss in enumerate(found) if members.bit_count() == size] for size in range(5)]

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from bflnode.fl.aggregate.robust import RULES, RobustRule, RobustRuleError, krum
+from bflnode.fl.aggregate.robust import RULES, RobustRule, RobustRuleError
 from bflnode.fl.tensors.weights import Tensor
 
 
@@ -66,8 +66,6 @@ def test_too_few_models_for_krum_are_combined_by_the_median(name: str) -> None:
     rule = RobustRule(name=name, hostile=0.4)  # f = 1 of 4, and 2f + 3 = 5
 
     assert combined(rule, [model(1), model(2), model(4), model(1000)]) == [3.0]
-    with pytest.raises(RobustRuleError, match="at least 2f \\+ 3 models, 5 for f = 1, and there are 4"):
-        krum([model(1), model(2), model(4), model(1000)], 1)
 
 
 def test_the_number_of_hostile_models_is_exact_for_shares_in_thousandths() -> None:

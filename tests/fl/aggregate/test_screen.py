@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain import screen_records
-from bflnode.fl.aggregate.screen import clipped_model, measure_fully, measure_updates
+from bflnode.fl.aggregate.screen import clipped_model, measure_fully
 from bflnode.fl.aggregate.updates import UpdateSums
 from bflnode.fl.support import threads
 
@@ -26,26 +26,26 @@ def drawn(seed):
 
 def test_norms_and_agreements_of_a_hand_worked_round():
     sent = [model(4, 5), model(5, 4), model(-2, -3), model(1, 1)]
-    assert measure_updates(sent, [model(1, 1)] * 4) == ((5 * 10**9,) * 3 + (0,), (9600, 9600, 0, 0))
+    assert measure_fully(sent, [model(1, 1)] * 4)[:2] == ((5 * 10**9,) * 3 + (0,), (9600, 9600, 0, 0))
 
 
 def test_two_of_ten_cannot_vouch_for_each_other():
     sent = [model(1, 0)] * 8 + [model(-1, 0)] * 2
-    assert measure_updates(sent, [model(0, 0)] * 10).agreements == (10_000,) * 8 + (-10_000,) * 2
+    assert measure_fully(sent, [model(0, 0)] * 10).agreements == (10_000,) * 8 + (-10_000,) * 2
 
 
 def test_batch_norm_statistics_are_not_measured_but_clipped_and_counters_are_neither():
     start = model(0, **{"n.running_var": np.float32([1]), "n.count": np.int64([0])})
     sent = model(2, **{"n.running_var": np.float32([1001]), "n.count": np.int64([9])})
-    assert measure_updates([sent, start], [start, start]).norms == (2 * 10**9, 0)
+    assert measure_fully([sent, start], [start, start]).norms == (2 * 10**9, 0)
     clipped = {name: tensor.tolist() for name, tensor in clipped_model(sent, start, 0.5).items()}
     assert clipped == {"w": [1], "n.running_var": [501], "n.count": [9]}
 
 
 def test_the_largest_and_smallest_floats_give_numbers_that_the_chain_takes():
     with np.errstate(all="raise", under="ignore"):
-        found = measure_updates([model(3e38, 1e-45), model(1e-45, 0)], [model(-3e38, 0), model(0, 0)])
-    assert found == ((screen_records.MAX_NORM, 1), (10_000, 10_000))
+        found = measure_fully([model(3e38, 1e-45), model(1e-45, 0)], [model(-3e38, 0), model(0, 0)])
+    assert found[:2] == ((screen_records.MAX_NORM, 1), (10_000, 10_000))
 
 
 def test_blas_gives_what_the_protocol_defines_in_integers():
@@ -58,32 +58,31 @@ def test_blas_gives_what_the_protocol_defines_in_integers():
             gram[i, j] += float(int(integers[i] @ integers[j]) * Fraction(units[i] * units[j]))
     first, second = math.sqrt(gram[0, 0]), math.sqrt(gram[1, 1])
     cosine = round(gram[0, 1] / (first * second) * 10**4)
-    assert measure_updates(sent, [start] * 2) == ((math.ceil(first * 1e9), math.ceil(second * 1e9)), (cosine, cosine))
+    assert measure_fully(sent, [start] * 2)[:2] == ((math.ceil(first * 1e9), math.ceil(second * 1e9)), (cosine, cosine))
     assert first == pytest.approx(np.linalg.norm(np.concatenate([sent[0][n] - start[n] for n in start])), rel=1e-5)
 
 
 def test_the_arithmetic_of_edition_6_is_pinned():
-    measured = measure_updates([drawn(1), drawn(2), drawn(3)], [drawn(0), drawn(0), drawn(4)])
+    measured = measure_fully([drawn(1), drawn(2), drawn(3)], [drawn(0), drawn(0), drawn(4)])
     digest = hashlib.sha256(clipped_model(drawn(1), drawn(0), 1 / 3)["b"].tobytes()).hexdigest()
     assert measured == ((239415001677, 246584635367, 247597855533), (4640, 4640, 180))
     assert digest == "97a2d916d4c5b488c163bcf929d0989c5bbf9a9620f365e1f0b76bc4dcdcbf77"
 
 
-def test_a_callback_sees_the_sent_blocks_in_order_and_can_compare_them(monkeypatch):
+def test_the_comparison_and_the_progress_come_from_the_same_pass(monkeypatch):
     monkeypatch.setattr(threads, "usable_cores", lambda: 3)
-    sent, starts, seen, done = [drawn(1), drawn(2), drawn(3)], [drawn(0)] * 3, [], []
-    by_callback, in_parallel = UpdateSums(starts), UpdateSums(starts)
+    sent, starts, done = [drawn(1), drawn(2), drawn(3)], [drawn(0)] * 3, []
+    in_turn, in_parallel = UpdateSums(starts), UpdateSums(starts)
+    for name, span in (("a", slice(0, 100)), ("b", slice(0, 65_536)), ("b", slice(65_536, 66_000))):
+        in_turn.add(name, span, [one[name][span] for one in sent])
 
-    def on_block(name, span, blocks):
-        assert blocks.tolist() == [one[name][span].tolist() for one in sent]
-        seen.append((name, span.start, threading.get_ident()))
-        by_callback.add(name, span, blocks)
+    def on_progress(weights):
+        done.append((weights, threading.get_ident()))
 
-    measure_fully(sent, starts, on_block=on_block, comparison=in_parallel, on_progress=done.append)
+    measure_fully(sent, starts, comparison=in_parallel, on_progress=on_progress)
 
-    assert seen == [(name, start, threading.get_ident()) for name, start in (("a", 0), ("b", 0), ("b", 65_536))]
-    assert done == [100, 65_636, 66_100]
-    assert by_callback.correlations().tolist() == in_parallel.correlations().tolist()
+    assert done == [(weights, threading.get_ident()) for weights in (100, 65_636, 66_100)]
+    assert in_turn.correlations().tolist() == in_parallel.correlations().tolist()
 
 
 def test_a_sketch_does_not_depend_on_the_units_of_other_updates():

@@ -3,7 +3,9 @@
 import numpy as np
 import pytest
 
-from bflnode.fl.dp.accounting import delta_of, epsilon_of, exposure_of, noise_from, noise_of, right_picks
+from bflnode.fl.dp.accounting import cost_at, delta_of, epsilon_at, noise_from, right_picks
+
+DELTA = delta_of(199)
 
 
 @pytest.mark.parametrize(
@@ -18,8 +20,8 @@ from bflnode.fl.dp.accounting import delta_of, epsilon_of, exposure_of, noise_fr
 )
 def test_epsilon_is_what_a_library_finds(noise: float, steps: int, samples: int, epsilon: float) -> None:
     """The values are those of dp-accounting 0.6, from `PLDAccountant` with as many `GaussianDpEvent(noise)`."""
-    assert epsilon_of(steps / noise**2, samples) == pytest.approx(epsilon, rel=1e-8)
-    assert noise_of(epsilon, samples, steps) == pytest.approx(noise, rel=1e-8)
+    assert epsilon_at(steps / noise**2, delta_of(samples)) == pytest.approx(epsilon, rel=1e-8)
+    assert cost_at(epsilon, delta_of(samples)) == pytest.approx(steps / noise**2, rel=2e-8)
 
 
 @pytest.mark.filterwarnings("ignore")
@@ -34,33 +36,32 @@ def test_epsilon_lies_between_the_bounds_of_opacus(noise: float, steps: int, sam
     delta, error = delta_of(samples), 0.01
 
     most = tight.get_epsilon(delta, eps_error=error)
-    assert most - 2 * error < epsilon_of(steps / noise**2, samples) < most < loose.get_epsilon(delta)
+    assert most - 2 * error < epsilon_at(steps / noise**2, delta_of(samples)) < most < loose.get_epsilon(delta)
 
 
-def test_exposures_add_up_over_steps_and_tasks() -> None:
-    """So a budget is a sum: half of the steps cost half, and two tasks of epsilon 2 are less than one of epsilon 4."""
-    assert 15 / noise_of(2, 199, 15) ** 2 == pytest.approx(300 / noise_of(2, 199, 300) ** 2)
-    assert 2 < epsilon_of(2 * exposure_of(2, 199), 199) < 4
+def test_exposures_add_up_over_tasks() -> None:
+    """So a budget is a sum: two tasks of epsilon 2 are less than one of epsilon 4."""
+    assert 2 < epsilon_at(2 * cost_at(2, DELTA), DELTA) < 4
 
 
 def test_any_epsilon_has_a_noise() -> None:
-    assert noise_of(1e6, 199, 15) == noise_of(600, 199, 15) == pytest.approx((15 / 500) ** 0.5)
+    assert cost_at(1e6, DELTA) == cost_at(600, DELTA) == pytest.approx(500)
 
 
 def test_nothing_told_is_no_epsilon_and_a_coins_pick() -> None:
-    assert (epsilon_of(0, 199), right_picks(0)) == (0, 0.5)
-    assert epsilon_of(1e9, 199) > 200
+    assert (epsilon_at(0, DELTA), right_picks(0)) == (0, 0.5)
+    assert epsilon_at(1e9, DELTA) > 200
     assert right_picks(1e9) == 1
 
 
 def test_picks_are_right_as_often_as_the_best_test_of_two_normal_distributions() -> None:
     """The noise of 15 steps, seen with one sample or another in its place, each moving each sum by all it may."""
-    generator, noise = np.random.default_rng(1), noise_of(2, 199, 15)
+    generator, noise = np.random.default_rng(1), (15 / cost_at(2, DELTA)) ** 0.5
     is_first = generator.random(200_000) < 0.5
     seen = np.where(is_first, 1, -1) + noise / np.sqrt(15) * generator.normal(size=len(is_first))
 
     assert ((seen > 0) == is_first).mean() == pytest.approx(right_picks(15 / noise**2), abs=0.005)
-    assert right_picks(exposure_of(2, 199)) == pytest.approx(0.78, abs=0.001)
+    assert right_picks(cost_at(2, DELTA)) == pytest.approx(0.78, abs=0.001)
 
 
 def test_few_samples_do_not_make_failures_likelier() -> None:

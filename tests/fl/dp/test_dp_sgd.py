@@ -14,8 +14,10 @@ from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.tensors.weights import parse
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import evaluate, train
+from bflnode.fl.train.local import evaluate, measured_round
 from bflnode.fl.train.prior import fitted_prior
+from bflnode.fl.train.settings import SiteTraining
+from bflnode.fl.train.site_round import SiteRound
 
 STEP = TrainingConfig(epochs=1, learning_rate=0.3)
 OPEN = Privacy(noise=0, secret=b"")
@@ -120,8 +122,10 @@ def test_of_a_model_with_convolutions_only_the_decision_is_trained() -> None:
     """With what it sees already, other digits are told apart in a few steps."""
     digits, chosen = load_digits(), architecture("cnn/1x8x8/10")
     others = digits.train.take(np.flatnonzero(digits.train.labels < 5))
-    start = train(
-        chosen, chosen.initial_weights(1), Shard(others, others), TrainingConfig(epochs=5, learning_rate=0.01)
+    start = measured_round(
+        SiteRound(chosen, others, TrainingConfig(epochs=5, learning_rate=0.01), SiteTraining()),
+        parse(chosen.initial_weights(1), chosen.table),
+        others,
     )
     config = TrainingConfig(epochs=30, learning_rate=0.3)
 

@@ -5,7 +5,7 @@ import pytest
 from scipy.stats import ttest_rel
 from sklearn.metrics import brier_score_loss
 
-from bflnode.fl.scoring.model_choice import Errors, choose_between, choose_model, is_uninformative
+from bflnode.fl.scoring.model_choice import Errors, choose_between, is_uninformative
 from bflnode.fl.scoring.verdict import Measured
 
 LABELS = (np.arange(100) < 10).astype(int)
@@ -26,20 +26,6 @@ def test_the_default_is_left_when_the_paired_statistic_exceeds_the_threshold():
     chosen = [choose_between(("own", own), ("other", other), is_table=True) for own, other in measured]
 
     assert chosen == np.where(ttest_rel(pairs[:, 0], pairs[:, 1], axis=1).statistic > 0.84, "other", "own").tolist()
-
-
-@pytest.mark.parametrize(
-    ("loss", "accuracy", "persons", "expected"),
-    [(0.5, 0.8, 20, "other"), (0.5, 0.8, 19, "own"), (0.5, 0.79, 20, "own"), (0.995, 0.8, 20, "own")],
-)
-def test_the_released_rule_needs_enough_persons_the_same_accuracy_and_a_real_lead(loss, accuracy, persons, expected):
-    errors = {"own": Errors(np.ones(40), 0.8), "other": Errors(np.full(40, loss), accuracy)}
-
-    assert choose_model(errors, "own", np.arange(40) % persons) == expected
-
-
-def test_the_released_rule_takes_the_best_of_two_better_models():
-    assert choose_model({name: Errors(np.full(20, 3.0 - at)) for at, name in enumerate("abc")}, "a") == "c"
 
 
 @pytest.mark.parametrize(("signal", "expected"), [(0, True), (-1, True), (1, False)])

@@ -14,7 +14,6 @@ from bflnode.fl.tensors.compression import (
     MAGIC,
     MAX_SCALE,
     DecodedModel,
-    compress,
     encode,
     encoded,
     update_format,
@@ -43,9 +42,8 @@ def update(variance=0.25, scale=0.5, codes=(127, -2, 0)):
 
 def test_a_hand_worked_update_is_encoded_and_decoded():
     trained = {"count": np.array(9), "variance": floats(0.25), "weight": floats(64.5, 1.125, 3.0)}
-    data, error = compress(LAYOUT, trained, BASE)
-    assert bytes(data) == encoded(LAYOUT, trained, BASE) == update()
-    assert serialize(error) == serialize({"weight": floats(0, 0.125, 0)})
+    data = encoded(LAYOUT, trained, BASE)
+    assert data == update()
     assert serialize(DecodedModel(LAYOUT, data, BASE)) == serialize(trained | {"weight": floats(64.5, 1.0, 3.0)})
 
 
@@ -59,7 +57,7 @@ def test_the_product_is_rounded_before_it_is_added():
 def test_any_range_decodes_as_the_specification_says():
     generator, size = np.random.default_rng(1), CHUNK_ELEMENTS + 3 * BLOCK_ELEMENTS + 5
     base, trained = ({"w": generator.standard_normal(size, np.float32)} for _ in range(2))
-    data = bytes(compress(format_of(base), trained, base)[0])
+    data = encoded(format_of(base), trained, base)
     scales, codes = np.frombuffer(data[8:-size], "<f4"), np.frombuffer(data[-size:], np.int8)
     products = (scales[np.arange(size) // BLOCK_ELEMENTS].astype(np.float64) * codes).astype(np.float32)
     expected = (base["w"].astype(np.float64) + products).astype(np.float32)
@@ -77,7 +75,7 @@ def test_an_update_that_is_encoded_part_by_part_has_the_same_bytes():
     for part in parts(layout.table):
         for offset, piece in encode(layout, part, part_of(trained, part), base):
             data[offset : offset + len(piece)] = piece
-    assert data == encoded(layout, trained, base) == compress(layout, trained, base)[0]
+    assert data == encoded(layout, trained, base)
 
 
 @pytest.mark.parametrize("wrong", [{"variance": floats(np.inf)}, {"weight": floats(0, np.nan, 0)}])
@@ -86,24 +84,11 @@ def test_a_model_that_is_not_finite_is_not_encoded(wrong):
         encoded(LAYOUT, BASE | wrong, BASE)
 
 
-def test_error_feedback_delivers_what_is_always_below_half_a_step():
-    base = {"w": floats(0, 0)}
-    layout, trained = format_of(base), {"w": floats(127, 0.3)}
-    delivered, residual = 0.0, None
-    assert DecodedModel(layout, compress(layout, trained, base)[0], base)["w"][1] == 0
-    for _ in range(100):
-        data, residual = compress(layout, trained, base, residual)
-        delivered += DecodedModel(layout, data, base)["w"][1]
-    assert delivered == pytest.approx(30, abs=0.5)
-
-
 @given(st.lists(st.tuples(*[st.floats(width=32, allow_nan=False, allow_infinity=False)] * 2), min_size=1, max_size=4))
 def test_any_finite_models_give_a_valid_update_and_finite_results(pairs):
     base, trained = ({"w": floats(*values)} for values in zip(*pairs, strict=True))
-    data, error = compress(format_of(base), trained, base)
-    assert encoded(format_of(base), trained, base) == data
-    data, error = compress(format_of(base), trained, base, error)
-    assert np.isfinite([DecodedModel(format_of(base), data, base)["w"], error["w"]]).all()
+    data = encoded(format_of(base), trained, base)
+    assert np.isfinite(DecodedModel(format_of(base), data, base)["w"]).all()
 
 
 def test_the_largest_update_cannot_overflow_the_largest_base():

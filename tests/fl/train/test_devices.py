@@ -17,8 +17,9 @@ from bflnode.fl.support.devices import Batching, batching
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import parse
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import train_tensors
-from bflnode.fl.train.settings import REGULARISED, TrainingOptions
+from bflnode.fl.train.local import measured_round
+from bflnode.fl.train.settings import REGULARISED, SiteTraining, TrainingOptions
+from bflnode.fl.train.site_round import SiteRound
 from tests.simulated_gpu import Machine
 
 BATCH_SIZE = 8
@@ -184,8 +185,8 @@ def load_data(path, split):
 
 
 @pytest.mark.parametrize("name", ["linear", "mlp", "cnn", "convnet", pytest.param("resnet18", marks=pytest.mark.slow)])
-@pytest.mark.parametrize("options", [{"personalises": True}, {"share": 0.5}], ids=["personalised", "interpolated"])
-def test_a_built_in_network_trains_on_the_gpu_and_in_mixed_precision(name, options, shard, tmp_path):
+@pytest.mark.parametrize(("personalises", "share"), [(True, 1), (False, 0.5)], ids=["personalised", "interpolated"])
+def test_a_built_in_network_trains_on_the_gpu_and_in_mixed_precision(name, personalises, share, shard, tmp_path):
     # The simulated GPU uses oneDNN, whose bfloat16 gradient is wrong where a strided convolution gets a single pixel.
     network = architecture(f"{name}/1x24x24/10")
     start = parse(network.initial_weights(0), network.table)
@@ -194,7 +195,12 @@ def test_a_built_in_network_trains_on_the_gpu_and_in_mixed_precision(name, optio
     def loss(device, precision):
         config = TrainingConfig(epochs=1, device=device)
         with batching(Batching(config.batch_size, precision=precision)):
-            return train_tensors(network, start, shard, config, has_prior=True, **options).losses[0]
+            return measured_round(
+                SiteRound(network, shard.train, config, SiteTraining(has_prior=True, personalises=personalises)),
+                start,
+                shard.test,
+                share=share,
+            ).losses[0]
 
     with Machine(tmp_path, 1).installed() as gpu:
         assert loss("cuda", "bfloat16") == pytest.approx(loss("cpu", "float32"), rel=0.05)

@@ -8,10 +8,12 @@ from bflnode.fl.loaders.datasets import load_digits
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation
 from bflnode.fl.tensors.arithmetic import mean
-from bflnode.fl.tensors.weights import InvalidWeights, Tensor, parse, serialize
+from bflnode.fl.tensors.weights import Tensor, parse, serialize
 from bflnode.fl.train import local as training
 from bflnode.fl.train.fitting import DivergenceError, TrainingConfig, TrainingError
-from bflnode.fl.train.local import evaluate, predict, train
+from bflnode.fl.train.local import evaluate, measured_round, predict
+from bflnode.fl.train.settings import SiteTraining
+from bflnode.fl.train.site_round import SiteRound
 
 DIGITS = architecture("mlp/1x8x8/10")
 TINY = architecture("mlp/1x1x2/2")
@@ -41,11 +43,10 @@ def tiny_data(rows: list[list[float]], labels: list[int]) -> LabelledData:
 
 def test_training_on_the_digits_learns_them(digits: Shard) -> None:
     reports: list[tuple[int, int, float]] = []
-    result = train(
-        DIGITS,
-        DIGITS.initial_weights(0),
-        digits,
-        TrainingConfig(epochs=20),
+    result = measured_round(
+        SiteRound(DIGITS, digits.train, TrainingConfig(epochs=20), SiteTraining()),
+        parse(DIGITS.initial_weights(0), DIGITS.table),
+        digits.test,
         lambda epoch, epochs, loss: reports.append((epoch, epochs, loss)),
     )
     assert result.received_accuracy < 0.3
@@ -60,9 +61,13 @@ def test_training_on_the_digits_learns_them(digits: Shard) -> None:
 def test_an_interpolation_is_measured_after_training_and_is_not_what_comes_back(digits: Shard) -> None:
     base, config = DIGITS.initial_weights(0), TrainingConfig(epochs=3)
 
-    halfway = train(DIGITS, base, digits, config, share=0.5)
+    halfway = measured_round(
+        SiteRound(DIGITS, digits.train, config, SiteTraining()), parse(base, DIGITS.table), digits.test, share=0.5
+    )
 
-    trained = train(DIGITS, base, digits, config)
+    trained = measured_round(
+        SiteRound(DIGITS, digits.train, config, SiteTraining()), parse(base, DIGITS.table), digits.test
+    )
     middle = mean([parse(model, DIGITS.table) for model in (base, trained.model)], [1, 1])
     assert halfway.model == trained.model
     assert halfway.post_accuracy == evaluate(DIGITS, serialize(middle), digits.test).accuracy != trained.post_accuracy
@@ -75,7 +80,11 @@ def test_same_seed_gives_the_same_bytes_and_another_seed_others(digits: Shard, a
     shard = Shard(digits.train.take(np.arange(9)), digits.test.take(np.arange(3)))
 
     def trained(seed: int) -> bytes:
-        return train(described, base, shard, TrainingConfig(epochs=1, batch_size=4, seed=seed)).model
+        return measured_round(
+            SiteRound(described, shard.train, TrainingConfig(epochs=1, batch_size=4, seed=seed), SiteTraining()),
+            parse(base, described.table),
+            shard.test,
+        ).model
 
     first = trained(1)
     torch.rand(3)  # moves the global generator, on which nothing may depend
@@ -87,7 +96,11 @@ def test_global_settings_and_generator_are_left_alone(digits: Shard) -> None:
     state, threads = torch.random.get_rng_state(), torch.get_num_threads()
     deterministic = torch.are_deterministic_algorithms_enabled()
     shard = Shard(digits.train.take(np.arange(70)), digits.test)
-    train(DIGITS, DIGITS.initial_weights(0), shard, TrainingConfig(epochs=1, threads=2))
+    measured_round(
+        SiteRound(DIGITS, shard.train, TrainingConfig(epochs=1, threads=2), SiteTraining()),
+        parse(DIGITS.initial_weights(0), DIGITS.table),
+        shard.test,
+    )
     assert torch.equal(torch.random.get_rng_state(), state)
     assert torch.get_num_threads() == threads
     assert torch.are_deterministic_algorithms_enabled() == deterministic
@@ -99,7 +112,11 @@ def test_batch_of_one_sample_does_not_break_batchnorm(digits: Shard, samples: in
     described = architecture("resnet18/1x8x8/10")
     shard = Shard(digits.train.take(np.arange(samples)), digits.test.take(np.arange(3)))
     config = TrainingConfig(epochs=1, batch_size=batch_size)
-    result = train(described, described.initial_weights(0), shard, config)
+    result = measured_round(
+        SiteRound(described, shard.train, config, SiteTraining()),
+        parse(described.initial_weights(0), described.table),
+        shard.test,
+    )
     before, after = parse(described.initial_weights(0), described.table), parse(result.model, described.table)
     assert not np.array_equal(before["decision.weight"], after["decision.weight"])
     assert after["representation.bn1.num_batches_tracked"] == (1 if samples == 9 else 0)
@@ -109,7 +126,7 @@ def test_sgd_step_is_the_hand_worked_one() -> None:
     """One sample (1, 0) of class 1: logits (1, 0), so d loss / d bias = (p, -p) with p = e / (e + 1)."""
     data = tiny_data([[1.0, 0.0]], [1])
     config = TrainingConfig(optimiser="sgd", learning_rate=0.5, epochs=1)
-    result = train(TINY, tiny_model(), Shard(data, data), config)
+    result = measured_round(SiteRound(TINY, data, config, SiteTraining()), parse(tiny_model(), TINY.table), data)
     probability = np.e / (np.e + 1)
     bias = parse(result.model, TINY.table)["decision.bias"]
     np.testing.assert_allclose(bias, [-0.5 * probability, 0.5 * probability], rtol=1e-6)
@@ -123,7 +140,7 @@ def test_diverged_training_is_an_error_and_never_a_model() -> None:
         DivergenceError,
         match=r"training diverged: in epoch \d of 3 the loss is \w+; lower the learning rate \(1e\+30\)",
     ):
-        train(TINY, tiny_model(), Shard(data, data), config)
+        measured_round(SiteRound(TINY, data, config, SiteTraining()), parse(tiny_model(), TINY.table), data)
 
 
 def test_model_that_overflows_in_the_last_step_is_an_error_too() -> None:
@@ -132,7 +149,7 @@ def test_model_that_overflows_in_the_last_step_is_an_error_too() -> None:
     base = tiny_model(decision__weight=np.eye(2, 64) * 1e-10)
     config = TrainingConfig(optimiser="sgd", learning_rate=1e35, epochs=1)
     with pytest.raises(DivergenceError, match=r"training diverged: after epoch 1: tensor .* has a NaN or an infinity"):
-        train(TINY, base, Shard(data, data), config)
+        measured_round(SiteRound(TINY, data, config, SiteTraining()), parse(base, TINY.table), data)
 
 
 def test_a_client_that_is_sure_of_all_its_labels_sends_a_model_of_its_own() -> None:
@@ -140,7 +157,7 @@ def test_a_client_that_is_sure_of_all_its_labels_sends_a_model_of_its_own() -> N
     data = tiny_data([[1.0, 0.0], [0.0, 1.0]], [0, 1])
     sure = tiny_model(decision__weight=np.eye(2, 64) * 1e3)
 
-    trained = train(TINY, sure, Shard(data, data), TrainingConfig())
+    trained = measured_round(SiteRound(TINY, data, TrainingConfig(), SiteTraining()), parse(sure, TINY.table), data)
 
     assert evaluate(TINY, sure, data).loss == 0
     assert trained.model != sure
@@ -155,7 +172,12 @@ def test_exception_in_the_progress_callback_ends_training(digits: Shard) -> None
         raise StopError
 
     with pytest.raises(StopError):
-        train(DIGITS, DIGITS.initial_weights(0), digits, TrainingConfig(), stop)
+        measured_round(
+            SiteRound(DIGITS, digits.train, TrainingConfig(), SiteTraining()),
+            parse(DIGITS.initial_weights(0), DIGITS.table),
+            digits.test,
+            stop,
+        )
 
 
 def test_evaluation_gives_what_was_worked_out_by_hand() -> None:
@@ -215,7 +237,11 @@ def test_bytes_and_floats_of_the_same_images_evaluate_alike() -> None:
 def test_data_of_another_task_is_refused(digits: Shard) -> None:
     fashion = architecture("cnn/1x28x28/10")
     with pytest.raises(TrainingError) as raised:
-        train(fashion, fashion.initial_weights(0), digits, TrainingConfig())
+        measured_round(
+            SiteRound(fashion, digits.train, TrainingConfig(), SiteTraining()),
+            parse(fashion.initial_weights(0), fashion.table),
+            digits.test,
+        )
     assert str(raised.value) == (
         "the data is 1x8x8 with 10 classes, the architecture cnn/1x28x28/10 takes 1x28x28 with 10: use the task's "
         "dataset"
@@ -224,11 +250,6 @@ def test_data_of_another_task_is_refused(digits: Shard) -> None:
         predict(DIGITS, DIGITS.initial_weights(0), np.zeros((0, 1, 8, 8), np.float32))
     with pytest.raises(TrainingError, match="there are no samples"):
         evaluate(DIGITS, DIGITS.initial_weights(0), digits.test.take(np.array([], dtype=np.int64)))
-
-
-def test_base_that_is_no_model_is_refused(digits: Shard) -> None:
-    with pytest.raises(InvalidWeights):
-        train(DIGITS, b"", digits, TrainingConfig())
 
 
 @pytest.mark.parametrize(
@@ -252,7 +273,11 @@ def test_missing_gpu_is_a_clear_error(digits: Shard, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(training, "_fault_of_gpu", training._fault_of_gpu.__wrapped__)
     monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
     with pytest.raises(TrainingError, match="torch finds no usable GPU: use auto or cpu"):
-        train(DIGITS, DIGITS.initial_weights(0), digits, TrainingConfig(device="cuda"))
+        measured_round(
+            SiteRound(DIGITS, digits.train, TrainingConfig(device="cuda"), SiteTraining()),
+            parse(DIGITS.initial_weights(0), DIGITS.table),
+            digits.test,
+        )
 
 
 def test_a_gpu_that_torch_has_no_kernels_for_leaves_training_to_the_cpu(
@@ -275,7 +300,14 @@ def test_a_gpu_that_torch_has_no_kernels_for_leaves_training_to_the_cpu(
 def test_training_on_a_gpu_is_repeatable(digits: Shard, architecture_id: str) -> None:
     described = architecture(architecture_id)
     base, config = described.initial_weights(0), TrainingConfig(epochs=2, device="cuda")
-    assert train(described, base, digits, config).model == train(described, base, digits, config).model
+    assert (
+        measured_round(
+            SiteRound(described, digits.train, config, SiteTraining()), parse(base, described.table), digits.test
+        ).model
+        == measured_round(
+            SiteRound(described, digits.train, config, SiteTraining()), parse(base, described.table), digits.test
+        ).model
+    )
 
 
 def test_mean_of_skewed_clients_beats_chance_on_everybodys_data(digits: Shard) -> None:
@@ -284,6 +316,11 @@ def test_mean_of_skewed_clients_beats_chance_on_everybodys_data(digits: Shard) -
     model = DIGITS.initial_weights(0)
     for number in range(3):
         config = TrainingConfig(seed=number, learning_rate=0.005)
-        models = [train(DIGITS, model, shard, config).model for shard in shards]
+        models = [
+            measured_round(
+                SiteRound(DIGITS, shard.train, config, SiteTraining()), parse(model, DIGITS.table), shard.test
+            ).model
+            for shard in shards
+        ]
         model = serialize(mean([parse(trained, DIGITS.table) for trained in models], [1] * len(models)))
     assert evaluate(DIGITS, model, digits.test).accuracy > 0.5

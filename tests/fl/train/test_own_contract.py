@@ -39,6 +39,9 @@ def _restored_determinism(monkeypatch):
     monkeypatch.setattr(inference, "_determinism", "error")
 
 
+DEFAULT_METHOD = {"has_prior": True, "smooths_labels": True, "personalises": True}
+
+
 class Task:
     """The requester describes the model. Each later call runs in a new recipe that has only this description."""
 
@@ -57,7 +60,7 @@ class Task:
     def train(self, number=1, size=8):
         start = bundled({"start": self.weights})
         self.report, models = self.call(
-            "train.own_site:train_round", start, number, size, has_prior=True, personalises=True
+            "train.own_site:run_round", start, number, size, settings=DEFAULT_METHOD, share=1, age=1
         )
         self.weights = unbundled(models)["trained"]
         return self.serve("assess") and self.call("train.own_site:evaluate_model", self.weights)[0]["metrics"]
@@ -389,23 +392,22 @@ def test_a_site_that_lacks_a_class_numbers_its_labels_as_the_task_does(tmp_path)
 
 
 @pytest.mark.parametrize(
-    ("last", "loss", "stays"),
+    ("last", "loss"),
     [
-        (nn.Identity(), nn.CrossEntropyLoss(label_smoothing=0.1), True),
-        (nn.LogSoftmax(1), functional.nll_loss, True),
-        (nn.Identity(), lambda outputs, labels: (outputs - functional.one_hot(labels, 3)).square().mean(), False),
+        (nn.Identity(), nn.CrossEntropyLoss(label_smoothing=0.1)),
+        (nn.LogSoftmax(1), functional.nll_loss),
+        (nn.Identity(), lambda outputs, labels: (outputs - functional.one_hot(labels, 3)).square().mean()),
     ],
 )
-@pytest.mark.parametrize("is_first_version", [True, False])
-def test_only_older_tasks_leave_absent_classes_out_of_the_softmax(tmp_path, last, loss, stays, is_first_version):
+def test_an_own_loss_also_trains_the_absent_classes(tmp_path, last, loss):
     task = Task(tmp_path, partial(mlp, 3, last), (X, Y), loss=loss, optimiser=SGD)
-    settings = {"has_prior": True, "personalises": True, "is_first_version": is_first_version}
+    settings = {"has_prior": True, "personalises": True}
     start = bundled({"start": task.weights})
     report, models = task.call("train.own_site:run_round", start, settings=settings, share=1, age=1)
     before = task.weights["2.weight"][2]
     sent, personal = (unbundled(models)[name]["2.weight"][2] for name in ("trained", "personal"))
-    assert np.allclose(sent, before, atol=1e-6) == (stays and is_first_version)
-    assert np.array_equal(sent, personal) != (stays and is_first_version)
+    assert not np.allclose(sent, before, atol=1e-6)
+    assert np.array_equal(sent, personal)
     assert report["post"]["metrics"]["accuracy"] > 0.9
 
 

@@ -33,22 +33,20 @@ def normalised():
     return nn.Sequential(*image_layers, nn.Linear(32, 3), nn.BatchNorm1d(3), nn.Linear(3, 2))
 
 
-def trained(build, batch_size, *, is_first_version=False, **hooks):
+def trained(build, batch_size, **hooks):
     """The model before and after one epoch of gradient descent."""
     module = own_network(SimpleNamespace(build_model=build, **hooks)).build()
     start = deepcopy(module.model)
-    settings = {"batch_size": batch_size, "epochs": 1, "seed": SEED, "is_first_version": is_first_version}
+    settings = {"batch_size": batch_size, "epochs": 1, "seed": SEED}
     fit(module, DATA, TrainingConfig(optimiser="sgd", learning_rate=RATE, **settings))
     return start, module.model
 
 
 @pytest.mark.parametrize("batch_size", [1, 2])
-@pytest.mark.parametrize("is_first_version", [False, True])
-def test_a_single_sample_skips_only_layers_with_one_value_per_channel(batch_size, is_first_version):
-    expected, model = trained(normalised, batch_size, is_first_version=is_first_version)
+def test_a_single_sample_skips_only_layers_with_one_value_per_channel(batch_size):
+    expected, model = trained(normalised, batch_size)
     sgd = torch.optim.SGD(expected.parameters(), RATE)
     for rows in torch.randperm(5, generator=torch.Generator().manual_seed(SEED)).split(batch_size):
-        expected[1].train(len(rows) > 1 or not is_first_version)
         expected[4].train(len(rows) > 1)
         sgd.zero_grad()
         functional.cross_entropy(expected(IMAGES[rows]), LABELS[rows]).backward()

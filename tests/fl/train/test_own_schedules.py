@@ -10,7 +10,6 @@ from torch.nn import functional
 from torch.optim import SGD, lr_scheduler
 from torch.utils.data import DataLoader, TensorDataset
 
-from bflnode.fl.tensors.bundles import bundled
 from tests.fl.train.test_own_contract import EPOCHS, RATE, Task, X, Y, assert_same_weights, mlp
 from tests.fl.train.test_own_contract import _restored_determinism as _restored_determinism
 
@@ -167,18 +166,6 @@ def test_a_lightning_module_has_the_rates_steps_and_weights_of_its_trainer(tmp_p
 def test_steps_that_later_rounds_cannot_resume_get_a_warning(tmp_path, capsys):
     trained(tmp_path, module_class([], one_halving, step_if(lambda self, _: self.global_step < 5)))
     assert "resume the schedule and global_step only approximately" in capsys.readouterr().err
-
-
-@pytest.mark.parametrize(
-    ("name", "last_rate"),
-    [("the default interval is the epoch", RATE / 32 * (0.1 + 0.9 * 11 / 32)), ("manual, never", RATE / 2)],
-)
-def test_a_task_before_edition_8_keeps_its_schedule(tmp_path, name, last_rate):
-    seen = []
-    task = Task(tmp_path, module_class(seen, **MODULES[name]), DATA)
-    start, settings = bundled({"start": task.weights}), {"is_first_version": True}
-    task.call("train.own_site:run_round", start, 1, BATCH_SIZE, settings=settings, share=1, age=1)
-    assert seen[-1][0] == pytest.approx(last_rate)
 
 
 def rates_with(folder, optimiser):

@@ -21,7 +21,9 @@ from bflnode.fl.recipes.runner.module import ModuleRecipe
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import parse
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import train_tensors
+from bflnode.fl.train.local import measured_round
+from bflnode.fl.train.settings import SiteTraining
+from bflnode.fl.train.site_round import SiteRound
 
 LABELS = torch.arange(33) % 2  # the last batch has one sample, and the site lacks class 2
 ROWS = torch.randn(33, 4, generator=torch.Generator().manual_seed(0)) + 4 * LABELS[:, None]
@@ -45,7 +47,13 @@ class Site:
         return self.recipe.answer(request, tensors, Config(1, 5, 16, 0.05, 1, "cpu", self.path, {}))
 
     def train(self):
-        response, models = self.call("train_round", bundled({"start": self.initial}), **DEFAULT_METHOD)
+        response, models = self.call(
+            "run_round",
+            bundled({"start": self.initial}),
+            settings=DEFAULT_METHOD | {"smooths_labels": True},
+            share=1,
+            age=1,
+        )
         return response, unbundled(models)
 
 
@@ -93,7 +101,10 @@ def test_a_copy_of_a_built_in_network_gets_its_update_and_personalised_model():
     shard, weights = replace(digits, train=digits.train.take(np.arange(100))), built_in.initial_weights(1)
     own = own_network(SimpleNamespace(build_model=lambda: built_in.load(weights))).checked(shard.train.inputs)
     start, config = parse(weights, own.table), TrainingConfig(epochs=2, device="cpu")
-    ours, theirs = (train_tensors(one, start, shard, config, **DEFAULT_METHOD) for one in (own, built_in))
+    ours, theirs = (
+        measured_round(SiteRound(one, shard.train, config, SiteTraining(**DEFAULT_METHOD)), start, shard.test)
+        for one in (own, built_in)
+    )
     assert (ours.model, ours.personal, own.roles) == (theirs.model, theirs.personal, built_in.roles)
 
 

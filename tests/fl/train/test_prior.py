@@ -16,8 +16,10 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig, TrainingError
-from bflnode.fl.train.local import evaluate, predict, train
+from bflnode.fl.train.local import evaluate, measured_round, predict
 from bflnode.fl.train.prior import with_prior
+from bflnode.fl.train.settings import SiteTraining
+from bflnode.fl.train.site_round import SiteRound
 
 TINY = architecture("mlp/1x1x2/3")
 INITIAL = TINY.initial_weights(0)
@@ -45,9 +47,20 @@ def test_training_with_the_prior_sends_what_the_experiments_method_sends() -> No
             Local(client=0, round=1, architecture=TINY, shard=shard, config=config, received=parse(INITIAL, TINY.table))
         )
 
-    with_it = train(TINY, INITIAL, shard, config, has_prior=True, share=0.5)
+    with_it = measured_round(
+        SiteRound(TINY, shard.train, config, SiteTraining(has_prior=True)),
+        parse(INITIAL, TINY.table),
+        shard.test,
+        share=0.5,
+    )
 
-    assert with_it.model == serialize(dict(update.sent)) != train(TINY, INITIAL, shard, config).model
+    assert (
+        with_it.model
+        == serialize(dict(update.sent))
+        != measured_round(
+            SiteRound(TINY, shard.train, config, SiteTraining()), parse(INITIAL, TINY.table), shard.test
+        ).model
+    )
     assert with_it.received_accuracy == evaluate(TINY, INITIAL, shard.test, shard.train).accuracy
     row = parse(with_it.model, TINY.table)["decision.weight"][2]
     assert row.tolist() == parse(INITIAL, TINY.table)["decision.weight"][2].tolist(), "an absent class has no gradient"
@@ -83,7 +96,11 @@ def test_a_client_with_one_class_sends_a_model_of_its_own(name: str, samples: in
     digits = architecture(f"{name}/1x8x8/10")
     shard, initial = digits_of([3], samples), digits.initial_weights(0)
 
-    trained = train(digits, initial, shard, TrainingConfig(), has_prior=True)
+    trained = measured_round(
+        SiteRound(digits, shard.train, TrainingConfig(), SiteTraining(has_prior=True)),
+        parse(initial, digits.table),
+        shard.test,
+    )
 
     assert trained.model != initial
     assert trained.losses == (0.0,) * 5
@@ -99,7 +116,14 @@ def test_the_shared_model_learns_the_class_of_a_client_that_has_no_other_and_kee
         received = parse(model, DIGITS.table)
         contributions = [
             Contribution(
-                sent=parse(train(DIGITS, model, shard, config, has_prior=True).model, DIGITS.table),
+                sent=parse(
+                    measured_round(
+                        SiteRound(DIGITS, shard.train, config, SiteTraining(has_prior=True)),
+                        parse(model, DIGITS.table),
+                        shard.test,
+                    ).model,
+                    DIGITS.table,
+                ),
                 received=received,
                 holds=[count > 0 for count in shard.train.histogram()],
             )

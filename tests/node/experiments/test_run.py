@@ -24,6 +24,7 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.simulation import client_round
 from bflnode.fl.simulation.population import Population, load_data, make_population
 from bflnode.fl.train.interpolation import INTERPOLATION, MEMORY, share_of_training
+from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import ExperimentError, parse_experiment
 from bflnode.node.experiments.pool import SamePool
@@ -353,7 +354,7 @@ class _Worker:
             learning_rate=0.001,
             seed=drawn_seed("training", 1, number, client),
             device="cpu",
-            has_prior=is_own,
+            training=SiteTraining(has_prior=is_own),
             share=share_of_training(INTERPOLATION, number) if is_own else 1.0,
             **self._before.get(client, {}),
         )

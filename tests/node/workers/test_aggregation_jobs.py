@@ -13,10 +13,10 @@ from bflnode.node.workers.aggregation_jobs import (
     aggregate_job,
     choice_name,
     choice_value,
-    has_prior,
     needs_bases,
     rule_settings,
     rule_text,
+    strategy_of,
 )
 from bflnode.node.workers.worker_jobs import rule_of
 from tests.consensus.harness import Harness
@@ -65,7 +65,7 @@ def test_what_a_task_asks_for_is_told_from_its_specification(
 ) -> None:
     specification = replace(SPECIFICATION, **changes)  # type: ignore[arg-type]  # fields by name
 
-    assert (rule_text(specification), needs_bases(specification), has_prior(specification)) == (
+    assert (rule_text(specification), needs_bases(specification), strategy_of(specification).has_prior) == (
         text,
         takes_bases,
         prior,

@@ -22,7 +22,7 @@ from bflnode.fl.sums.site_vector import serialize_statistic
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.support import threads
 from bflnode.fl.tensors import parts
-from bflnode.fl.tensors.compression import DecodedModel, compress
+from bflnode.fl.tensors.compression import DecodedModel, encoded
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.workers import valuation_jobs
 from bflnode.node.workers.aggregation_jobs import triangle_among
@@ -69,7 +69,7 @@ def clients(folder, model, is_compressed):
         base, sent = (model.network.initial_weights(seed) for seed in (10 + LABELS[index], index))
         received, tensors = parse(base, model.table), parse(sent, model.table)
         if is_compressed:
-            sent, _ = compress(compressed_format(model), tensors, received)
+            sent = encoded(compressed_format(model), tensors, received)
             tensors = dict(DecodedModel(compressed_format(model), sent, received))
         (folder / f"base{LABELS[index]}").write_bytes(base)
         (folder / str(index)).write_bytes(sent)

@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import threading
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
@@ -17,7 +18,7 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.node.workers.launcher import LauncherError, StartProcess, listen, refuse_threads
 from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE, LauncherClient, start_launcher
 from bflnode.node.workers.launcher_messages import WORKER_ENTRY
-from bflnode.node.workers.trainer import open_trainer
+from bflnode.node.workers.trainer import make_trainer
 from bflnode.node.workers.worker_protocol import InitialModelJob, TrainJob
 from bflnode.node.workers.worker_start import worker_starter
 from bflnode.storage.system_calls import pidfd_open
@@ -71,7 +72,8 @@ async def trained_bytes(directory: Path, output: str) -> bytes:
     job = TrainJob(
         ARCHITECTURE, str(directory / "base"), str(directory / "shard.npz"), str(directory / output), epochs=1
     )
-    async with open_trainer(directory / "run", worker_starter()) as trainer:
+    async with AsyncExitStack() as stack:
+        trainer = make_trainer(directory / "run", worker_starter(), stack)
         await trainer.run(job)
     return (directory / output).read_bytes()
 
@@ -87,7 +89,8 @@ async def test_forked_worker_trains_to_the_same_bytes_as_a_spawned_one(tmp_path:
 
 async def test_trainer_forks_when_a_launcher_is_alive(launcher: ForkServer, tmp_path: Path) -> None:
     with forking():
-        async with open_trainer(tmp_path / "run", worker_starter()) as trainer:
+        async with AsyncExitStack() as stack:
+            trainer = make_trainer(tmp_path / "run", worker_starter(), stack)
             await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
             status = Path(f"/proc/{trainer.status().process_id}/status").read_text()
 
@@ -97,7 +100,8 @@ async def test_trainer_forks_when_a_launcher_is_alive(launcher: ForkServer, tmp_
 
 async def test_trainer_spawns_when_the_launcher_is_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(LAUNCHER_VARIABLE, str(tmp_path / "gone.sock"))
-    async with open_trainer(tmp_path / "run", worker_starter()) as trainer:
+    async with AsyncExitStack() as stack:
+        trainer = make_trainer(tmp_path / "run", worker_starter(), stack)
         await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
         status = Path(f"/proc/{trainer.status().process_id}/status").read_text()
 
@@ -108,12 +112,14 @@ async def test_trainer_spawns_when_the_launcher_is_gone(tmp_path: Path, monkeypa
 def test_who_starts_a_node_with_low_priority_gets_trainers_of_that_priority(tmp_path: Path) -> None:
     program = """
 import os, sys, trio
+from contextlib import AsyncExitStack
 from pathlib import Path
-from bflnode.node.workers.trainer import open_trainer
+from bflnode.node.workers.trainer import make_trainer
 from bflnode.node.workers.worker_protocol import InitialModelJob
 from bflnode.node.workers.worker_start import worker_starter
 async def main():
-    async with open_trainer(Path(sys.argv[1]), worker_starter()) as trainer:
+    async with AsyncExitStack() as stack:
+        trainer = make_trainer(Path(sys.argv[1]), worker_starter(), stack)
         await trainer.run(InitialModelJob(sys.argv[2], 0, sys.argv[1] + "/initial"))
         print(os.getpriority(os.PRIO_PROCESS, trainer.status().process_id))
 trio.run(main)

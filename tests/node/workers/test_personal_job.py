@@ -159,9 +159,8 @@ def test_a_model_with_an_own_loss_needs_no_second_job(tmp_path):
     (tmp_path / "own").mkdir()
     (tmp_path / "own" / "recipe.py").write_text(OWN_LOSS)
     with trial(tmp_path / "own") as installation:
-        second_version = recipe_round(installation)
-        for job in (second_version, replace(second_version, training=replace(TRAINING, is_first_version=True))):
-            (update, personal, _), _, _, metrics = in_one_job(job)
-            result = run(deferring(job))
-            assert (result.needs_personal_job, result.post_metrics) == (False, metrics)
-            assert taken("update", "trained") == [update, personal]
+        job = recipe_round(installation)
+        (update, personal, _), _, _, metrics = in_one_job(job)
+        result = run(deferring(job))
+        assert (result.needs_personal_job, result.post_metrics) == (False, metrics)
+        assert taken("update", "trained") == [update, personal]

@@ -1,11 +1,10 @@
-"""The checks and comparisons that validators and the audit share, and the released classes that now use them."""
+"""The checks and comparisons that validators and the audit share."""
 
 from dataclasses import replace
 
 import pytest
 import trio
 
-from bflnode._compat.names.node.audit_sum_audit import SumAudit
 from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext
 from bflnode.consensus.chain.specification import Similarity
 from bflnode.consensus.chain.task import Aggregation
@@ -14,7 +13,7 @@ from bflnode.consensus.chain.transaction import AggregateBody, Slot, SumOutcome
 from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.consensus.store.tables import SETTLED
 from bflnode.fl.sums.ring import SpoiltSumError
-from bflnode.node.audit.reexecution import FaultError, RoundAudit
+from bflnode.node.audit.reexecution import AggregationAudit, FaultError
 from bflnode.node.workers.round_schemes import RoundInputs, WrongOutput, WrongSimilarity, round_scheme
 from bflnode.node.workers.worker_protocol import (
     MatrixJob,
@@ -101,26 +100,28 @@ def test_a_spoilt_sum_keeps_the_model_and_the_state_and_its_outcome_is_compared(
     assert scheme.wrong_output(body, replace(same, outcome=SumOutcome.CONTINUES)).claimed.startswith("continues")
 
 
-def test_the_released_audit_of_sums_works(summed):
+def test_the_audit_of_sums_finds_a_forged_output(summed):
     task, settled, blobs = summed
     forged = replace(settled.aggregation, outputs=sum_outputs(A, NO_BLOB))
+    scheme = round_scheme(task.specification, task.terms, blobs)
 
-    assert SumAudit(1, task.specification, blobs, settled, settled.aggregation, task.terms).run() == ()
+    assert AggregationAudit(1, task.specification, blobs, settled, settled.aggregation, scheme).run() == ()
     with pytest.raises(FaultError, match="result of the sum"):
-        SumAudit(1, task.specification, blobs, settled, forged, task.terms).run()
+        AggregationAudit(1, task.specification, blobs, settled, forged, scheme).run()
 
 
-def test_the_released_audit_of_models_works(tmp_path):
+def test_the_audit_of_models_finds_a_forged_output(tmp_path):
     chain = LearningChain(tmp_path)
     chain.register_all()
     chain.run_round()
     [(_, settled)], specification = SETTLED.scan(chain.store.load_state()), chain.store.genesis.tasks[0].specification
     chain.store.close()
     forged = replace(settled.aggregation, outputs=(A, *settled.aggregation.outputs[1:]))
+    scheme = round_scheme(specification, None, chain.blobs)
 
-    assert RoundAudit(1, specification, chain.blobs, settled, settled.aggregation).run() == ()
+    assert AggregationAudit(1, specification, chain.blobs, settled, settled.aggregation, scheme).run() == ()
     with pytest.raises(FaultError, match="output of cluster 0"):
-        RoundAudit(1, specification, chain.blobs, settled, forged).run()
+        AggregationAudit(1, specification, chain.blobs, settled, forged, scheme).run()
 
 
 @pytest.mark.parametrize(

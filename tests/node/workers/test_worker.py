@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
 
@@ -22,7 +23,7 @@ from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.local import trainable
 from bflnode.fl.train.momentum import looked_ahead
 from bflnode.node.workers import trainer as trainer_module
-from bflnode.node.workers.trainer import JobError, Trainer, TrainerError, WorkerProcess, open_trainer
+from bflnode.node.workers.trainer import JobError, Trainer, TrainerError, WorkerProcess, make_trainer
 from bflnode.node.workers.worker_protocol import (
     MAX_PREDICTIONS,
     AggregateJob,
@@ -75,15 +76,15 @@ def files(tmp_path_factory: pytest.TempPathFactory, digits: Shard) -> Path:
 async def trainer(tmp_path: Path) -> AsyncIterator[Trainer]:
     """A trainer whose workers are forked with torch already imported, which saves seconds a test."""
     with forking():
-        async with open_trainer(tmp_path / "run", worker_starter()) as opened:
-            yield opened
+        async with AsyncExitStack() as stack:
+            yield make_trainer(tmp_path / "run", worker_starter(), stack)
 
 
 @pytest.fixture
 async def spawning_trainer(tmp_path: Path) -> AsyncIterator[Trainer]:
     """A trainer whose workers are programs of their own."""
-    async with open_trainer(tmp_path / "run", worker_starter()) as opened:
-        yield opened
+    async with AsyncExitStack() as stack:
+        yield make_trainer(tmp_path / "run", worker_starter(), stack)
 
 
 def train_job(files: Path, output: Path, epochs: int = 2) -> TrainJob:
@@ -423,7 +424,8 @@ async def test_no_process_is_started_before_the_first_job(trainer: Trainer) -> N
 
 async def test_worker_ends_with_its_trainer(tmp_path: Path) -> None:
     with forking():
-        async with open_trainer(tmp_path / "run", worker_starter()) as trainer:
+        async with AsyncExitStack() as stack:
+            trainer = make_trainer(tmp_path / "run", worker_starter(), stack)
             await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
             process_id = trainer.status().process_id
 
@@ -434,13 +436,15 @@ async def test_worker_ends_with_its_trainer(tmp_path: Path) -> None:
 
 NODE = """
 import sys, trio
+from contextlib import AsyncExitStack
 from pathlib import Path
-from bflnode.node.workers.trainer import open_trainer
+from bflnode.node.workers.trainer import make_trainer
 from bflnode.node.workers.worker_protocol import TrainJob
 from bflnode.node.workers.worker_start import worker_starter
 
 async def main(run_directory, *job):
-    async with open_trainer(Path(run_directory), worker_starter()) as trainer:
+    async with AsyncExitStack() as stack:
+        trainer = make_trainer(Path(run_directory), worker_starter(), stack)
         tell = lambda *_: print(trainer.status().process_id, "torch" in sys.modules, flush=True)
         await trainer.run(TrainJob(*job, epochs=100_000), tell)
 
@@ -471,7 +475,8 @@ async def test_worker_that_cannot_start_is_reported_with_its_log(tmp_path: Path)
     async def start(_socket_path: Path, log_path: Path) -> WorkerProcess:
         return await spawn([sys.executable, "-c", "raise SystemExit('this installation is broken')"], log_path)
 
-    async with open_trainer(tmp_path / "run", start) as trainer:
+    async with AsyncExitStack() as stack:
+        trainer = make_trainer(tmp_path / "run", start, stack)
         with pytest.raises(TrainerError, match=r"didn't start \(exit status 1\)[^$]*this installation is broken"):
             await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
 
@@ -480,14 +485,16 @@ async def test_missing_program_is_reported(tmp_path: Path) -> None:
     async def start(_socket_path: Path, log_path: Path) -> WorkerProcess:
         return await spawn(["/nowhere/python"], log_path)
 
-    async with open_trainer(tmp_path / "run", start) as trainer:
+    async with AsyncExitStack() as stack:
+        trainer = make_trainer(tmp_path / "run", start, stack)
         with pytest.raises(TrainerError, match=r"couldn't be started: .*/nowhere/python"):
             await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
 
 
 async def test_run_directory_with_a_long_name_works(tmp_path: Path) -> None:
     with forking():
-        async with open_trainer(tmp_path / ("long" * 30), worker_starter()) as trainer:
+        async with AsyncExitStack() as stack:
+            trainer = make_trainer(tmp_path / ("long" * 30), worker_starter(), stack)
             result = await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
 
     assert result == InitialModelResult(CHOSEN.size_bytes)
@@ -502,7 +509,8 @@ async def test_large_log_is_moved_aside(tmp_path: Path) -> None:
     log.parent.mkdir()
     log.write_bytes(b"x" * (trainer_module.MAX_LOG_BYTES + 1))
     with forking():
-        async with open_trainer(tmp_path / "run", worker_starter()) as trainer:
+        async with AsyncExitStack() as stack:
+            trainer = make_trainer(tmp_path / "run", worker_starter(), stack)
             await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
 
     assert log.with_suffix(".log.1").stat().st_size == trainer_module.MAX_LOG_BYTES + 1

@@ -10,10 +10,8 @@ from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes, save_
 from bflnode.fl.dp.accounting import CLIP
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.weights import parse
-from bflnode.node.duties.client import private_noise
 from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import EvaluateJob, EvaluateResult, Job, Result, TrainJob, TrainResult
-from tests.consensus.harness import Harness
+from bflnode.node.workers.worker_protocol import EvaluateJob, EvaluateResult, Job, Noise, Result, TrainJob, TrainResult
 
 LINEAR = architecture("linear/1x1x400/2")
 SAMPLES = 200
@@ -31,8 +29,7 @@ def test_a_client_trains_with_the_noise_that_its_task_asks_for_and_a_restarted_o
     rows = LabelledData(inputs, labels, numbered_classes(2))
     save_shard(tmp_path / "shard.npz", Shard(rows, rows))
     (tmp_path / "base").write_bytes(LINEAR.initial_weights(0))
-    specification = replace(Harness().task.specification, epochs=2, rounds=15)
-    noise = private_noise(specification, 2, SAMPLES, tagged_hash("test"))
+    noise = Noise(7.0, tagged_hash("test"))
     job = TrainJob(LINEAR.id, str(tmp_path / "base"), str(tmp_path / "shard.npz"), str(tmp_path / "open"), epochs=2)
 
     bare = done(replace(job, noise=replace(noise, size=0.0)))

@@ -9,8 +9,7 @@ from bflnode.fl.data.samples import Shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.sums.analyses.design import Design, Term
 from bflnode.fl.sums.analyses.layout import Layout, Parts
-from bflnode.fl.sums.analyses.limits import MIN_CELL, ROWS_PER_TERM
-from bflnode.fl.sums.analyses.limits import MIN_RANDOM_SITES as MIN_RANDOM_SITES
+from bflnode.fl.sums.analyses.limits import MIN_CELL, MIN_RANDOM_SITES, ROWS_PER_TERM
 from bflnode.fl.sums.analyses.rows import Rows
 from bflnode.fl.sums.analyses.state import AnalysisError, State, Status
 from bflnode.fl.sums.ring import Vector

@@ -5,14 +5,14 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from bflnode._compat.names.commands.training_propensity import with_propensity_models
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.sums.analyses import analysis_engine
 from bflnode.fl.sums.analyses.fitting import Fit, iterate
 from bflnode.fl.sums.analyses.likelihoods import Likelihood
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.tables.checks.changes import REPEATED
-from bflnode.node.commands.console.options import CommandError
+from bflnode.node.operations.errors import OperationError
+from bflnode.node.operations.propensity import with_propensity_models
 from bflnode.node.tasks.plans import plan_of
 from bflnode.node.tasks.task_file import TaskSettings
 from tests.fl.sums.analyses.clinical import PlannedStudy, read
@@ -151,7 +151,7 @@ def test_the_model_of_a_finished_task_is_fitted_again():
     found = study.run_task(study.task("logistic", plan=plan("earlier/treated").to_bytes()))
 
     assert found["analyses"][1]["coefficients"] == study.fit(TREATED, WEIGHTED)[1]["coefficients"]
-    with pytest.raises(CommandError, match='write "earlier/treated" or "earlier/logistic-2"'):
+    with pytest.raises(OperationError, match='write "earlier/treated" or "earlier/logistic-2"'):
         plan("earlier")
 
 

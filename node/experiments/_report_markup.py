@@ -29,7 +29,21 @@ _LATEX = {
     '"': "''",
     "±": r"$\pm$",
     "\N{MINUS SIGN}": "$-$",
+    "≤": r"$\leq$",
+    "≥": r"$\geq$",
+    "≠": r"$\neq$",
+    "≈": r"$\approx$",
+    **{letter: rf"{{\fontencoding{{T1}}\selectfont {letter}}}" for letter in "«»„ÐÞðþĄąĐđĘęĮįŊŋŲų"},
 }
+"""Characters that need a command. The last ones are missing from LaTeX's default font encoding."""
+
+_LATEX_INPUT = re.compile(r"(?![ĦħĸĿŀŉŦŧ\u017f])[ -\u017f\u0218-\u021b\u2013\u2014\u2018\u2019“”†…‰€←→]")
+"""Characters that pdflatex reads as UTF-8 without a package: Europe's Latin letters, and common punctuation."""
+
+_GREEK = re.compile(r"GREEK (SMALL|CAPITAL) LETTER ((?:FINAL )?\w+)")
+
+_GREEK_AS_LATIN = dict(zip("ΑΒΕΖΗΙΚΜΝΟΡΤΧο", "ABEZHIKMNOPTXo", strict=True))
+"""TeX has no commands for these letters."""
 
 
 def markdown_text(text: str) -> str:
@@ -38,10 +52,23 @@ def markdown_text(text: str) -> str:
 
 
 def latex_text(text: str) -> str:
-    """ASCII that LaTeX shows literally. Accents are dropped, and other characters become their code points."""
-    letters = (one for one in unicodedata.normalize("NFKD", printable(text)) if not unicodedata.combining(one))
-    escaped = "".join(_LATEX.get(one, one if one.isascii() else f"(U+{ord(one):04X})") for one in letters)
+    """Text that pdflatex shows literally. Scripts for which it needs a package, such as Chinese, become code points."""
+    escaped = "".join(map(_latex_character, unicodedata.normalize("NFC", printable(text))))
     return re.sub("-(?=-)", "-{}", escaped)
+
+
+def _latex_character(one: str) -> str:
+    if one in _LATEX or _LATEX_INPUT.match(one):
+        return _LATEX.get(one, one)
+    if (greek := _GREEK.fullmatch(unicodedata.name(one, ""))) and "\u0391" <= one <= "ω":
+        name = greek[2].replace("LAMDA", "LAMBDA").replace("FINAL ", "VAR")
+        return _GREEK_AS_LATIN.get(one, f"$\\{name.lower() if one.islower() else name.title()}$")
+    kind, parts = unicodedata.decomposition(one).partition(" ")[0], unicodedata.normalize("NFKD", one)
+    if kind in ("<super>", "<sub>"):
+        return rf"\text{kind[1:-1]}script{{{latex_text(parts)}}}"
+    if parts != one and (one.isalpha() or one.isspace()):  # a rare accent is dropped
+        return "".join(_latex_character(part) for part in parts if not unicodedata.combining(part))
+    return f"(U+{ord(one):04X})"
 
 
 def to_markdown(table: ResultTable) -> list[str]:

@@ -117,7 +117,7 @@ def _write_latex(tables: Sequence[ResultTable], folder: Path) -> list[Path]:
         while name.lower() in map(str.lower, names):  # the names of two metrics may differ only in special characters
             name += "-"
         names.append(name)
-        write_durably(folder / f"{name}.tex", to_latex(table, f"{folder.name}-{name}").encode("ascii"))
+        write_durably(folder / f"{name}.tex", to_latex(table, f"{folder.name}-{name}").encode())
     return [folder / f"{name}.tex" for name in names]
 
 

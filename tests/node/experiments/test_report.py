@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bflnode.node.cli import bflnode
-from bflnode.node.experiments._report_markup import to_latex, to_markdown
+from bflnode.node.experiments._report_markup import latex_text, to_latex, to_markdown
 from bflnode.node.experiments.file import ExperimentError, parse_experiment
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.results import RoundResult, last_rounds, spread
@@ -352,20 +352,36 @@ def test_the_command_names_latex_and_pdf_files_on_standard_error(listed: Path, t
 @pytest.mark.skipif(not shutil.which("pdflatex"), reason="pdflatex is not installed")
 @pytest.mark.parametrize("columns", ["onecolumn", "twocolumn"])
 def test_latex_tables_compile_and_fit_the_page(listed: Path, tmp_path: Path, columns: str) -> None:
-    text = "[a]_b & 5% #1 $x^2$ {~} \\end{table} <|> `é` 損失"
+    text = "[a]_b & 5% #1 $x^2$ {~} \\end{table} <|> `é` 損失 10² α Gießen Łęg CO₂"
     odd = ResultTable(text, ["Method", *[text] * 6], [[text] * 7, ["*", *"-" * 6]], notes=[text])
-    (tmp_path / "odd.tex").write_text(to_latex(odd, text), encoding="ascii")
-    paths = [*write_report([open_folder(listed)], tmp_path, False)["latex_tables"], "odd.tex"]
+    (tmp_path / "odd.tex").write_text(to_latex(odd, text), encoding="utf-8")
+    alphabets = (latex_text(chr(code)) for code in (*range(0x500), *range(0x1D00, 0x2300), *range(0xFB00, 0xFB07)))
+    (tmp_path / "alphabets.tex").write_text("\n\n".join(alphabets), encoding="utf-8")
+    paths = [*write_report([open_folder(listed)], tmp_path, False)["latex_tables"], "odd.tex", "alphabets.tex"]
     inputs = "".join(rf"\input{{{path}}}" for path in paths)
     preamble = rf"\documentclass[{columns}]{{article}}\usepackage{{booktabs,graphicx}}"
     (tmp_path / "paper.tex").write_text(rf"{preamble}\begin{{document}}{inputs}\end{{document}}")
 
     command = ["pdflatex", "-interaction=nonstopmode", "-halt-on-error", "paper.tex"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, errors="replace", check=False)
 
     assert done.returncode == 0, done.stdout
     assert "Overfull" not in done.stdout
     assert "too large" not in done.stdout
+
+
+@pytest.mark.parametrize(
+    ("label", "expected"),
+    [
+        ("10² Gießen, Besanc\u0327on", "10² Gießen, Besançon"),
+        ("\N{GREEK SMALL LETTER ALPHA} λ Δ ς", r"$\alpha$ $\lambda$ $\Delta$ $\varsigma$"),
+        ("CO₂ x⁴ ≠", r"CO\textsubscript{2} x\textsuperscript{4} $\neq$"),
+        ("Łęg", r"Ł{\fontencoding{T1}\selectfont ę}g"),
+        ("損 ∉", "(U+640D) (U+2209)"),
+    ],
+)
+def test_a_label_keeps_its_text_in_latex(label: str, expected: str) -> None:
+    assert latex_text(label) == expected
 
 
 def test_markdown_shows_a_metrics_name_literally() -> None:

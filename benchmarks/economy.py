@@ -31,7 +31,6 @@ from rich.table import Table
 from benchmarks.economy_runs import DATASETS, LAST, PRIVATE, SCENARIOS, UNEQUAL
 from benchmarks.economy_runs import measure as measure_scenario
 from benchmarks.result_tables import estimate
-from bflnode._compat.names.shapley import Game, exact
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.terms import LOSS_BYTES, SHAPLEY_TERMS, terms_in_force
@@ -55,6 +54,7 @@ from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.local import measure
 from bflnode.fl.train.momentum import looked_ahead, share_of_last_round
 from bflnode.node.experiments.round import cluster_exactly
+from tests.shapley import exact_values
 
 CLIENTS = 10
 ROUNDS = 10
@@ -212,11 +212,9 @@ class Learned:
 
     def shapley_values(self, index: int) -> list[float]:
         """Of a round, from all coalitions."""
-
-        def values(members: Sequence[int]) -> list[int]:
-            return [-coalition_loss(self.chosen, self.rounds[index], one, self.validation) for one in members]
-
-        return [float(value) for value in exact(Game(len(self.players), values)).values]
+        masks = range(1 << len(self.players))
+        losses = [coalition_loss(self.chosen, self.rounds[index], mask, self.validation) for mask in masks]
+        return exact_values(len(self.players), [-loss for loss in losses])
 
     def task_value(self) -> bytes:
         """What a computing centre hands in."""
@@ -239,7 +237,7 @@ def data_of(setting: Setting, seed: int) -> tuple[list[Shard], LabelledData, Lab
     return own, shift.mixture(held.validation), shift.mixture(held.global_test)
 
 
-def learn(setting: Setting, seed: int, cheat: Cheat = CHEATS[0], edition: int = LATEST_EDITION) -> Learned:
+def learn(setting: Setting, seed: int, cheat: Cheat = CHEATS[0]) -> Learned:
     """Play all rounds; the last client's data is the cheat's."""
     own, validation, test = data_of(setting, seed)
     if cheat.is_flipping:
@@ -250,7 +248,7 @@ def learn(setting: Setting, seed: int, cheat: Cheat = CHEATS[0], edition: int = 
     received: Sequence[Tensors] = [parse(chosen.initial_weights(seed), chosen.table)] * len(own)
     before, kept = received, [{}] * len(own)
     last_of_other = difference(received[0], received[0])
-    terms = terms_in_force(SHAPLEY_TERMS, rules_of(edition))
+    terms = terms_in_force(SHAPLEY_TERMS, rules_of(LATEST_EDITION))
     allowances = [one / PERMILLE for one in size_allowances(terms, [len(shard.train) for shard in own])]
     valued = []
     for number in range(1, ROUNDS + 1):
@@ -337,13 +335,13 @@ def pay(worths: Sequence[int]) -> list[float]:
     return [amount / POT for amount in in_proportion(POT, worths)]
 
 
-def values(seeds: int, edition: int = LATEST_EDITION) -> list[Row]:
+def values(seeds: int) -> list[Row]:
     """Two losses a client against the Shapley values of all coalitions, in the rounds that count."""
     rows = []
     for setting in SETTINGS:
         wrong, unpaid, counting, accuracies = [], [], [], []
         for seed in range(1, seeds + 1):
-            task = learn(setting, seed, edition=edition)
+            task = learn(setting, seed)
             rounds, losses = [task.players] * ROUNDS, task.task_value()
             found = list(worth(rounds, losses).values())
             counted = sorted({one.round for one in coalitions(rounds, losses)[2 * ROUNDS :]})
@@ -397,7 +395,7 @@ def cost(_: int) -> list[Row]:
     return rows
 
 
-def cheats(seeds: int, edition: int = LATEST_EDITION) -> list[Row]:
+def cheats(seeds: int) -> list[Row]:
     """What somebody earns beside nine honest clients; 1 is their mean."""
     rows = []
     for cheat in CHEATS:
@@ -405,7 +403,7 @@ def cheats(seeds: int, edition: int = LATEST_EDITION) -> list[Row]:
         for setting in CHEATED:
             incomes, accuracies = [], []
             for seed in range(1, seeds + 1):
-                task = learn(setting, seed, cheat, edition)
+                task = learn(setting, seed, cheat)
                 shares = pay(list(worth([task.players] * ROUNDS, task.task_value()).values()))
                 honest = shares[: -cheat.accounts]
                 incomes.append(sum(shares[-cheat.accounts :]) / mean(honest))
@@ -502,13 +500,6 @@ def main() -> None:
     parser.add_argument("--json", type=Path, help="also write the rows there")
     parser.add_argument("--data", type=Path, help="sizes: measure the missing runs on this folder's datasets")
     parser.add_argument("--runs", type=Path, help="sizes: the CSV file of the runs")
-    parser.add_argument(
-        "--edition",
-        type=int,
-        choices=(9, LATEST_EDITION),
-        default=LATEST_EDITION,
-        help="values and cheats: 9 has no size allowance",
-    )
     options = parser.parse_args()
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"there is no part {', '.join(sorted(unknown))}: use {', '.join(PARTS)}")
@@ -520,7 +511,7 @@ def main() -> None:
         add_missing_runs(options.runs, options.data, options.seeds)
     elif options.runs and not options.runs.exists():
         parser.error(f"{options.runs} does not exist: give --data to measure its runs")
-    arguments = {"values": [options.edition], "cheats": [options.edition], "cost": [], "sizes": [options.runs]}
+    arguments = {"values": [], "cheats": [], "cost": [], "sizes": [options.runs]}
     measured = {}
     for part in options.parts or ("values", "cost", "cheats"):
         measured[part] = rows = PARTS[part](options.seeds, *arguments[part])

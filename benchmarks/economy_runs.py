@@ -20,7 +20,6 @@ from benchmarks.scorecard.cases import Case, load
 from benchmarks.scorecard.grid.ledger import _Pool
 from benchmarks.scorecard.grouped_cases import _reduced
 from benchmarks.scorecard.nodes import model_inputs
-from bflnode._compat.names.shapley import Game, exact
 from bflnode.consensus.chain.task import Exclusion, SettledRound
 from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.economy.contribution import Coalition, coalitions, gains, packed, worth
@@ -45,6 +44,7 @@ from bflnode.node.experiments.run import checked_methods, population_options
 from bflnode.node.experiments.store import make_folder
 from bflnode.node.workers.coalition_jobs import all_files, coalitions_job
 from bflnode.node.workers.worker_jobs import run_job
+from tests.shapley import exact_values
 
 UNEQUAL, EQUAL = (100, 300, 310, 1000, 3000), (600,) * 5
 SITES, LAST = range(5), 4
@@ -206,8 +206,7 @@ def _valued(players: Sequence[Any], losses: Losses) -> dict[str, list[int]]:
     true = np.zeros(len(SITES))
     for index in counted:
         table = losses(index, range(1 << len(players[index])))
-        game = Game(len(players[index]), lambda masks, table=table: [-table[mask] for mask in masks])
-        true[list(players[index])] += list(map(float, exact(game).values))
+        true[list(players[index])] += exact_values(len(players[index]), [-loss for loss in table])
     return {"value": values, "exact": list(map(round, true))}
 
 

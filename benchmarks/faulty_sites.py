@@ -2,7 +2,7 @@
 
     python -m benchmarks.faulty_sites OUTPUT --data FOLDER
     python -m benchmarks.faulty_sites OUTPUT --data FOLDER --datasets two-classes
-    python -m benchmarks.faulty_sites OUTPUT --data FOLDER --edition 6 --cases 'sign flip' noise
+    python -m benchmarks.faulty_sites OUTPUT --data FOLDER --cases 'sign flip' noise
 
 FOLDER has mnist.npz and usps.npz, with `x` (samples, 1, height, width; from 0 to 1) and `y`. Each run is a default task
 on a ledger: ten rounds, 200 images of 8x8 pixels per site (`cnn`: 16x16), alpha 0.5. Runs in OUTPUT are reused.
@@ -52,7 +52,7 @@ class Case:
     model: str = "mlp"
     alpha: float = 0.5
     rounds: int = ROUNDS
-    edition: int = 0
+    edition: int = LATEST_EDITION
     reference: str = "without"
 
 
@@ -80,7 +80,7 @@ CASES = {
 
 def run_case(options: argparse.Namespace, name: str, dataset: str, count: int, seed: int) -> Result:
     case = (REFERENCES | CASES)[name]
-    side, edition = 16 if case.model == "cnn" else 8, case.edition or options.edition
+    side, edition = 16 if case.model == "cnn" else 8, case.edition
     sites = Sites(folder=options.data, dataset=dataset, count=count, side=side, alpha=case.alpha, oddity=case.oddity)
     document: dict[str, Any] = {
         "edition": edition,
@@ -144,7 +144,6 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--cases", nargs="+", default=list(CASES), choices=CASES, metavar="CASE")
     parser.add_argument("--sites", nargs="+", type=int, default=[4, 10])
     parser.add_argument("--seeds", nargs="+", type=int, default=[1, 2, 3])
-    parser.add_argument("--edition", type=int, default=LATEST_EDITION)
     options = parser.parse_args(arguments)
     if STROKE in options.datasets:
         options.cases = [name for name in options.cases if CASES[name].model == "mlp" and name != "rotated"]

@@ -32,7 +32,7 @@ from bflnode.fl.data.partition import subset
 from bflnode.fl.data.samples import LabelledData, Shard, split_by_class
 from bflnode.fl.dp.accounting import CLIP, cost_at, delta_for, right_picks
 from bflnode.fl.dp.dp_sgd import Privacy, train_privately
-from bflnode.fl.methods.private import FIXED_DELTA_EDITION, noise_multiplier
+from bflnode.fl.methods.private import noise_multiplier
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.tables.encoding import encoded
@@ -109,10 +109,6 @@ class Way:
 
     kind: str
     epsilon: float | None
-    edition: int = 3
-
-    def delta(self, samples: int) -> float:
-        return delta_for(samples, is_fixed=self.edition >= FIXED_DELTA_EDITION)
 
     @property
     def name(self) -> str:
@@ -198,7 +194,7 @@ def _trained(way: Way, chosen: Architecture, base: bytes, shard: Shard, private:
             parse(base, chosen.table),
             shard.test,
         ).model
-    noise = noise_multiplier(way.epsilon, len(shard.train), ROUNDS * private.epochs, way.edition)
+    noise = noise_multiplier(way.epsilon, len(shard.train), ROUNDS * private.epochs)
     return train_privately(chosen, base, shard, private, Privacy(noise, private.seed.to_bytes(8, "big"))).model
 
 
@@ -250,7 +246,7 @@ class Shadows:
             gradients = self._gradients(each, self._inputs[:, None], self._labels[:, None], torch.zeros(1, 1))
             gradients *= (CLIP / gradients.norm(dim=1, keepdim=True)).clamp(max=1)
             alike += (gradients @ gradients.T).double()
-        noise = CLIP * noise_multiplier(self._way.epsilon, size, ROUNDS * PRIVATE.epochs, self._way.edition)
+        noise = CLIP * noise_multiplier(self._way.epsilon, size, ROUNDS * PRIVATE.epochs)
         sizes, directions = torch.linalg.eigh(alike)
         drawn = torch.randn(count, len(sizes), generator=self._generator, dtype=torch.float64)
         along = self._is_member.double() @ alike + noise * drawn @ (directions * sizes.clamp(min=0).sqrt()).T
@@ -354,19 +350,18 @@ def _right_by_row(ratios: NDArray[np.float64], is_member: NDArray[np.bool_]) -> 
 @click.argument("data", type=click.Path(exists=True, file_okay=False, path_type=Path))
 @click.option("--repetitions", default=20, show_default=True, help="Splits into training and test patients.")
 @click.option("--attacks", default=1, show_default=True, help="In how many of them hospitals are attacked.")
-@click.option("--edition", default=4, show_default=True, help="Consensus edition whose noise and delta are used.")
 @click.option("--private-only", is_flag=True, help="Skip ordinary training, whose attacks take longest.")
 @click.option(
     "--output",
     type=click.Path(dir_okay=False, path_type=Path),
     help="Also write each split's results to this JSON file.",
 )
-def main(data: Path, *, repetitions: int, attacks: int, edition: int, private_only: bool, output: Path | None) -> None:
+def main(data: Path, *, repetitions: int, attacks: int, private_only: bool, output: Path | None) -> None:
     """Print each model's accuracy, and the attack's success rate at each hospital."""
     hospitals, started = read_hospitals(data), process_time()
     splits = [[split(own, np.random.default_rng(seed)) for own in hospitals] for seed in range(repetitions)]
     sizes = [len(shard.train) for shard in splits[0]]
-    deltas = ", ".join(f"{Way('linear', None, edition).delta(size):.2g}" for size in sizes)
+    deltas = ", ".join(f"{delta_for(size, is_fixed=True):.2g}" for size in sizes)
     click.echo(f"Hospitals train on {', '.join(map(str, sizes))} patients, with delta {deltas}.\n")
     click.echo("| | accuracy | log loss | right in 100 cases | most exposed tenth | at most |")
     click.echo("|---|---|---|---|---|---|")
@@ -376,7 +371,7 @@ def main(data: Path, *, repetitions: int, attacks: int, edition: int, private_on
     kinds = (
         (kind, epsilon) for kind in LAYERS for epsilon in (None, *reversed(EPSILONS)) if epsilon or not private_only
     )
-    for way in (Way(kind, epsilon, edition) for kind, epsilon in kinds if kind == "linear" or epsilon in (None, 2)):
+    for way in (Way(kind, epsilon) for kind, epsilon in kinds if kind == "linear" or epsilon in (None, 2)):
         count = SHADOWS[way.kind] if way.epsilon is None else PRIVATE_SHADOWS
         found = [learnt(way, own, seed, count if seed < attacks else 0) for seed, own in enumerate(splits)]
         show(way.name, found, most_right(way, min(sizes)))

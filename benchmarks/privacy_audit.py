@@ -35,7 +35,7 @@ import numpy as np
 from numpy.typing import NDArray
 from scipy.special import betaincinv, ndtri
 
-from bflnode.fl.data.samples import EXPLICIT_SPLIT, LabelledData, Shard
+from bflnode.fl.data.samples import EXPLICIT_SPLIT, LabelledData, Shard, load_shard
 from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.dp.accounting import DELTA, cost_at, delta_of, epsilon_at
 from bflnode.fl.dp.clipping import clipped_sum
@@ -47,9 +47,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, write_seed
-from bflnode.node.data.datasets import registration
-from bflnode.node.duties.client import private_noise
-from bflnode.node.founding.network_file import NetworkFile, first_task
+from bflnode.node.founding.network_file import NetworkFile, founding_task
 from bflnode.node.privacy.context import NO_TASK, Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
@@ -134,7 +132,7 @@ def audit(fault: Fault, *, epsilon: float, trials: int, seed: int, has_units: bo
     with TemporaryDirectory() as name, without_syncing(), patch("secrets.token_bytes", random.Random(seed).randbytes):
         folder = Path(name)
         settings = {"name": "audit", "founders": ["site"], "schema": SCHEMA, "epsilon": epsilon, "rounds": len(ROUNDS)}
-        first = first_task(NetworkFile.model_validate(settings), folder).body
+        first = founding_task(NetworkFile.model_validate(settings), folder).body
         task = TaskView(NO_TASK, first.specification, replace(first.terms, has_fixed_delta=True))
         shards = [read(path, fault, has_units=has_units) for path in write_neighbours(folder, has_units=has_units)]
         homes, stored = store_neighbours(folder, shards)
@@ -189,8 +187,9 @@ def trial(home: Path, task: TaskView, fault: Fault, epsilon: float) -> Observati
         gate, context = Gate(DatasetStore(Home(folder))), Context(tasks=(task,), limit=epsilon)
         if fault is Fault.RELEASED:
             path = gate.store.path(FIRST)
-            count = registration(path, task.id, len(CLASSES), NO_TASK, is_private=True).samples
-            noises = [private_noise(task.specification, epsilon, count, secrets.token_bytes(32)) for _ in ROUNDS]
+            count = len(load_shard(path).train)
+            size = sqrt(task.specification.epochs * len(ROUNDS) / cost_at(epsilon, delta_of(count)))
+            noises = [Noise(size, secrets.token_bytes(32)) for _ in ROUNDS]
             models = [train(path, number, noise) for number, noise in zip(ROUNDS, noises, strict=True)]
         else:
             count = register(gate, context, task, FIRST, Approval.MANUAL).samples

@@ -83,7 +83,7 @@ from bflnode.fl.tables.schemas.schema_text import schema_text
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, read_seed, write_seed
-from bflnode.node.founding.network_file import NetworkFile, first_task
+from bflnode.node.founding.network_file import NetworkFile, founding_task
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
@@ -93,7 +93,6 @@ from bflnode.node.privacy.owner.enrolment import register
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.studies.testnet import Testnet, start_testnet
-from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.workers.sum_jobs import round_start, run_statistic, sum_task
 from bflnode.node.workers.worker_protocol import StatisticJob, SumRound
 from bflnode.storage.blob_store import BlobStore
@@ -196,7 +195,7 @@ def build_task(folder: Path, number: int, settings: dict[str, Any]) -> Task:
         {"name": "audit", "founders": ["a", "b", "c"], "secure_aggregation": True, **settings}
     )
     rules = rules_of(LATEST_EDITION)
-    draft = with_analysis_version(first_task(network, folder, participants=3, has_sums=True), rules)
+    draft = founding_task(network, folder, participants=3)
     specification, terms = draft.body.specification, terms_in_force(draft.body.terms, rules)
     assert terms is not None, "a task on sums has terms"
     files = {manifest_of([content]).id: content for content in draft.files}

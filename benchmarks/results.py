@@ -6,7 +6,8 @@
 
 `run` takes the names of files in examples/experiments/results, and writes their tables and plots to OUTPUT/stored.
 Plots average all seeds of each method. `benchmarks.evidence` runs the small experiments. To publish a `full-*` one,
-copy its tables to benchmarks/stored, and run `python -m benchmarks.evidence_pages`.
+copy its tables to benchmarks/stored, and run `python -m benchmarks.evidence_pages`. An experiment of an earlier
+edition has its file beside its tables, and cannot be run by this version.
 
 FOLDER has CIFAR-10 (Krizhevsky 2009), with one folder per class in `train/` and `test/`; README.md lists the sources.
 The files' `path` says whether the stored run used the lossless or the JPEG copy. The tables' seconds are wall-clock

@@ -59,12 +59,9 @@ def test_the_result_of_an_experiment_survives_a_site_with_inputs_times_255(
     np.savez(tmp_path / "mnist.npz", x=as_float(digits.inputs), y=digits.labels)
     monkeypatch.setattr("benchmarks.odd_sites.TEST_IMAGES", 200)
     monkeypatch.setitem(faulty_sites.CASES, name, replace(faulty_sites.CASES[name], rounds=2))
-    old, new = (
-        faulty_sites.run_case(Namespace(output=tmp_path, data=tmp_path, edition=edition), name, "mnist", 4, 1)
-        for edition in (6, 7)
-    )
-    assert old.score < 30 < 60 < new.score
-    assert {update["site"] for update in new.updates if update["is_warned"]} == {3}
+    result = faulty_sites.run_case(Namespace(output=tmp_path, data=tmp_path), name, "mnist", 4, 1)
+    assert result.score > 60
+    assert {update["site"] for update in result.updates if update["is_warned"]} == {3}
 
 
 def test_the_storage_benchmark_times_every_operation_on_a_small_chain(tmp_path):

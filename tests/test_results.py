@@ -21,16 +21,19 @@ EXPERIMENTS = ROOT / "examples" / "experiments" / "results"
 HEADER = "method,alpha,seed,round,received,post,global,loss\n"
 
 
-def test_published_experiments_are_there_to_run_again() -> None:
+FILES = {path.stem: path for folder in (TABLES, EXPERIMENTS) for path in folder.glob("*.toml")}
+
+
+def test_published_experiments_have_their_files() -> None:
     published = {path.stem for path in TABLES.glob("*.json")}
 
     assert published
-    assert published <= {path.stem for path in EXPERIMENTS.glob("*.toml")}
+    assert published <= FILES.keys()
 
 
 @pytest.mark.parametrize("name", sorted(path.stem for path in TABLES.glob("*.json")))
 def test_a_published_table_has_every_round_of_every_run_of_its_experiment_once(name: str) -> None:
-    experiment = tomllib.loads((EXPERIMENTS / f"{name}.toml").read_text())
+    experiment = tomllib.loads(FILES[name].read_text())
     expected = product(
         experiment["seeds"],
         experiment["alphas"],

@@ -1,7 +1,7 @@
 """Score a default task on sites that form groups, beside training alone and FedAvg, on samples that no site holds.
 
 \b
-    python -m benchmarks.scorecard.groups FOLDER --label old --edition 8
+    python -m benchmarks.scorecard.groups FOLDER --label old
     python -m benchmarks.scorecard.groups FOLDER --label new --against old --confirm
     python -m benchmarks.scorecard.groups FOLDER --label real --nodes --case scripts --seed 0
 
@@ -78,7 +78,7 @@ class Runs:
             file.write(json.dumps(record, indent=1).encode())
 
 
-def measure(name: str, seed: int, folder: Path, edition: int, *, on_nodes: bool) -> Record:
+def measure(name: str, seed: int, folder: Path, *, on_nodes: bool) -> Record:
     """The scores of one run. Its CPU time excludes the references."""
     case, began_s = ALL_CASES[name], cpu_s()
     split = (grouped_partition if name in GROUPED_CASES else partition)(case, load(case, folder), seed)
@@ -87,7 +87,7 @@ def measure(name: str, seed: int, folder: Path, edition: int, *, on_nodes: bool)
             nodes.train(case, split, DEFAULT, seed, Path(scratch))
             delivery = nodes.collect(case, split, Path(scratch))
         else:
-            settings = {"edition": edition, "architecture": case.model if name in GROUPED_CASES else ""}
+            settings = {"architecture": case.model if name in GROUPED_CASES else ""}
             delivery = experiment.run(case, split, seed, Path(scratch), settings)
     record = {"case": name, "seed": seed, **group_scores.run_scores(split, delivery), "cpu_s": cpu_s() - began_s}
     if name in GROUPED:
@@ -127,12 +127,6 @@ def _checked_label(_context: click.Context, _option: click.Parameter, label: str
 @click.option("--seed", "seeds", multiple=True, type=click.IntRange(0, 2**31 - 1), help="Run this seed; repeatable.")
 @click.option("--confirm", is_flag=True, help="Include the confirmation cases. Do not choose defaults by their scores.")
 @click.option("--nodes", "on_nodes", is_flag=True, help="Train on real nodes instead of in this process.")
-@click.option(
-    "--edition",
-    type=click.IntRange(8, LATEST_EDITION),
-    default=LATEST_EDITION,
-    help="Edition whose default method the experiments use. Default: the latest.",
-)
 def main(
     folder: Path,
     *,
@@ -142,14 +136,14 @@ def main(
     seeds: tuple[int, ...],
     confirm: bool,
     on_nodes: bool,
-    edition: int,
 ) -> None:
     selected, commit = selected_runs(patterns, seeds, confirm), current_commit()
-    if on_nodes and edition != LATEST_EDITION:
-        raise click.UsageError("real nodes use the latest edition: leave out --edition or --nodes")
     if label is None and commit.endswith("+"):
         raise click.UsageError("the code has uncommitted changes, so its commit cannot name the runs: give --label")
-    runs, protocol = Runs(folder, label or commit), f"{'nodes' if on_nodes else 'experiments'} of edition {edition}"
+    runs, protocol = (
+        Runs(folder, label or commit),
+        f"{'nodes' if on_nodes else 'experiments'} of edition {LATEST_EDITION}",
+    )
     earlier = None if against is None else Runs(folder, against).table(selected)
     if earlier is not None and earlier.empty:
         raise click.UsageError(f"the label {against} has none of these runs: measure them first, or omit --against")
@@ -168,7 +162,7 @@ def main(
     for number, (name, seed) in enumerate(pending, 1):
         click.echo(f"Run {number} of {len(pending)}: {name}, seed {seed}: ", err=True, nl=False)
         try:
-            record = measure(name, seed, folder, edition, on_nodes=on_nodes)
+            record = measure(name, seed, folder, on_nodes=on_nodes)
         except (ScorecardError, StudyError, ExperimentError, EncoderError) as error:
             click.echo(f"failed: {error}", err=True)
             failed.append(f"{name}, seed {seed}")

@@ -2,15 +2,12 @@
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
 from unittest.mock import patch
 
-from bflnode.consensus.chain.edition import Rules, rules_of
 from bflnode.consensus.chain.screen_records import SumMeasurement
-from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import LearningRound, SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import Terms, is_masked, update_bytes
+from bflnode.consensus.chain.terms import is_masked, update_bytes
 from bflnode.consensus.chain.transaction import (
     Body,
     MaskedCommit,
@@ -18,7 +15,6 @@ from bflnode.consensus.chain.transaction import (
     SumAggregate,
     SumOutcome,
     TaskLeave,
-    TaskPublish,
     model_commitment,
     reveal_body,
 )
@@ -31,12 +27,6 @@ from bflnode.consensus.store.tables import TASKS, current_round
 from bflnode.consensus.store.workspace import BlockContext
 from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.experiments.chain import ChainSetup, Offer, Registration, VirtualChain
-from bflnode.node.tasks.analysis_version import with_analysis_version
-from bflnode.node.tasks.assembly import assemble
-from bflnode.node.tasks.builder import TaskInputs
-from bflnode.node.tasks.publish import Draft
-from bflnode.node.tasks.task_file import TaskSettings
-from bflnode.node.tasks.venues import Venue
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,10 +41,7 @@ class SumChain(VirtualChain):
     """Vectors, models and solver states are only ids here, and masks are not computed, since they would cancel."""
 
     def __init__(self, setup: ChainSetup, registration: Callable[[int], Registration]) -> None:
-        with (
-            patch("bflnode.node.experiments.chain.MAX_VALIDATORS", 1),  # the others would only add signatures
-            patch("bflnode.node.experiments.chain.assemble", partial(_as_published, rules_of(setup.edition))),
-        ):
+        with patch("bflnode.node.experiments.chain.MAX_VALIDATORS", 1):  # the others would only add signatures
             super().__init__(setup, registration)
 
     @property
@@ -115,16 +102,6 @@ class SumChain(VirtualChain):
             return reveal_body(slot, *models[client], salt, b"")
         key = _blob("key", slot, client)
         return MaskedCommit(slot, model_commitment(chain, slot, self._accounts[client], key, salt), key)
-
-
-def _as_published(
-    rules: Rules, settings: TaskSettings, inputs: TaskInputs, venue: Venue
-) -> tuple[TaskSpecification, Terms]:
-    """An experiment has no analyses, so its chain would leave out their current version and disclosure checks."""
-    body = TaskPublish(*assemble(settings, inputs, venue))
-    draft = Draft(body, tuple(content for _, content in inputs.files), None, settings=settings)
-    body = with_analysis_version(draft, rules).body if settings.analysis else body
-    return body.specification, body.terms
 
 
 def _blob(*parts: object) -> BlobId:

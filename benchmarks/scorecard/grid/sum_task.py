@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 import numpy as np
 
-from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.screen_records import ScreenedUpdate, SumMeasurement
 from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.chain.transaction import SumOutcome
@@ -93,7 +93,6 @@ class Setup:
     seed: int
     masks: Masks = "none"
     epsilon: float = 2.0
-    edition: int = LATEST_EDITION
 
 
 @dataclass(slots=True)
@@ -117,7 +116,7 @@ def task_settings(setup: Setup, consortium: Consortium, participants: int) -> Ta
     if setup.kind == "logistic":
         numbers = [column.name for column in consortium.schema.columns if isinstance(column, NumberColumn)]
         document |= {"columns": numbers, "min_participants": participants}
-    return resolve_settings(TaskSettings.model_validate(document), PUBLISHED, rules_of(setup.edition))
+    return resolve_settings(TaskSettings.model_validate(document), PUBLISHED)
 
 
 class SumRun:
@@ -130,7 +129,7 @@ class SumRun:
         inputs = task_inputs(settings, _model(settings, consortium), b"initial", b"", b"", None)
         self._counts = {number: self._count(number, settings.epsilon) for number in sites}
         chain = ChainSetup(
-            name="grid", seed=setup.seed, clients=len(sites), task=settings, inputs=inputs, edition=setup.edition
+            name="grid", seed=setup.seed, clients=len(sites), task=settings, inputs=inputs, edition=LATEST_EDITION
         )
         self.chain = SumChain(chain, self._registration)
         self._task = sum_task(self.chain.task.specification, self.chain.terms_in_force, dict(inputs.files).__getitem__)

@@ -29,6 +29,9 @@ then."""
 DELTA = 1e-5
 """The largest delta of a task on edition 4."""
 
+FIXED_DELTA_EDITION = 4
+"""The first edition in which delta is at most `DELTA`, and epsilon also pays for the published count."""
+
 COUNT_COST = 0.01
 """mu² of a published unit count: noise with standard deviation 10, and 4 % of a task with epsilon 2."""
 

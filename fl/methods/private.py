@@ -7,7 +7,7 @@ from torch import nn
 
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.data.splitting import unit_count
-from bflnode.fl.dp.accounting import noisy_count, task_cost
+from bflnode.fl.dp.accounting import FIXED_DELTA_EDITION, noisy_count, task_cost
 from bflnode.fl.dp.dp_sgd import Privacy, learn_privately
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.support._usage import Used, record
@@ -18,13 +18,10 @@ from bflnode.fl.train.fitting import TrainingConfig
 from .look_ahead import client_state, starting_weights
 from .method import NOTHING, Gathered, Given, Local, Method, MethodError, Update, same_for_all
 
-FIXED_DELTA_EDITION = 4
-"""The first edition in which delta is at most 1e-5, and epsilon also pays for the published count."""
 
-
-def noise_multiplier(epsilon: float, units: int, steps: int, edition: int) -> float:
-    """The noise multiplier of a node with so many training units, for a task of this edition and total steps."""
-    return sqrt(steps / task_cost(epsilon, units, is_fixed=edition >= FIXED_DELTA_EDITION).models)
+def noise_multiplier(epsilon: float, units: int, steps: int) -> float:
+    """The noise multiplier of a node with so many training units, for a task with so many steps in all."""
+    return sqrt(steps / task_cost(epsilon, units, is_fixed=True).models)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,8 +35,7 @@ class Private(Method):
         epsilon: what the models of all learning rounds together may tell of a sample.
         steps: in a learning round, each on all samples.
         learning_rate: of these steps, instead of the experiment's.
-        edition: consensus edition whose noise is added. For n training units, delta is max(n, 100)^-1.1 up to
-            edition 3, and min(1e-5, n^-1.1) from edition 4.
+        edition: 4 or later; it has no effect. For n training units, delta is always min(1e-5, n^-1.1).
     """
 
     name = "private"
@@ -47,13 +43,13 @@ class Private(Method):
     epsilon: float = 2.0
     steps: int = 1
     learning_rate: float = 0.3
-    edition: int = 3
+    edition: int = FIXED_DELTA_EDITION
 
     def __post_init__(self) -> None:
         if not self.epsilon > 0:
             raise MethodError(f"epsilon is {self.epsilon}: give more than 0, or use fedavg for ordinary training")
-        if self.edition < 1:
-            raise MethodError(f"edition is {self.edition}: give 4 for delta 1e-5, or 3 for the noise of older networks")
+        if self.edition < FIXED_DELTA_EDITION:
+            raise MethodError(f"edition is {self.edition}, whose noise is too small for delta 1e-5: leave it out")
         if self.steps < 1:
             raise MethodError(f"steps is {self.steps}: give at least 1")
         if not self.learning_rate > 0:
@@ -65,9 +61,7 @@ class Private(Method):
 
     def _train(self, local: Local, published_count: int) -> Update:
         data, classifier = local.shard.train, local.classifier().cpu()
-        noise = noise_multiplier(
-            self.epsilon, published_count or unit_count(data), self.steps * local.rounds, self.edition
-        )
+        noise = noise_multiplier(self.epsilon, published_count or unit_count(data), self.steps * local.rounds)
         config = TrainingConfig(epochs=self.steps, learning_rate=self.learning_rate)
         privacy = Privacy(noise, local.config.seed.to_bytes(8, "big"), published_count)
         losses = learn_privately(classifier, data, config, privacy)
@@ -105,7 +99,7 @@ class PrivateClient(Private):
 
     def published_count(self, client: int, data: LabelledData) -> int:
         """The noisy number of training units that a client registers; the same in every round."""
-        cost = task_cost(self.epsilon, 0, is_fixed=self.edition >= FIXED_DELTA_EDITION).count
+        cost = task_cost(self.epsilon, 0, is_fixed=True).count
         return noisy_count(unit_count(data), cost, f"count {self.seed} {client}".encode())
 
     def train(self, local: Local) -> Update:

@@ -11,9 +11,11 @@ from ._comparison import ATTACKER_PAY, Comparison, Condition, Measure
 from ._report_markup import markdown_text
 from ._screening import SCREENING_KINDS
 from ._usage_text import NOT_RECORDED, divergence_text, method_usage, some_runs, usage_cautions
-from .file import CENTRALISED, MAX_SCORED_CLIENTS, SAMPLING_EDITION, SITES, Experiment, HostileClients
+from .file import CENTRALISED, MAX_SCORED_CLIENTS, SITES, Experiment, HostileClients
+from .outdated import methods_with_larger_delta
 from .results import last_measures
-from .run_task import entry_training, with_fedavg_defaults, with_table_defaults
+from .run_task import with_fedavg_defaults
+from .stored_defaults import SAMPLING_EDITION, stored_table_defaults, stored_training
 
 _TABLE_ADVICE = (
     "By default, a network trains on tables with Newton's method and differential privacy: "
@@ -136,7 +138,7 @@ def absence_cautions(comparison: Comparison) -> Iterator[str]:
         yield (
             f"Caution ({', '.join(titles)}): BFLN does not define absence. Here an absent client follows its cluster, "
             "and keeps an old model if all of that cluster are absent. With many clusters this can understate the "
-            "method. Compare with fewer clusters, edition = 11, or ifca."
+            "method. Compare with fewer clusters, or ifca."
         )
     if titles := [entry.title for entry in entries if entry.title in adaptive]:
         yield (
@@ -204,7 +206,7 @@ def description(comparison: Comparison, described: dict[str, Any]) -> str:
     """The report's first paragraph: data, model, code, attacks, training and progress."""
     folder = comparison.folder
     metadata = folder.metadata()
-    experiment = with_table_defaults(folder.experiment) if metadata.get("is_tabular") else folder.experiment
+    experiment = stored_table_defaults(folder.experiment) if metadata.get("is_tabular") else folder.experiment
     if metadata.get("has_fedavg_defaults"):
         experiment = with_fedavg_defaults(experiment)
     sampled = f", {experiment.sample} per round" if experiment.sample else ""
@@ -243,7 +245,7 @@ def description(comparison: Comparison, described: dict[str, Any]) -> str:
     parts += _training_sentences(experiment, metadata)
     for entry in experiment.methods:
         if entry.name == "private":
-            is_fixed = entry.settings.get("edition", 3) >= 4
+            is_fixed = entry.title not in methods_with_larger_delta(folder)
             delta = "min(1e-5, n^-1.1)" if is_fixed else "max(n, 100)^-1.1 (up to 0.0063)"
             parts.append(f"The epsilon of {entry.title} is at delta {delta} for a client with n training samples.")
     if (task := experiment.task_settings).epsilon:
@@ -269,11 +271,11 @@ def _training_sentences(experiment: Experiment, metadata: dict[str, Any]) -> lis
     is_unknown = "is_tabular" not in metadata and experiment.has_sites and may_have_tables  # an older folder
     sentences = []
     for entry in experiment.methods:
-        if (training := entry_training(experiment, entry, is_tabular=is_tabular)) is None:
+        if (training := stored_training(experiment, entry, is_tabular=is_tabular)) is None:
             continue
         scope = (
             ", unless the sites have tables"
-            if is_unknown and entry_training(experiment, entry, is_tabular=True) != training
+            if is_unknown and stored_training(experiment, entry, is_tabular=True) != training
             else ""
         )
         sentences.append(f"Training of {entry.title}{scope}: {training.text(has_classes=experiment.model.has_head)}.")

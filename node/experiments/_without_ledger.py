@@ -55,7 +55,7 @@ class RoundWithoutLedger:
         tokens = self.experiment.chain.reward
         if rows := own_payout_rows(self.plan, number, decision, clients=clients, labels=labels, tokens=tokens):
             head = tagged_hash("experiment-round", head, json.dumps([row[4:] for row in rows]).encode())
-        if unshared:  # older runs keep their heads
+        if unshared:
             head = tagged_hash("experiment-round", head, *unshared)
 
         received, stores = self._absent_bases(ids, labels, newcomers) | ids, bool(method_state)

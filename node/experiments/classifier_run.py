@@ -173,15 +173,14 @@ class Run(Simulation):
             return None
         adapts = adapts_clusters(method_settings(self._experiment, entry, self._method, self._similarity))
         has_groups = self._has_group_models
-        is_stable = has_groups
-        empty = empty_history(adapts_clusters=adapts, has_group_models=has_groups, has_stable_groups=is_stable)
+        empty = empty_history(adapts_clusters=adapts, has_group_models=has_groups, has_stable_groups=has_groups)
         if empty is None:
             return None
         stored = bytes.fromhex(self._state.cluster_history)
         history = ClusterHistory.from_bytes(stored, max_bytes=len(stored)) if stored else empty
         accounts = tuple(_account(one.client) for one in sent)
         bases = tuple(BlobId(bytes.fromhex(self._received_id(one.client))) for one in sent)
-        roster = self._roster(sent, number) if is_stable else None
+        roster = self._roster(sent, number) if has_groups else None
         return _AdaptiveClustering(history, accounts, has_groups and number < FIRST_SPLIT_ROUND, bases, roster)
 
     def _roster(self, sent: "tuple[Sent, ...]", number: int) -> Roster:

@@ -50,7 +50,7 @@ from bflnode.node.tasks.task_file import (
 from bflnode.node.tasks.venues import EXPERIMENT
 
 from ._attack_lists import attack_tables, has_lists
-from .task import TASK_EDITION, expand_task, refuse_model_on_sums, with_recipe_kind
+from .task import expand_task, refuse_model_on_sums, with_recipe_kind
 
 MAX_RUNS = 1000
 """Runs of one experiment: more are a mistake in a list."""
@@ -58,8 +58,8 @@ MAX_RUNS = 1000
 MAX_EXPERIMENT_CLIENTS = 100_000
 """Each has a line in every checkpoint."""
 
-SAMPLING_EDITION = 12
-"""From this edition on, an absent client follows its cluster, and the last round scores absent clients too."""
+FIRST_EXPERIMENT_EDITION = 4
+"""The oldest edition of a stored experiment, and that of folders which record none."""
 
 MAX_SCORED_CLIENTS = 1000
 """Beyond this, the last round scores a random sample: its mean is within about a point, and each one has to train."""
@@ -269,8 +269,8 @@ class Experiment(Section):
     chain: Chain = Chain()
     task: dict[str, Any] | None = None
     """Task-file settings, simulated as the first method; see `task`."""
-    edition: Annotated[int, Field(ge=TASK_EDITION, le=LATEST_EDITION)] = LATEST_EDITION
-    """The consensus rules that ledgers follow, and whose learning defaults apply."""
+    edition: Annotated[int, Field(ge=FIRST_EXPERIMENT_EDITION, le=LATEST_EDITION)] = LATEST_EDITION
+    """The consensus rules that ledgers follow. A new experiment has the latest; a stored one keeps its own."""
     confirm_labels: Annotated[tuple[Annotated[int, Field(ge=0)], ...], Field(strict=False)] = ()
     """The clients, numbered from 0, whose operators confirm their labels at the label check's first warning."""
     _listed_attacks: tuple[HostileClients, ...] = PrivateAttr(default=())
@@ -355,8 +355,8 @@ class Experiment(Section):
     def _require_labels_can_be_confirmed(self) -> None:
         if (last := max(self.confirm_labels)) >= self.clients:
             raise ValueError(f"confirm_labels names client {last}: give numbers from 0 to {self.clients - 1}")
-        if not (any(map(self.is_on_chain, self.methods))):
-            raise ValueError("confirm_labels needs a method that runs on a ledger, from edition 8: leave it out")
+        if not any(map(self.is_on_chain, self.methods)):
+            raise ValueError("confirm_labels needs a method that runs on a ledger: leave it out")
 
     @property
     def clients_per_round(self) -> int:

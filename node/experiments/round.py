@@ -180,7 +180,6 @@ class Simulation(ABC):
             steps=specification.epochs,
             learning_rate=specification.learning_rate_micro / MICRO,
             momentum=specification.momentum_permille / PERMILLE,
-            edition=self._experiment.edition,
             seed=self._plan.seed,
         )
 
@@ -197,7 +196,7 @@ class Simulation(ABC):
         if self.chain is None:
             outcome = self._aggregate_by_method(number, sent, unshared)
         else:
-            outcome = self._aggregate_on_chain(self.chain, number, self._reveal(number, sent, kept), results)
+            outcome = self._aggregate_on_chain(self.chain, number, self._reveal(sent), results)
         if outcome.labels:
             record(Used.CLUSTERS, str(len(set(outcome.labels.values()))))
         measures = [one for own in owners for one in self._measures(own, results[own[0]], outcome.labels)]
@@ -379,7 +378,7 @@ class Simulation(ABC):
         played = RoundWithoutLedger(self._experiment, self._plan, self._folder, self._state, self._method, has_groups)
         return played.aggregate(partial(self._combine, number, tuple(sent.values())), self._put, sent, unshared)
 
-    def _reveal(self, number: int, sent: "Mapping[int, Sent]", kept: dict[int, int]) -> dict[int, BlobId]:
+    def _reveal(self, sent: "Mapping[int, Sent]") -> dict[int, BlobId]:
         """Store the file that each client reveals, and return its id."""
         if self._format is not None:
             return {client: self._put_file(encoded_update(self._format, entry)) for client, entry in sent.items()}
@@ -466,7 +465,6 @@ class Simulation(ABC):
         )
         task = self._task or method_settings(experiment, self._plan.entry, self._method, self._similarity)
         is_baseline = self._task is None and task.rule != DEFAULTS.rule  # the papers' methods have no screen
-        allows_terms = task.probe_mode == "public"
         return ChainSetup(
             name=experiment.name,
             seed=self._plan.seed,
@@ -474,7 +472,7 @@ class Simulation(ABC):
             task=task,
             inputs=inputs,
             edition=experiment.edition,
-            keeps_default_terms=allows_terms and not is_baseline,
+            keeps_default_terms=task.probe_mode == "public" and not is_baseline,
         )
 
     def _resume_chain(self, chain: VirtualChain) -> None:
@@ -540,10 +538,10 @@ def training_config(training: Training) -> "TrainingConfig":
 def architecture_of(
     experiment: Experiment, population: Population, folder: Path = Path(), stored: str = ""
 ) -> Architecture:
-    """The model of all methods of an experiment, whose file is in `folder`. Up to edition 7, images default to `cnn`.
+    """The model of all methods of an experiment, whose file is in `folder`.
 
-    From edition 8, sites' own arrays and images get the model that their nodes would choose. An experiment that has
-    begun keeps the id `stored` instead, because the defaults of its release may have been others.
+    Sites' own arrays and images get the model that their nodes would choose. An experiment that has begun keeps the id
+    `stored` instead, because the defaults of its release may have been others.
 
     Raises:
         UnknownArchitecture: no such model.
@@ -558,7 +556,6 @@ def architecture_of(
         fitting_model([rest])[0] if follows_nodes else default_architecture(kind, rest),
         initial=initial_network(task.initial, folder),
         is_private=bool(task.epsilon) or any(entry.name == "private" for entry in experiment.methods),
-        has_convnet=True,
     )
     return fitting_architecture(complete_architecture(experiment.architecture, default), kind, rest)
 

@@ -48,7 +48,6 @@ from bflnode.node.config.home import expanded
 from bflnode.node.data.datasets import kind_and_place
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.conflicts import NUMERIC_TARGET
-from bflnode.node.tasks.outdated import OLDEST_TRAINED_EDITION
 from bflnode.node.tasks.publish import fixed_input_shape
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import InUseError, StorageError
@@ -62,6 +61,7 @@ from .classifier_run import Run
 from .data_digest import data_digest, files_digest
 from .file import Experiment, ExperimentError, MethodEntry, RunPlan
 from .gpu_child import has_unused_gpu, in_child
+from .outdated import outdated_methods, record_default_delta, repeat_advice
 from .pool import Pool, make_pool
 from .results import combine_tables
 from .round import RoundRecord, Simulation, training_config
@@ -119,7 +119,7 @@ def run_experiment(
 ) -> None:
     """Run all that isn't done yet; what ends this costs the learning round that is played, a kill also a second's.
 
-    A run that diverges ends alone, with a warning.
+    A run that diverges ends alone, with a warning. Runs that began under other defaults are refused after the others.
 
     Raises:
         ExperimentError: data, methods, training or the ledger refuse, and the message names the run; or another process
@@ -140,15 +140,18 @@ def _run_all(
     resources: ExitStack,
 ) -> None:
     experiment = folder.experiment
-    todo = [plan for plan in folder.plans if not _has_ended(folder, plan)]
+    outdated = outdated_methods(folder)
+    todo = [plan for plan in folder.plans if not _has_ended(folder, plan) and plan.entry.title not in outdated]
+    if not todo:
+        _check_outdated(folder, outdated)
     rules = folder_rules(folder)
     pins = CodePins(folder, rules)
     pins.check()
     if not todo:
         _check_finished(folder)
         return
-    _require_trained_edition(experiment)
-    methods = checked_methods(experiment, rules)
+    current = tuple(entry for entry in experiment.methods if entry.title not in outdated)
+    methods = checked_methods(experiment.model_copy(update={"methods": current}), rules)
     warn_of_other_solver(experiment.task_settings)
     _warn_of_rules(experiment, rules, methods)
     if experiment.model.needs_code_approval and workers.ray_address is not None:
@@ -160,6 +163,7 @@ def _run_all(
         else:
             will_fork = workers.count > 1 and workers.ray_address is None
             make_cohort = _read_cohorts(folder, on_reading, todo, will_fork=will_fork)
+    record_default_delta(folder)
     folder.save_metadata(machine=platform.machine(), python=platform.python_version(), packages=_versions())
     clock = _Clock(sum(experiment.rounds - _round_of(folder, plan) for plan in todo))
     for (alpha, seed, attack), group in groupby(todo, key=lambda plan: (plan.alpha, plan.seed, plan.attack)):
@@ -183,6 +187,18 @@ def _run_all(
                         run.save()
                 clock.end_run(experiment.rounds - _round_of(folder, plan))
     _warn_of_results(folder)
+    _check_outdated(folder, outdated)
+
+
+def _check_outdated(folder: ExperimentFolder, outdated: Mapping[str, str]) -> None:
+    """Refuse the unfinished runs of the `outdated_methods`, and warn if all their runs are finished."""
+    for reason in dict.fromkeys(outdated.values()):
+        if not all(_has_ended(folder, plan) for plan in folder.plans):
+            raise ExperimentError(
+                f"{folder.path} cannot be completed, because {reason}. Its results stay, and `bflnode experiment "
+                f"report` reads them. {repeat_advice(folder)}"
+            )
+        _log.warning("%s is outdated, because %s. %s", folder.path, reason, repeat_advice(folder))
 
 
 def _warn_of_rules(experiment: Experiment, rules: RuleFile, methods: "Mapping[str, Method]") -> None:
@@ -320,22 +336,18 @@ def _make_run(
     return RecipeRun(folder, plan, method, cohort, pool)
 
 
-def _require_trained_edition(experiment: Experiment) -> None:
-    if experiment.edition not in range(OLDEST_TRAINED_EDITION, LATEST_EDITION + 1):
-        raise ExperimentError(
-            f"edition {experiment.edition} no longer trains. Finished runs can be reported; for the rest, run the file "
-            "without `edition` in a new folder"
-        )
-
-
 def check_new_experiment(experiment: Experiment, source: Path) -> None:
     """Check an experiment before it has a folder. Its file is in `source`.
 
     Raises:
-        ExperimentError: as for `checked_methods`, or a setting of the attack would have no effect. An experiment that
-            an older version began with such a setting can still be resumed.
+        ExperimentError: as for `checked_methods`; or the edition is not the latest, or a setting of the attack would
+            have no effect. A stored experiment with such an attack can still be resumed.
     """
-    _require_trained_edition(experiment)
+    if experiment.edition < LATEST_EDITION:
+        raise ExperimentError(
+            f"edition is {experiment.edition}, but earlier editions can give wrong results, so new experiments need "
+            f"edition {LATEST_EDITION}: leave out edition. `bflnode experiment report` still reads stored results"
+        )
     checked_methods(experiment, rules := experiment_rules(experiment, source))
     for attack in (scenario.attack for scenario in experiment.scenarios):
         if attack is None or not attack.share:
@@ -466,8 +478,7 @@ def _sites_by_name(folder: ExperimentFolder, progress: ReadingProgress) -> Mappi
         settings["intensity"] = list(folder.experiment.intensity)
     wish = Wish(target=data.target, cuts=data.cuts, settings=settings | ({"architecture": model} if model else {}))
     path = folder.source / expanded(data.path)
-    sites = data_of_all(path, data.site, wish, progress)
-    return sites
+    return data_of_all(path, data.site, wish, progress)
 
 
 def population_options(

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from bflnode.fl.methods.method import Method
 
 
-_LOCAL = "local"
+LOCAL = "local"
 
 _PLAIN_SETTINGS = frozenset({"memory", "interpolation"})
 
@@ -47,36 +47,33 @@ def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSet
     }
     settings = settings.model_copy(update=own)
     check_settings(settings)
-    settings = settings.with_adaptive_clusters(is_supported=True)
-    settings = settings.with_group_models()
     settings = settings.with_automatic_compression()
     settings = with_default_compression(settings, model.size_bytes)
-    # Older ledgers omit that default from the terms, and stored runs must keep their heads.
     return with_default_steps(settings)
 
 
 def entry_options(experiment: Experiment, entry: MethodEntry, *, is_tabular: bool) -> TrainingOptions:
     """The training options of `prior-rows` or `local`: the entry's own, and otherwise those that a node would use."""
     own = {key: entry.settings[key] for key in OPTION_KEYS if key in entry.settings}
-    if _is_node_baseline(experiment, entry):
+    if _is_node_baseline(entry):
         task = _task_options(experiment, experiment.task_settings, is_tabular=is_tabular)
         return replace(baseline_options(task, is_tabular=is_tabular), **own)
-    if entry.name == _LOCAL or _is_plain(entry):
+    if entry.name == LOCAL or _is_plain(entry):
         return TrainingOptions(**own)
-    follows_task = entry.title == TASK_LABEL
-    settings = experiment.task_settings if follows_task else DEFAULTS
+    settings = experiment.task_settings if entry.title == TASK_LABEL else DEFAULTS
     return replace(_task_options(experiment, settings, is_tabular=is_tabular), **own)
 
 
 def entry_training(experiment: Experiment, entry: MethodEntry, *, is_tabular: bool) -> SiteTraining | None:
     """The resolved techniques of an entry's first round; None for a method that defines its own training."""
     is_private = entry.title == TASK_LABEL and experiment.task_settings.epsilon
-    if entry.name not in (_LOCAL, DEFAULTS.rule) or is_private or experiment.model.has_own_loop:
+    if entry.name not in (LOCAL, DEFAULTS.rule) or is_private or experiment.model.has_own_loop:
         return None
     options = entry_options(experiment, entry, is_tabular=is_tabular)
-    if entry.name == _LOCAL:
+    if entry.name == LOCAL:
         version = int(entry.settings.get("version", _baseline_version(experiment)))
-        return options.for_baseline(warms_up=_warms_up(experiment, entry), version=version)
+        warms_up = bool(entry.settings.get("warm_up", _is_node_baseline(entry)))
+        return options.for_baseline(warms_up=warms_up, version=version)
     return replace(options.for_task(), has_prior=bool(entry.settings.get("prior", True)))
 
 
@@ -86,12 +83,13 @@ def with_task_defaults(method: "Method", experiment: Experiment, entry: MethodEn
     from bflnode.fl.methods.prior_rows import PriorRows
 
     defaults: dict[str, Any]
-    if type(method) is LocalOnly and _is_node_baseline(experiment, entry):
+    if type(method) is LocalOnly and _is_node_baseline(entry):
         defaults = {"warm_up": True, "version": _baseline_version(experiment)}
     elif type(method) is PriorRows:
         is_robust = experiment.robust_of(entry).name != "mean"
         defaults = {"clusters": STANDARD_TASK.clusters} | ({"shared": 1.0} if is_robust else {})
-        defaults["smooths_rates"] = _smooths_rates(experiment, entry)
+        # As on a node, where only a task with terms smooths its class rates.
+        defaults["smooths_rates"] = entry.title != TASK_LABEL or experiment.task_settings.probe_mode == "public"
     else:
         return method
     options = entry_options(experiment, entry, is_tabular=is_tabular)
@@ -109,18 +107,12 @@ def _task_options(experiment: Experiment, settings: TaskSettings, *, is_tabular:
             "training": Training.model_construct(**given),
         }
         settings = with_default_steps(settings.model_copy(update=shared))
-    elif settings is DEFAULTS and _has_table_defaults(experiment):  # `with_table_defaults` has completed a `[task]`
+    elif settings is DEFAULTS and _is_linear(experiment):  # `with_table_defaults` has completed a `[task]`
         settings = _table_settings(experiment)
     has_terms = settings.probe_mode == "public"
     default = REGULARISED if has_terms and not is_tabular else PLAIN
     chosen = settings.model_dump(include=set(OPTION_KEYS), exclude_none=True)
     return replace(TrainingOptions(local_training=default), **chosen)
-
-
-def _smooths_rates(experiment: Experiment, entry: MethodEntry) -> bool:
-    """As on a node, where only a task with terms has the second training version."""
-    has_terms = entry.title != TASK_LABEL or experiment.task_settings.probe_mode == "public"
-    return has_terms
 
 
 def _baseline_version(experiment: Experiment) -> int:
@@ -129,10 +121,8 @@ def _baseline_version(experiment: Experiment) -> int:
     return baseline_version(terms_in_force(BFLN_TERMS if has_terms else None, rules_of(experiment.edition)))
 
 
-def _has_table_defaults(experiment: Experiment) -> bool:
-    """Whether the defaults apply to an experiment on tables: its model is linear, and its edition 8 or later."""
-    is_linear = experiment.architecture.partition("/")[0] in ("", "linear")
-    return is_linear
+def _is_linear(experiment: Experiment) -> bool:
+    return experiment.architecture.partition("/")[0] in ("", "linear")
 
 
 def _table_settings(experiment: Experiment) -> TaskSettings:
@@ -144,7 +134,7 @@ def _table_settings(experiment: Experiment) -> TaskSettings:
 
 def with_table_defaults(experiment: Experiment) -> Experiment:
     """An experiment on tables, with defaults filled into `[training]` and `[task]`. Only its data shows this kind."""
-    if not _has_table_defaults(experiment):
+    if not _is_linear(experiment):
         return experiment
     rate = _table_settings(experiment).training.learning_rate
     training, task = experiment.training.model_copy(update={"learning_rate": rate}), experiment.task
@@ -168,7 +158,7 @@ def with_fedavg_defaults(experiment: Experiment) -> Experiment:
         elif entry.name == DEFAULTS.rule:
             chosen = entry.settings.keys() | ({"clusters"} if "shared" in entry.settings else set())
             values = {key: value for key, value in FEDAVG.items() if key not in chosen}
-        elif entry.name == _LOCAL and experiment.task is None and "min_steps" not in entry.settings:
+        elif entry.name == LOCAL and experiment.task is None and "min_steps" not in entry.settings:
             values = {"min_steps": FEDAVG["min_steps"]}
         else:
             values = {}
@@ -181,12 +171,8 @@ def _is_plain(entry: MethodEntry) -> bool:
     return entry.settings.get("local_training") == PLAIN or bool(entry.settings.keys() & _PLAIN_SETTINGS)
 
 
-def _is_node_baseline(experiment: Experiment, entry: MethodEntry) -> bool:
-    return entry.name == _LOCAL and not _is_plain(entry)
-
-
-def _warms_up(experiment: Experiment, entry: MethodEntry) -> bool:
-    return bool(entry.settings.get("warm_up", _is_node_baseline(experiment, entry)))
+def _is_node_baseline(entry: MethodEntry) -> bool:
+    return entry.name == LOCAL and not _is_plain(entry)
 
 
 def method_settings(experiment: Experiment, entry: MethodEntry, method: "Method", similarity: str) -> TaskSettings:
@@ -203,6 +189,7 @@ def method_settings(experiment: Experiment, entry: MethodEntry, method: "Method"
         "psi": experiment.probe.psi,
         "rule": entry.name,
         "similarity": similarity,
+        "compression": "none",
         "combination": robust.name,
         "hostile": robust.hostile,
         "clip": robust.clip,
@@ -215,9 +202,8 @@ def method_settings(experiment: Experiment, entry: MethodEntry, method: "Method"
         ),
     }
     unfixed = TaskSettings.model_construct(**values | {"clusters": None})
-    unfixed = unfixed.with_adaptive_clusters(is_supported=True)
     is_open = entry.name == DEFAULTS.rule and "clusters" not in entry.settings
     adapts = is_open and experiment.clients_per_round <= MAX_CLIENTS and adapts_clusters(unfixed)
     settings = unfixed if adapts else TaskSettings.model_construct(**values)
-    unshared = settings.model_copy(update={"shared": None}).with_group_models()
+    unshared = settings.model_copy(update={"shared": None})
     return unshared if "shared" not in entry.settings and has_group_models(unshared) else settings

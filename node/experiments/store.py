@@ -40,8 +40,8 @@ from bflnode.storage.errors import InUseError
 from bflnode.storage.home_lock import HomeLock, running_pid
 
 from ._growth import reused_runs
-from .file import Experiment, ExperimentError, RunPlan, parse_experiment, plans
-from .task import TASK_EDITION
+from .file import FIRST_EXPERIMENT_EDITION, Experiment, ExperimentError, RunPlan, parse_experiment, plans
+from .outdated import FIXED_DELTA_FORMAT, outdated_methods
 
 FORMAT = 1
 
@@ -450,6 +450,13 @@ def _continued(folder: ExperimentFolder, file: Path, experiment: Experiment, con
 
 def _adopt(folder: ExperimentFolder, experiment: Experiment, content: bytes) -> None:
     """Replace a folder's file. After an interruption, no run counts for other inputs than its own."""
+    outdated = outdated_methods(folder)
+    for plan in folder.plans:
+        if plan.entry.title in outdated and folder.run(plan).state():
+            raise ExperimentError(
+                f"{folder.path} has an experiment with another file, whose runs cannot be reused, because "
+                f"{outdated[plan.entry.title]}: choose another folder with -o"
+            )
     names, runs, facts = reused_runs(folder, experiment), folder.path / "runs", folder.metadata()
     for old, new in names.items():
         if old != new:
@@ -481,7 +488,7 @@ def open_folder(path: Path) -> ExperimentFolder:
             f"`bflnode experiment run FILE.toml -o {shlex.quote(str(path))}`"
         ) from error
     metadata = _metadata(path)
-    if metadata.get("format") != FORMAT:
+    if metadata.get("format") not in (FORMAT, FIXED_DELTA_FORMAT):
         raise ExperimentError(f"{path} was made by another version of bflnode: use that one, or run the file again")
     digest = hashlib.sha256(content).hexdigest()
     if metadata.get("experiment_sha256", digest) != digest:  # older folders have none
@@ -489,8 +496,8 @@ def open_folder(path: Path) -> ExperimentFolder:
             f"{file} has changed since this experiment was begun (experiment.json has another experiment_sha256): "
             "put it back as it was, or run the changed file in a new folder"
         )
-    edition = metadata.get("edition", TASK_EDITION)
-    if type(edition) is not int or not TASK_EDITION <= edition <= LATEST_EDITION:
+    edition = metadata.get("edition", FIRST_EXPERIMENT_EDITION)
+    if type(edition) is not int or not FIRST_EXPERIMENT_EDITION <= edition <= LATEST_EDITION:
         raise ExperimentError(f"{path} has an edition that this version does not know: update bflnode")
     kind = str(metadata.get("recipe_kind", "loop"))
     experiment = parse_experiment(content, file, kind).model_copy(update={"edition": edition})

@@ -33,10 +33,6 @@ _log = logging.getLogger(__name__)
 TASK_LABEL = "task"
 """The label of the method that simulates the task."""
 
-TASK_EDITION = 4
-"""The oldest edition of an experiment, and that of folders which record none. Its ledgers for `[[methods]]` have the
-oldest rules that know the method, so that stored runs keep their heads."""
-
 EXPERIMENT_KEYS: Mapping[str, str] = {
     **{key: key for key in ("name", "architecture", "rounds", "encoder", "intensity", "recipe")},
     **{key: f"data.{key}" for key in ("text", "target")},

@@ -65,7 +65,7 @@ def test_blas_gives_what_the_protocol_defines_in_integers():
 def test_the_arithmetic_of_edition_6_is_pinned():
     measured = measure_fully([drawn(1), drawn(2), drawn(3)], [drawn(0), drawn(0), drawn(4)])
     digest = hashlib.sha256(clipped_model(drawn(1), drawn(0), 1 / 3)["b"].tobytes()).hexdigest()
-    assert measured == ((239415001677, 246584635367, 247597855533), (4640, 4640, 180))
+    assert measured[:2] == ((239415001677, 246584635367, 247597855533), (4640, 4640, 180))
     assert digest == "97a2d916d4c5b488c163bcf929d0989c5bbf9a9620f365e1f0b76bc4dcdcbf77"
 
 

@@ -4,7 +4,6 @@ import numpy as np
 import pytest
 import torch
 
-from bflnode.fl.dp.accounting import noise_of
 from bflnode.fl.methods.method import MethodError
 from bflnode.fl.methods.private import noise_multiplier
 from bflnode.fl.methods.registry import make_method
@@ -22,15 +21,16 @@ def test_a_client_sends_less_of_its_data_the_smaller_epsilon_and_the_longer_the_
     assert moved(0.5, 15) > 3 * moved(4, 15) > 3 * moved(4, 1)
 
 
-def test_the_noise_is_that_of_edition_3_unless_edition_4_is_asked_for() -> None:
+def test_the_only_noise_is_that_of_delta_1e_5() -> None:
     def step(**settings: int) -> float:
         with repeatable_torch(1):
             update = make_method("private", settings).train(local(rounds=15))
         return float(np.std(update.sent["decision.weight"] - initial()["decision.weight"]))
 
-    assert noise_multiplier(2, 200, 15, edition=3) == noise_of(2, 200, 15)
-    assert noise_multiplier(2, 200, 15, edition=4) == pytest.approx(7.88, abs=0.01)
-    assert step() == step(edition=3) < step(edition=4)
+    assert noise_multiplier(2, 200, 15) == pytest.approx(7.88, abs=0.01)
+    assert step() == step(edition=4)
+    with pytest.raises(MethodError, match="edition is 3, whose noise is too small for delta 1e-5: leave it out"):
+        step(edition=3)
 
 
 def test_clients_count_by_their_samples() -> None:

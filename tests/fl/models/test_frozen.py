@@ -9,7 +9,6 @@ import torch
 from torch import nn
 
 import bflnode
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.models import inference
 from bflnode.fl.models.frozen import FrozenMismatchError, frozen_fingerprint, require_same_frozen
@@ -25,7 +24,7 @@ from bflnode.fl.recipes.learner import (
 )
 from bflnode.fl.recipes.own_model import prototype
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.tasks.recipe_task import described_model, for_edition
+from bflnode.node.tasks.recipe_task import described_model
 from tests.fl.recipes.modules import module_recipe
 
 PRETRAINED = """
@@ -131,10 +130,10 @@ def test_an_own_loop_is_described_and_checked_like_any_model(tmp_path, monkeypat
     torch.save(-torch.eye(8, 4), weights)
     with pytest.raises(FrozenMismatchError, match="Compare the base model's revision"):
         bflnode.load_model(file, recipe=folder)
-    older = for_edition(spec, rules_of(8))
+    older = replace(spec, loop=replace(spec.loop, frozen=()))
     file.write_bytes(described_model(older, serialize(tensors)))
     bflnode.load_model(file, recipe=folder)
-    assert (for_edition(spec, rules_of(9)), b"frozen" in TaskManifest(recipe=older).to_bytes()) == (spec, False)
+    assert b"frozen" not in TaskManifest(recipe=older).to_bytes()
 
 
 @pytest.mark.slow

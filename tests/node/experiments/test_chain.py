@@ -5,30 +5,34 @@ from collections.abc import Sequence
 import pytest
 
 from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, Block
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.codec.types import TOKEN, BlobId
 from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
-from bflnode.node.experiments.chain import ChainOptions, Offer, Outcome, Registration, VirtualChain
+from bflnode.node.experiments.chain import ChainSetup, Offer, Outcome, Registration, VirtualChain
 from bflnode.node.experiments.file import ExperimentError
+from bflnode.node.tasks.builder import TaskInputs
+from bflnode.node.tasks.task_file import TaskSettings
 from tests.consensus.harness import blob
 
-OPTIONS = ChainOptions(
+OPTIONS = ChainSetup(
     name="test",
     seed=1,
     clients=6,
-    per_round=4,
-    rounds=3,
-    clusters=2,
-    psi=4,
-    reward=20 * TOKEN,
-    rho=2,
-    architecture="mlp/1x8x8/10",
-    classes=2,
-    model_bytes=100,
-    initial_model=blob("initial"),
-    probe_set=blob("probe"),
-    epochs=1,
-    batch_size=1,
-    learning_rate_micro=1000,
+    task=TaskSettings(
+        name="test",
+        architecture="mlp/1x8x8/10",
+        rule="paa",
+        rounds=3,
+        reward=20,
+        participants=4,
+        min_participants=1,
+        max_participants=6,
+        clusters=2,
+        psi=4,
+        rho=2,
+    ),
+    inputs=TaskInputs("mlp/1x8x8/10", 2, 100, blob("initial"), blob("probe")),
+    edition=LATEST_EDITION,
 )
 
 
@@ -80,7 +84,7 @@ def test_clients_of_the_next_round_register_and_those_who_arent_leave() -> None:
 
 def test_a_client_that_sends_what_it_received_is_a_copy_and_gets_nothing() -> None:
     chain = open_chain()
-    sent = {**models((0, 1, 2, 3), 1), 3: (OPTIONS.initial_model, 100)}
+    sent = {**models((0, 1, 2, 3), 1), 3: (OPTIONS.inputs.initial_model, 100)}
 
     settled = chain.play_round(sent, (), aggregate)
 
@@ -93,7 +97,7 @@ def test_a_round_without_models_of_their_own_is_void_and_says_why() -> None:
     chain = open_chain()
 
     with pytest.raises(ExperimentError, match="learning round 1 is void: only 0 clients revealed a model of their own"):
-        chain.play_round(dict.fromkeys((0, 1, 2, 3), (OPTIONS.initial_model, 100)), (), aggregate)
+        chain.play_round(dict.fromkeys((0, 1, 2, 3), (OPTIONS.inputs.initial_model, 100)), (), aggregate)
 
 
 def test_blocks_that_were_written_down_lead_to_the_same_head_and_the_next_round() -> None:

@@ -29,7 +29,6 @@ METHOD = 'methods = [{ name = "prior-rows" }]\n'
         ("task = { clusters = 2 }", 1, 2),
         ("task = { clusters = 2, shared = 0.3 }", 2, 2),
         ('methods = [{ name = "prior-rows", clusters = 2 }]', 1, 2),
-        (f"{METHOD}edition = 6", 2, 2),
     ],
 )
 def test_the_number_of_clusters_in_the_first_round_and_after_a_resume(folder, text, first, last):
@@ -61,11 +60,10 @@ def test_returning_clients_get_the_same_models_with_and_without_the_ledger(folde
     text = FILE.replace("clients = 6\nrounds = 4", "clients = 9\nsample = 3\nrounds = 7") + SHIFT
     text += 'training = { epochs = 1 }\n[[methods]]\nname = "paa"\nclusters = 2\nsimilarity = "updates"\n'
     text += '[[methods]]\nname = "prior-rows"\nclusters = 2\nshared = 0.3\nsimilarity = "prototypes"\n'
-    variants = {"on": text, "without": f'{text}[chain]\nuse = "never"\n', "old": f"edition = 11\n{text}"}
+    variants = {"on": text, "without": f'{text}[chain]\nuse = "never"\n'}
     losses = {}
     for name, content in variants.items():
         run(made := folder(content, name))
         found = rows(made, "clients.csv")
         losses[name] = [[row["loss"] for row in found if row["method"] == one] for one in ("paa", "prior-rows")]
     assert losses["on"] == losses["without"]
-    assert all(new != old for new, old in zip(losses["on"], losses["old"], strict=True))

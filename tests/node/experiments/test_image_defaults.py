@@ -44,13 +44,10 @@ def test_the_default_model_beats_one_sites_class_means_on_images_of_low_contrast
     assert float(found["global"]) >= alone
 
 
-def test_from_edition_8_clients_predict_a_class_that_only_their_partners_have(tmp_path):
+def test_clients_predict_a_class_that_only_their_partners_have(tmp_path):
     parts = [DIGITS.train.take(np.arange(site, 450, 3)) for site in range(3)]
     trains = [part.take(np.flatnonzero(part.labels != site)) for site, part in enumerate(parts)]
     tests = [DIGITS.test.take(np.flatnonzero(DIGITS.test.labels == site)) for site in range(3)]
     settings = {"architecture": "mlp", "rounds": 8, "training": {"learning_rate": 0.01}}
 
-    old, new = (last_round(tmp_path / str(edition), trains, tests, edition=edition, **settings) for edition in (7, 8))
-
-    assert (float(old["post"]), float(new["post"]) > 0.1) == (0, True)
-    assert old["global"] == new["global"]
+    assert float(last_round(tmp_path, trains, tests, **settings)["post"]) > 0.1

@@ -1,16 +1,18 @@
 """The label check in experiments, and the joint model that nodes share with them."""
 
 from dataclasses import replace
+from pathlib import Path
 
 import numpy as np
 import pytest
+import tomli_w
 
 from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.fl.simulation.client_round import read_tensors
 from bflnode.fl.simulation.population import Population
 from bflnode.node.experiments import aggregation
-from bflnode.node.experiments.file import ExperimentError
+from bflnode.node.experiments.file import ExperimentError, parse_experiment
 from bflnode.node.experiments.label_check import LabelChecks
 from bflnode.node.experiments.report import write_report
 from bflnode.node.workers.worker_protocol import AggregateJob
@@ -55,19 +57,21 @@ def test_by_default_a_swap_is_named_at_once_and_left_out_from_round_five(make, c
     assert [play(folder, number).included for number in (4, 5)] == [(0, 1, 2, 3), (0, 1, 2)]
 
 
-@pytest.mark.parametrize("settings", [{"confirm_labels": [4]}, {"confirm_labels": [3], "edition": 7}])
-def test_a_confirmation_without_effect_is_refused(make, settings):
+@pytest.mark.parametrize("settings", [{"confirm_labels": [4]}, {"confirm_labels": [0], "chain": {"use": "never"}}])
+def test_a_confirmation_without_effect_is_refused(settings):
     with pytest.raises(ExperimentError, match="confirm_labels"):
-        make({}, **settings)
+        parse_experiment(
+            tomli_w.dumps({"name": "x", "clients": 4, "methods": [{"name": "paa"}], **settings}).encode(),
+            Path("x.toml"),
+        )
 
 
 @pytest.mark.usefixtures("_swapped")
-@pytest.mark.parametrize("edition", [7, 8])
-def test_a_swap_is_named_once_and_left_out_also_in_a_resumed_run(make, caplog, edition):
-    settled = play(make({}, **DIGITS, edition=edition), 3)
+def test_a_swap_is_named_once_and_left_out_also_in_a_resumed_run(make, caplog):
+    settled = play(make({}, **DIGITS), 3)
     assert [client.exclusion for client in settled.clients] == [Exclusion.NONE] * 3 + [Exclusion.LABELS]
     assert caplog.text.count("confuses") == caplog.text.count("this site's '0' with '1'") == 1
-    resumed = make({}, **DIGITS, edition=edition)
+    resumed = make({}, **DIGITS)
     assert [play(resumed, number) for number in (1, 2, 3)][-1] == settled
 
 

@@ -146,34 +146,31 @@ def test_only_a_regularised_mlp_of_the_second_version_has_the_longest_first_roun
 
 
 @pytest.mark.parametrize(
-    ("edition", "settings", "is_tabular", "expected"),
+    ("settings", "is_tabular", "expected"),
     [
-        (7, {}, False, LocalOnly(local_training="regularised", min_steps=20, warm_up=True)),
-        (7, {"warm_up": False, "min_steps": 0}, False, LocalOnly(local_training="regularised")),
-        (8, {}, False, LocalOnly(local_training="regularised", min_steps=20, warm_up=True, version=1)),
-        (7, {}, True, LocalOnly(warm_up=True)),
-        (7, {"local_training": "plain"}, False, LocalOnly()),
-        (7, {"interpolation": 0.5}, False, LocalOnly(interpolation=0.5)),
-        (6, {}, False, LocalOnly()),
+        ({}, False, LocalOnly(local_training="regularised", min_steps=20, warm_up=True, version=2)),
+        ({"warm_up": False, "min_steps": 0}, False, LocalOnly(local_training="regularised", version=2)),
+        ({}, True, LocalOnly(warm_up=True, version=2)),
+        ({"local_training": "plain"}, False, LocalOnly()),
+        ({"interpolation": 0.5}, False, LocalOnly(interpolation=0.5)),
     ],
 )
-def test_older_editions_and_plain_training_keep_the_papers_baseline(tmp_path, edition, settings, is_tabular, expected):
-    experiment = make(
-        tmp_path, "run", **SMALL | {"edition": edition, "methods": [{"name": "local", **settings}]}
-    ).experiment
+def test_local_is_a_nodes_baseline_unless_its_training_is_plain(tmp_path, settings, is_tabular, expected):
+    experiment = make(tmp_path, "run", **SMALL | {"methods": [{"name": "local", **settings}]}).experiment
     assert (
         with_task_defaults(LocalOnly(**settings), experiment, experiment.methods[0], is_tabular=is_tabular) == expected
     )
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("edition", [6, 7])
-def test_the_report_states_the_training_and_warns_of_a_weak_baseline(tmp_path, edition):
-    folder = run(make(tmp_path, "run", **SMALL | {"edition": edition, "rounds": 1, "task": {}}))
+@pytest.mark.parametrize("warms_up", [False, True])
+def test_the_report_states_the_training_and_warns_of_a_weak_baseline(tmp_path, warms_up):
+    methods = [{"name": "local", "warm_up": warms_up}]
+    folder = run(make(tmp_path, "run", **SMALL | {"methods": methods, "rounds": 1, "task": {}}))
     write_report([folder], folder.path, with_plots=False)
     report = " ".join((folder.path / "report.md").read_text().split())
     assert "Training of task: regularised; image shifts auto; local label prior; min_steps 20" in report
-    assert ("first round of at least 300 steps" in report, "Caution: local" in report) == (edition == 7, edition == 6)
+    assert ("first round of at least 300 steps" in report, "Caution: local" in report) == (warms_up, not warms_up)
 
 
 def test_a_recipes_own_loop_refuses_the_baselines_settings(tmp_path):

@@ -148,7 +148,6 @@ def test_sites_keep_their_own_data(tmp_path, source, file):
     [
         (CLASSIFIER, {"methods": entries(["private"])}, "differential privacy cannot be enforced"),
         (CLASSIFIER, {"python": "python3"}, "runs in bflnode's process"),
-        (CLASSIFIER, {"edition": 5}, "edition 5 does not support"),
         (SEGMENTER, {"methods": entries(["fedper"])}, "fedper needs classes"),
         (SEGMENTER, {"recipe_kind": "classifier"}, 'set recipe_kind = "loss"'),
         (CLASSIFIER.replace("64", "65"), {}, "the model fails on torch.float32 inputs"),
@@ -230,18 +229,14 @@ DEFAULT_METHOD = (1250, 700, "UNIFORM", 20)
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("source", "edition", "expected", "has_accuracy"),
+    ("source", "expected", "has_accuracy"),
     [
-        (SEGMENTER, 8, FEDAVG, False),
-        (SEGMENTER, 7, DEFAULT_METHOD, False),
-        (OWN_LOSS_CLASSIFIER, 8, DEFAULT_METHOD, True),
-        (OWN_LOSS_CLASSIFIER, 7, DEFAULT_METHOD, False),
+        (SEGMENTER, FEDAVG, False),
+        (OWN_LOSS_CLASSIFIER, DEFAULT_METHOD, True),
     ],
-    ids=["segmenter", "older segmenter", "classifier", "older classifier"],
+    ids=["segmenter", "classifier"],
 )
-def test_an_own_loss_has_the_defaults_and_metrics_of_a_node(
-    tmp_path, monkeypatch, source, edition, expected, has_accuracy
-):
+def test_an_own_loss_has_the_defaults_and_metrics_of_a_node(tmp_path, monkeypatch, source, expected, has_accuracy):
     def record(self):
         start(self)
         task, method = self.chain.task.specification, self._method
@@ -252,7 +247,7 @@ def test_an_own_loss_has_the_defaults_and_metrics_of_a_node(
     monkeypatch.setattr(ModuleRun, "_open", record)
     module_recipe(tmp_path / "recipe", source)
     listed = [{"name": "prior-rows"}, {"name": "prior-rows", "label": "chosen", "momentum": 0.5}]
-    settings = {"data": {"samples": 240}, "clients": 3, "rounds": 1, "edition": edition}
+    settings = {"data": {"samples": 240}, "clients": 3, "rounds": 1}
     folder = run(make(tmp_path, **settings, methods=listed, task={}))
 
     assert found == [expected, expected, (expected[0], 500, *expected[2:])]

@@ -454,18 +454,17 @@ PARITY = f"""{MINE}
 """
 
 
-@pytest.mark.parametrize(("edition", "is_right"), [(12, True), (11, False)])
-def test_a_returning_client_gets_its_own_clusters_model(make, tmp_path, edition, is_right):
+def test_a_returning_client_gets_its_own_clusters_model(make, tmp_path):
     log = tmp_path / "seen.txt"
 
-    run(make(f"LOG = {str(log)!r}\n{PARITY}", clients=12, sample=3, rounds=15, alphas=[0], edition=edition))
+    run(make(f"LOG = {str(log)!r}\n{PARITY}", clients=12, sample=3, rounds=15, alphas=[0]))
 
     received = defaultdict(list)
     for line in log.read_text().splitlines():
         received[int(line.split()[0])].append(int(line.split()[1]))
     outcomes = Counter(cluster == client % 2 for client, clusters in received.items() for cluster in clusters[1:])
     assert outcomes[True] > 10
-    assert (outcomes[False] == 0) == is_right
+    assert outcomes[False] == 0
 
 
 def test_one_cluster_with_sampled_clients_is_fedavg(make):

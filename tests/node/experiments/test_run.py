@@ -297,7 +297,8 @@ def test_two_processes_dont_run_one_experiment(folder: Folder) -> None:
 def test_a_rule_gives_the_labels_outputs_and_models_that_the_networks_worker_gives(
     folder: Folder, tmp_path: Path, method: str, robust: str, rule: RuleSettings
 ) -> None:
-    made = folder(f'edition = 5\n{FILE}[[methods]]\n{method}\nclusters = 2\n[robust]\nname = "{robust}"\n')
+    method += '\nlocal_training = "plain"' if "prior-rows" in method else ""
+    made = folder(f'{FILE}[[methods]]\n{method}\nclusters = 2\n[robust]\nname = "{robust}"\n')
     run(made)
     population = make_population(load_data("digits", None), population_options(made.experiment, 0.5, 1))
     worker = _Worker(tmp_path, population, rule)
@@ -478,7 +479,7 @@ def test_an_interpolation_is_where_a_client_predicts_after_training_and_changes_
 
 def test_means_leave_hostile_clients_out_and_the_ledger_excludes_copies(folder: Folder) -> None:
     attack = '[attack]\nname = "lazy"\nshare = 0.25\n'
-    made = folder(FILE.replace("rounds = 3", "rounds = 1\nedition = 4") + PAA + attack)
+    made = folder(FILE.replace("rounds = 3", "rounds = 1") + PAA + attack)
     run(made)
 
     clients = rows(made, "clients.csv")

@@ -101,18 +101,15 @@ def test_the_report_names_the_model_and_the_learning_rate_that_was_used(tmp_path
 
     losses, report = run("default", PRESET_RATE)
     written_losses, _ = run("written", SITES.replace("0.1", "0.01"))
-    old_losses, old_report = run("old", "edition = 7" + PRESET_RATE)
 
     assert "The model is linear/1x1x2/2." in report
     assert "The local test sets come from 40 samples; the global one has 40." in report
     assert "learning rate 0.01," in report
-    assert "learning rate 0.001," in old_report
-    assert losses == written_losses != old_losses
+    assert losses == written_losses
 
 
-@pytest.mark.parametrize(("edition", "is_same"), [(7, True), (6, False)])
-def test_a_site_column_trains_like_one_file_per_site_except_in_older_editions(tmp_path, edition, is_same):
-    text = f"edition = {edition}" + PRESET_RATE.replace("fedavg", "prior-rows")
+def test_a_site_column_trains_like_one_file_per_site(tmp_path):
+    text = PRESET_RATE.replace("fedavg", "prior-rows")
     (tmp_path / "apart" / "sites").mkdir(parents=True)
     together = begun(tmp_path, text)
     apart = begun(tmp_path / "apart", text.replace("rows.csv", "sites").replace('site = "site"', ""))
@@ -123,7 +120,7 @@ def test_a_site_column_trains_like_one_file_per_site_except_in_older_editions(tm
         accuracies(folder)
         return pd.read_csv(folder.path / "rounds.csv")["loss"].tolist()
 
-    assert (losses(together) == losses(apart)) is is_same
+    assert losses(together) == losses(apart)
 
 
 def test_a_schema_beside_the_table_and_the_order_of_sites_are_named(tmp_path, caplog):
@@ -137,16 +134,15 @@ def test_a_schema_beside_the_table_and_the_order_of_sites_are_named(tmp_path, ca
     assert folder.metadata()["sites"] == ["a", "b"]
 
 
-@pytest.mark.parametrize(("edition", "distinct_heads"), [(7, 2), (6, 1)])
-def test_the_head_of_training_alone_depends_on_its_models(tmp_path, edition, distinct_heads):
+def test_the_head_of_training_alone_depends_on_its_models(tmp_path):
     heads = set()
     for run, rate in enumerate(["0.1", "0.1", "0.2"]):
         (path := tmp_path / str(run)).mkdir()
-        folder = begun(path, f"edition = {edition}" + SITES.replace("fedavg", "local").replace("0.1", rate))
+        folder = begun(path, SITES.replace("fedavg", "local").replace("0.1", rate))
         accuracies(folder)
         heads.add(pd.read_csv(folder.path / "rounds.csv")["head"].iloc[-1])
 
-    assert len(heads) == distinct_heads
+    assert len(heads) == 2
 
 
 @pytest.mark.parametrize("text", [PARTITIONED, SITES], ids=["partitioned", "sites"])

@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Callable
-from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -96,20 +95,20 @@ def test_a_screened_label_flipper_is_neither_paid_nor_valued(make: Make, tmp_pat
     assert {int(row["client"]) for row in payouts if row["contribution"]} == set(range(4)) - {flipper}
 
 
-def test_from_edition_10_a_large_site_earns_more_than_with_a_tenth_of_its_data(make: Make, tmp_path: Path) -> None:
+def test_a_large_site_earns_more_than_with_a_tenth_of_its_data(make: Make, tmp_path: Path) -> None:
     inputs = np.random.default_rng(1).random((900, 1, 2, 2), np.float32) - np.float32(0.5)
     data = LabelledData(inputs, (inputs[:, 0, 0, 0] > 0).astype(np.int64), ("no", "yes"))
     (tmp_path / "sites").mkdir()
 
-    def payout(samples: int, edition: int) -> int:
+    def payout(samples: int) -> int:
         *sites, rest = np.split(np.arange(len(data)), [60, 120, 180, 180 + samples])
         for index, rows in enumerate(sites):
             save_shard(tmp_path / "sites" / f"{index}.npz", Shard(data.take(rows), data.take(rest[-100:])))
-        outer = {"data": {"kind": "sites", "path": "sites"}, "edition": edition}
+        outer = {"data": {"kind": "sites", "path": "sites"}}
         run_experiment(folder := make(SHAPLEY | {"min_steps": 0}, **outer), Workers(), lambda _: None)
         return column(folder, "contributions", "payout")[3]
 
-    assert payout(600, 10) > 1.25 * max(payout(60, 10), payout(600, 9))
+    assert payout(600) > 1.25 * payout(60)
 
 
 def test_validation_and_valued_decide_the_contributions(make: Make) -> None:
@@ -120,12 +119,8 @@ def test_validation_and_valued_decide_the_contributions(make: Make) -> None:
     assert totals[0] == 0 < totals[1] < totals[2], "rounds that raise the loss count for nothing"
 
 
-def test_expelled_free_riders_stay_out_and_count_against_the_minimum(make: Make) -> None:
-    attack = {"name": "lazy", "share": 0.25}
-    make = partial(make, edition=4)  # later editions only leave them unpaid
-    play(folder := make(SHAPLEY | {"valued": 1}, attack=attack, sample=3, rounds=9), until=9)
-    copies = sum(read_table(folder, "payouts.csv", lambda row: row["exclusion"] == "copy"))
-    assert copies == 3 < sum(column(folder, "clients", "hostile"))
+def test_expelled_clients_count_against_the_minimum(make: Make) -> None:
+    attack = {"name": "scale", "share": 0.25, "strength": 100.0}
     with pytest.raises(ExperimentError, match="leaves 3 for round 4"):
         play(make(SHAPLEY | {"min_participants": 4}, attack=attack, rounds=4), until=4)
 
@@ -146,9 +141,8 @@ def test_a_faulty_client_is_rejected_unpaid_and_then_barred(make, attack, task):
         assert sum(amount for client, amount in paid if client == 3) == 0
 
 
-@pytest.mark.parametrize(("task", "outer"), [({"screen": "off"}, {}), ({}, {"edition": 5})])
-def test_without_the_screen_a_faulty_client_is_aggregated(make, task, outer):
-    play(folder := make(task, attack={"name": "scale", "share": 0.25, "strength": 100.0}, **outer))
+def test_without_the_screen_a_faulty_client_is_aggregated(make):
+    play(folder := make({"screen": "off"}, attack={"name": "scale", "share": 0.25, "strength": 100.0}))
     assert exclusions(folder, 3) == ["none"] * 2
 
 

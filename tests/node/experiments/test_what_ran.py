@@ -494,7 +494,7 @@ def test_runs_that_diverge_in_their_first_round_are_reported_with_figures(make):
 
 
 def test_a_round_that_the_ledger_voids_ends_only_its_run(make):
-    settings = {"rounds": 1, "clients": 1, "edition": 4, "training": SGD | {"learning_rate": 1e-30}}
+    settings = {"rounds": 1, "clients": 1, "training": SGD | {"learning_rate": 1e-30}}
 
     folder = run(make(None, ["paa", "fedavg"], **settings))  # its only update equals the base model
 

@@ -1,0 +1,121 @@
+"""Runs that began under other defaults are reported as they ran, and are neither continued nor reused."""
+
+import re
+import shlex
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from bflnode.node.experiments.file import ExperimentError
+from bflnode.node.experiments.report import write_report
+from bflnode.node.experiments.store import describe, open_folder
+from tests.node import command_line
+
+from .test_own_rules import make as make
+from .test_own_rules import run
+
+SMALL = {"rounds": 2, "clients": 3, "architecture": "linear"}
+FIXED_DELTA, LARGER_DELTA = "at delta min(1e-5, n^-1.1)", "at delta max(n, 100)^-1.1"
+
+
+def stored_with(folder, **facts):
+    folder.save_metadata(**facts)
+    return open_folder(folder.path)
+
+
+def rounds(folder):
+    return [one["round"] for one in describe(folder)["runs"]]
+
+
+def report(folder):
+    write_report([folder], folder.path, with_plots=False)
+    return " ".join((folder.path / "report.md").read_text().split())
+
+
+def repeated(message):
+    """Follow the advice of a refusal, and open the new folder."""
+    if copying := re.search("`(cp .*?)`", message):
+        subprocess.run(shlex.split(copying[1]), check=True)
+    _, *words = shlex.split(re.search("run `(.*?)`", message)[1])
+    if "remove `edition`" in message:
+        subprocess.run(["sed", "-i", "/^edition/d", words[2]], check=True)
+    return open_folder(Path(command_line.read(*words)["directory"]))
+
+
+def test_a_new_experiment_needs_the_latest_edition(make):
+    with pytest.raises(ExperimentError, match=r"edition is 11, but .* need edition \d+: leave out edition"):
+        make(None, ["fedavg"], edition=11)
+
+
+@pytest.mark.parametrize("original", ["kept", "gone", "with edition"])
+def test_a_run_of_an_earlier_edition_is_kept_and_its_refusal_repeats_it(make, tmp_path, original):
+    rules = 'class Mine(Mechanism):\n    name = "mine"\n'  # a relative path, which the repetition must find
+    folder = make(rules, into="runs/my results", **SMALL, **({"edition": 12} if original == "with edition" else {}))
+    folder = stored_with(run(folder, stop_after=1), edition=11)
+    if original == "gone":
+        (tmp_path / "x.toml").unlink()
+
+    with pytest.raises(ExperimentError, match=r"cannot be completed, because it has the rules .* edition 11") as raised:
+        run(folder)
+
+    assert rounds(folder) == [1]
+    assert ("remove `edition`" in str(raised.value)) == (original == "with edition")
+    assert rounds(repeated(str(raised.value))) == [2]
+
+
+def test_the_runs_of_an_earlier_edition_are_not_reused(make):
+    stored_with(run(make(None, ["fedavg"], **SMALL)), edition=11)
+
+    with pytest.raises(ExperimentError, match=r"cannot be reused, because .* edition 11.*another folder"):
+        make(None, ["fedavg"], seeds=[1, 2], **SMALL)
+
+
+@pytest.mark.parametrize(
+    ("edition", "task", "local"),
+    [
+        (5, "plain; image shifts off; local label prior; min_steps 0", "plain; image shifts off; min_steps 0"),
+        (6, "regularised; image shifts auto; local label prior; min_steps 0", "plain; image shifts off; min_steps 0"),
+        (8, "regularised; image shifts auto; local label prior; min_steps 20", "regularised; image shifts auto"),
+        (9, "regularised; image shifts auto; local label prior; min_steps 20", "regularised, without label smoothing"),
+    ],
+)
+def test_the_report_states_the_training_of_the_stored_edition(make, edition, task, local):
+    folder = make(None, ["local"], task={}, rounds=1, clients=2, training={"batch_size": 64})
+    text = report(stored_with(folder, edition=edition))
+
+    assert f"Training of task: {task}" in text
+    assert f"Training of local: {local}" in text
+    assert ("Caution: local trains less" in text) == (edition < 7)
+
+
+def test_a_private_run_with_the_larger_delta_stops_while_the_other_runs_finish(make):
+    folder = run(make(None, ["private", "fedavg"], **SMALL), stop_after=1)
+    assert FIXED_DELTA in report(folder)
+    folder = stored_with(folder, format=1)
+
+    with pytest.raises(ExperimentError, match="the runs of private have less noise than delta 1e-5 needs") as raised:
+        run(folder)
+
+    assert rounds(folder) == [1, 2]
+    assert LARGER_DELTA in report(folder)
+    assert FIXED_DELTA in report(repeated(str(raised.value)))
+
+
+def test_a_finished_private_run_with_the_larger_delta_is_named_and_not_reused(make, caplog):
+    folder = stored_with(run(make(None, ["private"], **SMALL)), format=1)
+
+    run(folder)
+
+    assert "is outdated, because the runs of private have less noise" in caplog.text
+    assert LARGER_DELTA in report(folder)
+    with pytest.raises(ExperimentError, match="cannot be reused, because the runs of private have less noise"):
+        make(None, ["private"], seeds=[1, 2], **SMALL)
+
+
+@pytest.mark.parametrize("methods", [["fedavg", "private"], [{"name": "private", "edition": 4}]], ids=str)
+def test_a_stored_experiment_resumes_if_no_run_had_the_larger_delta(make, methods):
+    folder = stored_with(run(make(None, methods, **SMALL), stop_after=1), format=1)
+
+    assert describe(run(folder))["state"] == "done"
+    assert FIXED_DELTA in report(folder)

@@ -201,8 +201,7 @@ class TrainJob(JobWith[TrainResult]):
         noise: trains privately, with a step an epoch; then nothing above but `ahead` and the learning rate counts.
         personal: the files of the personalised model, which predicts in place of `share`.
         update_scale: multiplies the update after training and measuring, to imitate a faulty site.
-        training: the site's techniques, which private training does not use. It replaces the three released fields
-            that `site_training` reads.
+        training: the site's techniques, which private training does not use.
         precision: the setting `training.precision`.
         task: the id of the task, whose training and baseline take turns.
         is_repeatable: whether an own model trains with `seed` instead of a secret, as in a seeded testnet.
@@ -223,7 +222,6 @@ class TrainJob(JobWith[TrainResult]):
     learning_rate: float = 0.001
     seed: int = 0
     device: str = "cpu"
-    has_prior: bool = False
     ahead: LookAhead | None = None
     memory: Memory | None = None
     share: float = 1.0
@@ -231,26 +229,13 @@ class TrainJob(JobWith[TrainResult]):
     manifest: bytes = field(default=b"", repr=False)
     recipe: RecipeRun | None = None
     personal: PersonalFiles | None = None
-    image_shifts: str = "off"
-    min_steps: int = 0
     update_scale: float = 1.0
-    training: SiteTraining | None = None
+    training: SiteTraining = field(default_factory=SiteTraining)
     precision: str = "float32"
     task: bytes = b""
     is_repeatable: bool = False
     compresses: bool = False
     defers_personalisation: bool = False
-
-    @property
-    def site_training(self) -> SiteTraining:
-        """`training`, or else the record for the separate fields that released programs set."""
-        return self.training or SiteTraining(
-            has_prior=self.has_prior,
-            smooths_labels=self.personal is not None,
-            personalises=self.personal is not None,
-            image_shifts=self.image_shifts,
-            min_steps=self.min_steps,
-        )
 
 
 @dataclass(frozen=True, slots=True)

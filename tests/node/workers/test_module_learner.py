@@ -15,9 +15,11 @@ from bflnode.fl.recipes.installation import RecipeConfig, RecipeError
 from bflnode.fl.recipes.learner import describe, trial
 from bflnode.fl.tensors.compression import encoded
 from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.workers.learners import learner_for
 from bflnode.node.workers.worker_protocol import LookAhead, PersonalFiles, RecipeRun, TrainJob
 
+TRAINING = SiteTraining(has_prior=True, smooths_labels=True, personalises=True)
 NETWORK = architecture("mlp/1x8x8/10")
 
 COPY = f"""
@@ -44,7 +46,7 @@ def test_momentum_and_a_stored_moving_average_reach_the_recipes_process(tmp_path
     (tmp_path / "own").mkdir()
     (tmp_path / "own" / "recipe.py").write_text(COPY)
     files = PersonalFiles("personal", "average", "previous", age=2)
-    job = TrainJob(NETWORK.id, "base", "data.npz", "trained", batch_size=2000, min_steps=8, has_prior=True)
+    job = TrainJob(NETWORK.id, "base", "data.npz", "trained", batch_size=2000, training=replace(TRAINING, min_steps=8))
     job = replace(job, ahead=LookAhead("before", 0.5), personal=files)
 
     with trial(tmp_path / "own") as installation:
@@ -94,7 +96,7 @@ def later_round(folder, code):
             "trained",
             epochs=1,
             batch_size=8,
-            has_prior=True,
+            training=TRAINING,
             ahead=LookAhead("base", 0.5),
             personal=PersonalFiles("personal", "average", "average"),
             manifest=TaskManifest(recipe=spec).to_bytes(),

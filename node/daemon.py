@@ -8,6 +8,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
@@ -141,6 +142,7 @@ def _write_address_file(home: Home, started: Started) -> None:
         "rpc": started.rpc,
         "addresses": list(started.addresses),
         "node_id": started.node_id,
+        "version": version("bflnode"),
     }
     with disk_errors(home.address_file, "writing the node's address"):
         make_private_folder(home.run)

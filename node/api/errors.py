@@ -10,7 +10,7 @@ NOT_FOUND, REFUSED, STORAGE_FAILED, FORBIDDEN = -32001, -32002, -32003, -32004
 takes the home's token."""
 
 METHOD_NOT_FOUND = -32601
-"""JSON-RPC's code, with which a node of an earlier version answers a method that it lacks."""
+"""JSON-RPC's code for an unknown method."""
 
 INVALID_PARAMS = -32602
 """JSON-RPC's code for parameters that a method does not take."""
@@ -48,6 +48,10 @@ class UnreachableError(QuestionError):
 
 class ElsewhereError(UnreachableError):
     """The node runs in another container, where its address leads to it; here it doesn't."""
+
+
+class OutdatedNodeError(QuestionError):
+    """The running node is too old for this program. The message says how to restart it."""
 
 
 class RpcError(QuestionError):

@@ -5,6 +5,7 @@ connection is loaded when it is needed.
 """
 
 import math
+import shlex
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
@@ -58,12 +59,16 @@ Progress = Callable[[int, int], None]
 
 @dataclass(frozen=True, slots=True)
 class RunningNode:
-    """A node that runs on a home, as it wrote it down: process and addresses are those of its own container."""
+    """A node that runs on a home, as it wrote it down: process and addresses are those of its own container.
+
+    Nodes up to 0.12.0 write no `version`.
+    """
 
     pid: int
     rpc: str
     addresses: tuple[str, ...]
     node_id: str
+    version: str | None = None
 
 
 class Reader(Questions, Protocol):
@@ -124,7 +129,7 @@ class Reader(Questions, Protocol):
                 if number < owner["round"] or owner["status"] in ENDED:
                     found = self.round(number, owner["id"])
                     if found["status"] != "running":
-                        if found.get("own") == [] and self.is_running:  # its entry may await the personalised model
+                        if found["own"] == [] and self.is_running:  # its entry may await the personalised model
                             self._await_personalisation(owner["id"], deadline, report)
                             found["own"] = self.round(number, owner["id"])["own"]
                         return found
@@ -228,7 +233,7 @@ def find_node(home: Home) -> KnownProcess | None:
     """
 
     def look(pid: int) -> KnownProcess | None:
-        found = _read_address_file(home)  # which a node of version 0.1 has that is up
+        found = _read_address_file(home)  # a node of version 0.1 must be stoppable too, and does not mark its lock
         is_its_node = is_node(home.root, pid) or (found is not None and found.pid == pid)
         return find_holder(home.root, pid) if is_its_node else None
 
@@ -280,9 +285,23 @@ def _read_address_file(home: Home) -> RunningNode | None:
     """What the running node wrote; None while there is nothing, or the leftover of one that was killed."""
     try:
         content = parse_json(home.address_file.read_text(encoding="utf-8"))
-        return RunningNode(content["pid"], content["rpc"], tuple(content["addresses"]), content["node_id"])
+        addresses = tuple(content["addresses"])
+        return RunningNode(content["pid"], content["rpc"], addresses, content["node_id"], content.get("version"))
     except (OSError, ValueError, KeyError, TypeError):
         return None
+
+
+def client_for(home: Home, running: RunningNode, token: str | None = None) -> "RpcClient":
+    """A client of the node on a home. Its requests raise `OutdatedNodeError` if the node needs a restart."""
+    from bflnode.node.api.version_check import CheckedClient
+
+    if home.is_in_testnet():
+        folder = shlex.quote(str(home.root.resolve().parent))
+        remedy = f"restart it with `bflnode testnet down {folder}` and `bflnode testnet up {folder}`"
+    else:
+        option = f"--home {shlex.quote(str(home.root))}"
+        remedy = f"restart its service, or run `bflnode stop {option}` and `bflnode start --background {option}`"
+    return CheckedClient(running.rpc, token, version=running.version, remedy=remedy)
 
 
 def connect(node: str | Path) -> Reader:
@@ -292,9 +311,9 @@ def connect(node: str | Path) -> Reader:
         HomeError, UnreachableError, StorageError: as `open_reader`.
     """
     if str(node).startswith(("http://", "https://")):
-        from bflnode.node.api.client import RpcClient
+        from bflnode.node.api.version_check import CheckedClient
 
-        return LiveReader(RpcClient(str(node)))
+        return LiveReader(CheckedClient(str(node)))
     return _connect_home(Home(Path(expanded(node))))
 
 
@@ -321,9 +340,7 @@ def _connect_home(home: Home, *, is_state_checked: bool = True) -> Reader:
     while True:
         running = find_running(home)
         if running is not None:
-            from bflnode.node.api.client import RpcClient
-
-            return LiveReader(RpcClient(running.rpc))
+            return LiveReader(client_for(home, running))
         opened = ExitStack()
         with ExitStack() as failing:
             failing.push(opened)

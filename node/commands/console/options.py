@@ -346,20 +346,20 @@ def reading(home: "Home", *, is_state_checked: bool = True) -> Iterator["Reader"
 @contextmanager
 def asking(home: "Home") -> Iterator["RpcClient | None"]:
     """The node at `--rpc`, else the one that runs on the home, which lets its own commands change it; None without."""
-    from bflnode.node.api.client import RpcClient
-    from bflnode.node.queries.reader import find_running
+    from bflnode.node.api.version_check import CheckedClient
+    from bflnode.node.queries.reader import client_for, find_running
     from bflnode.node.rpc.access import read_token
 
-    url, path = rpc_url(), click.get_current_context().meta.get(TOKEN_FILE)
-    if url is None:
-        running = find_running(home.require())
-        if running is None:
-            yield None
-            return
-        # Of a version before there were tokens the node needs none.
-        url, path = running.rpc, home.rpc_token_file if home.rpc_token_file.is_file() else None
-    with RpcClient(url, None if path is None else read_token(path)) as client:
-        yield client
+    if (url := rpc_url()) is not None:
+        path = click.get_current_context().meta.get(TOKEN_FILE)
+        with CheckedClient(url, None if path is None else read_token(path)) as client:
+            yield client
+    elif (running := find_running(home.require())) is not None:
+        token = read_token(home.rpc_token_file) if home.rpc_token_file.is_file() else None
+        with client_for(home, running, token) as local:
+            yield local
+    else:
+        yield None
 
 
 class Root(click.Group):
@@ -455,13 +455,13 @@ def _missing_resource(error: BaseException) -> str:
 
 def _exit_code_of(error: Exception) -> int | None:
     """The exit code for an error that is nobody's bug."""
-    from bflnode.node.api.errors import InspectionError, ParameterError, RpcError, UnreachableError
+    from bflnode.node.api.errors import QuestionError, UnreachableError
     from bflnode.node.config.home import HomeError
     from bflnode.storage.errors import StorageError
 
     if isinstance(error, UnreachableError):
         return UNREACHABLE
-    if isinstance(error, (HomeError, StorageError, InspectionError, ParameterError, RpcError)):
+    if isinstance(error, (HomeError, StorageError, QuestionError)):
         return FAILURE
     from bflnode.node.keys.signer_messages import SignerError  # last, because it imports all transaction types
 

@@ -39,7 +39,7 @@ def doctor(addresses: tuple[str, ...], home: "Home", as_json: bool) -> None:
     from bflnode.node.diagnosis.doctor import examine, patient_of, warning_checks
 
     information, health, trainer = _ask_running(home.require())
-    findings, warnings = (None, []) if health is None else (health.get("findings"), health.get("warnings", []))
+    findings, warnings = (None, []) if health is None else (health["findings"], health.get("warnings", []))
     patient = replace(patient_of(home, information, findings), trainer=trainer)
     checks = [*trio.run(examine, patient, addresses), *warning_checks(warnings)]
     is_well = all(check.verdict is not CheckResult.FAILED for check in checks)
@@ -64,17 +64,13 @@ def doctor(addresses: tuple[str, ...], home: "Home", as_json: bool) -> None:
 def _ask_running(
     home: "Home",
 ) -> "tuple[chain_types.Network | None, chain_types.Health | None, chain_types.Trainer | None]":
-    """What the running node says of its peers, its health and its trainer; None where it is stopped.
-
-    One that was started before this version was installed doesn't look at itself.
-    """
-    from bflnode.node.api.client import RpcClient
-    from bflnode.node.queries.reader import find_running
+    """What the running node says of its peers, its health and its trainer; None where it is stopped."""
+    from bflnode.node.queries.reader import client_for, find_running
 
     running = find_running(home)
     if running is None:
         return None, None, None
-    with RpcClient(running.rpc) as client:
+    with client_for(home, running) as client:
         return client.net_info(), client.health(), client.status()["trainer"]
 
 

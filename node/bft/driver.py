@@ -23,7 +23,6 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.tables import (
     current_attendance,
-    current_edition,
     current_rules,
     current_validators,
     is_away,
@@ -56,10 +55,8 @@ from bflnode.consensus.tendermint.messages import (
 )
 from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.keys.signer_messages import SignerAwayError, SignerError
-from bflnode.node.p2p.about import oldest_protocol
 from bflnode.node.p2p.messages import (
     CERTIFICATES,
-    CERTIFICATES_VERSION,
     PROPOSALS,
     VOTES,
     Certificate,
@@ -77,9 +74,7 @@ from .late_precommits import PATIENCE_MS, DecidedVotes
 from .mempool import Mempool, by_priority
 from .message_filter import LatePrecommit, MessageFilter, ProposalChecks
 from .quorum_wait import SHARE_FOR_GONE, Gathering, is_in_vain
-from .status_exchange import (
-    Statuses,
-)
+from .status_exchange import Statuses
 
 _log = logging.getLogger(__name__)
 
@@ -299,12 +294,8 @@ class AgreementDriver:
         )
 
     def _collects(self) -> bool:
-        """Whether leaders collect votes: there are many, and whoever can follow the chain knows how."""
-        return self._are_certificates_known() and is_collected(current_validators(self._chain.tree))
-
-    def _are_certificates_known(self) -> bool:
-        """Whether all nodes that can follow the chain take many votes in one message."""
-        return oldest_protocol(current_edition(self._chain.tree)) >= CERTIFICATES_VERSION
+        """Whether there are so many validators that leaders collect their votes."""
+        return is_collected(current_validators(self._chain.tree))
 
     async def _run_height(self) -> None:
         """Agree on one height; timers and builds of the height end with it."""
@@ -344,7 +335,7 @@ class AgreementDriver:
                 except Rejection as rejection:
                     self._outlets.punish(sender, f"{type(message).__name__}: {rejection}")
             case StatusReceived(status, sender):
-                self._statuses.answer(status, sender, knows_certificates=self._are_certificates_known())
+                self._statuses.answer(status, sender)
             case FinalBlockReceived():
                 await self._take_final(item)
             case WorkWanted(height):

@@ -11,7 +11,7 @@ import trio
 from bflnode.consensus.codec.types import MAX_VALIDATORS
 from bflnode.consensus.tendermint.machine import Machine
 from bflnode.consensus.tendermint.messages import MAX_MISSING_VOTES, AgreementStatus
-from bflnode.node.p2p.messages import CERTIFICATES, PROPOSALS, STATUS, VOTES, Certificate
+from bflnode.node.p2p.messages import CERTIFICATES, PROPOSALS, STATUS, Certificate
 from bflnode.node.p2p.network import PeerId
 from bflnode.node.p2p.transport.rate_limits import Rate, RateLimits
 
@@ -55,8 +55,8 @@ class Statuses:
         """A new height has begun: everybody may ask again."""
         self._answered_s.clear()
 
-    def answer(self, status: AgreementStatus, sender: PeerId, *, knows_certificates: bool) -> None:
-        """Send a peer what it lacks at this height, many votes in one message if it knows such; or say it is behind."""
+    def answer(self, status: AgreementStatus, sender: PeerId) -> None:
+        """Send a peer what it lacks at this height, with many votes in one message, or tell it that it is behind."""
         machine, now_s = self._machine(), trio.current_time()
         if status.height > machine.height or now_s < self._answered_s.get(sender, 0.0) + ANSWER_PAUSE_S:
             return
@@ -66,13 +66,9 @@ class Statuses:
             return
         missing = machine.missing(status)
         if missing.votes and self._answers.delay_s(sender, ANSWERED_VOTES, len(missing.votes)) is not None:
-            if knows_certificates:
-                for start in range(0, len(missing.votes), MAX_VALIDATORS):
-                    votes = Certificate(missing.votes[start : start + MAX_VALIDATORS])
-                    self._outlets.push(sender, CERTIFICATES, votes.to_bytes())
-            else:
-                for vote in missing.votes:
-                    self._outlets.push(sender, VOTES, vote.to_bytes())
+            for start in range(0, len(missing.votes), MAX_VALIDATORS):
+                votes = Certificate(missing.votes[start : start + MAX_VALIDATORS])
+                self._outlets.push(sender, CERTIFICATES, votes.to_bytes())
         for message in missing.proposals:
             if self._answers.delay_s(sender, ANSWERED_PROPOSALS, len(message.block.encoded)) is not None:
                 self._outlets.push(sender, PROPOSALS, message.to_bytes())

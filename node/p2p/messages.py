@@ -39,9 +39,6 @@ PUSHES = (PROPOSALS, VOTES, CERTIFICATES, TRANSACTIONS, STATUS)
 PROTOCOL_VERSION = 13
 """Of all messages together: raised with each change that an older node can't follow."""
 
-CERTIFICATES_VERSION = 4
-"""Oldest version that takes CERTIFICATES, and whose leaders collect votes."""
-
 OLDEST_PROTOCOL_VERSION = 2
 """Oldest version that this one still understands, on a chain of the first edition; see `about.oldest_protocol`."""
 

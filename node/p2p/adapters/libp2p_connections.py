@@ -52,79 +52,15 @@ from libp2p.peer.id import ID
 from libp2p.transport.exceptions import OpenConnectionError
 from multiaddr import Multiaddr
 
-from bflnode.node.p2p.transport.failures import LIBRARY_FAILURES, shielded
+from bflnode.node.p2p.transport.failures import shielded
 from bflnode.node.p2p.transport.gate import (
-    ACCEPTS_BURST,
-    ACCEPTS_PER_S,
-    MAX_HANDSHAKES_PER_ADDRESS,
-    MAX_RESERVED_PER_ADDRESS,
     Gate,
 )
 from bflnode.node.p2p.transport.hosts import source_of
-from bflnode.node.p2p.transport.libp2p_streams import CLOSE_TIMEOUT_S, read_exactly, reset_stream, write_fully
-from bflnode.node.p2p.transport.listening import check_port_is_free
+from bflnode.node.p2p.transport.libp2p_streams import CLOSE_TIMEOUT_S
 from bflnode.node.p2p.transport.yamux import (
-    CLEANUP_TIMEOUT_S,
-    COPIES,
-    FRAME_WRITE_TIMEOUT_S,
-    MAX_INBOUND_STREAMS,
-    MAX_MISSED_PINGS,
-    MAX_UNREAD_BYTES,
-    PING_INTERVAL_S,
-    PING_TIMEOUT_S,
-    READ_SIZE,
-    WINDOW_PATIENCE_S,
-    WINDOW_SLACK,
-    WINDOW_UPDATE_BYTES,
-    YAMUX_HEADER_BYTES,
-    WindowExceeded,
     YamuxConnection,
-    logger,
 )
-
-from .libp2p_upgrades import MAX_READ_BYTES, PrivateConnection, Upgrader
-
-__all__ = [
-    "ACCEPTS_BURST",
-    "ACCEPTS_PER_S",
-    "CLEANUP_TIMEOUT_S",
-    "CLOSE_TIMEOUT_S",
-    "COPIES",
-    "FRAME_WRITE_TIMEOUT_S",
-    "LIBRARY_FAILURES",
-    "MAX_HANDSHAKES_PER_ADDRESS",
-    "MAX_INBOUND_STREAMS",
-    "MAX_MISSED_PINGS",
-    "MAX_READ_BYTES",
-    "MAX_RESERVED_PER_ADDRESS",
-    "MAX_UNREAD_BYTES",
-    "PING_INTERVAL_S",
-    "PING_TIMEOUT_S",
-    "READ_SIZE",
-    "WINDOW_PATIENCE_S",
-    "WINDOW_POLL_S",
-    "WINDOW_SLACK",
-    "WINDOW_UPDATE_BYTES",
-    "YAMUX_HEADER_BYTES",
-    "Gate",
-    "PrivateConnection",
-    "RepairedSwarm",
-    "RepairedYamux",
-    "Upgrader",
-    "WindowExceeded",
-    "check_port_is_free",
-    "logger",
-    "read_exactly",
-    "reset_stream",
-    "shielded",
-    "write_fully",
-]
-
-RepairedYamux = YamuxConnection
-"""Released name of the multiplexed connection that `Upgrader` creates."""
-
-WINDOW_POLL_S = 0.005
-"""Interval for callers that poll a stream's `send_window`. Released API; `write_fully` waits for an event."""
 
 
 class _NoAutoConnector(AutoConnector):

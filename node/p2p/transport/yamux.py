@@ -354,7 +354,6 @@ class YamuxConnection(IMuxedConn):
         streams: those that are open, by id.
         memory: what bounds all connections together; None for no bound.
         unread_bytes: what has come on all streams and nobody has read.
-        exceeded_window: whether the peer sent more than flow control allows, which closes the connection.
         on_close: called once the connection has ended.
     """
 
@@ -364,7 +363,6 @@ class YamuxConnection(IMuxedConn):
         self.streams: dict[int, YamuxStream] = {}
         self.memory: ConnectionMemory | None = None
         self.unread_bytes = 0
-        self.exceeded_window = False
         self.on_close: Callable[[], Awaitable[None]] | None = None
         self.event_started = trio.Event()
         self.event_shutting_down = trio.Event()
@@ -490,7 +488,6 @@ class YamuxConnection(IMuxedConn):
                 raise WindowExceeded(f"{self.unread_bytes} bytes unread on a connection")
             stream.take_in(piece)
         except WindowExceeded:
-            self.exceeded_window = True
             self._go_away("it sent more than its window")
             raise
         self.hold(0)
@@ -586,11 +583,6 @@ class YamuxConnection(IMuxedConn):
             return await self._to_accept.receive()
         except trio.EndOfChannel:
             raise MuxedConnUnavailable("the connection has ended") from None
-
-    @property
-    def stream_buffers(self) -> dict[int, bytearray]:
-        """The receive buffer of each open stream, by stream id."""
-        return {stream_id: stream.unread for stream_id, stream in self.streams.items()}
 
     @property
     def held_bytes(self) -> int:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.tendermint import collection
 from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.bft import status_exchange as statuses
@@ -46,10 +46,3 @@ async def test_a_leader_that_keeps_the_votes_costs_time_outs_and_no_round(
         store = made[0].chain.store
         assert store.commit(1).round == 0
         assert store.tip().height == 1
-
-
-async def test_on_a_chain_of_the_first_edition_votes_go_to_all(tmp_path: Path) -> None:
-    """Nodes of the first release are there, and collect nothing."""
-    async with sites(tmp_path, replace(genesis_of(4), edition=FIRST_EDITION), 4) as (wires, made):
-        await include(made)
-        assert not any(protocol == CERTIFICATES for _, _, protocol in wires.carried)

@@ -6,7 +6,6 @@ import pytest
 from libp2p.peer.id import ID
 from libp2p.stream_muxer.exceptions import MuxedStreamEOF
 
-from bflnode.node.p2p.adapters.libp2p_connections import RepairedYamux
 from bflnode.node.p2p.transport import yamux
 from bflnode.node.p2p.transport.yamux import ACK, DATA, FIN, HEADER, READ_SIZE, SYN, WINDOW_UPDATE, YamuxConnection
 
@@ -64,16 +63,13 @@ async def test_frames_that_come_byte_by_byte_are_understood(monkeypatch: pytest.
     assert wire.sent == [(DATA, ACK, 2, 3, b"bye")]
 
 
-async def test_a_connection_has_its_released_name_and_attributes(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_connection_refuses_more_data_than_its_window(monkeypatch: pytest.MonkeyPatch) -> None:
     connection, _ = connection_of(monkeypatch)
     connection._take(frame(SYN, b"unread"))
-    assert isinstance(connection, RepairedYamux)
-    assert (connection.stream_buffers, connection.exceeded_window) == ({2: b"unread"}, False)
+    assert connection.streams[2].unread == b"unread"
 
     with pytest.raises(yamux.WindowExceeded):
         connection._take(frame(0, bytes(2 * READ_SIZE)))
-
-    assert connection.exceeded_window
 
 
 async def test_a_window_that_was_used_up_and_read_doubles(monkeypatch: pytest.MonkeyPatch) -> None:

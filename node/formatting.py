@@ -73,9 +73,9 @@ def task_title(number: int, name: str) -> str:
 
 
 def title_of_task_in(record: Mapping[str, Any]) -> str:
-    """The title of the task that a round, model or other record belongs to. Nodes before 0.12.0 send no number."""
+    """The title of the task that a round, model or other record belongs to."""
     name = record["task_name"] if "task_name" in record else record["name"]
-    return task_title(record["task_number"], name) if "task_number" in record else task_label(name, record["task"])
+    return task_title(record["task_number"], name)
 
 
 def percent(fraction: float | None) -> str:

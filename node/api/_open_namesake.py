@@ -14,7 +14,7 @@ def only_open_task(reader: Questions, reference: str) -> SharedName | None:
     """
     tasks = reader.tasks()
     named = [task for task in tasks if task["name"] == reference]
-    candidates = [task for task in named if task["status"] in OPEN and not task.get("is_cancelled")]
+    candidates = [task for task in named if task["status"] in OPEN and not task["is_cancelled"]]
     if len(named) < 2 or len(candidates) != 1:
         return None
     if any(reference == str(task["number"]) or task["id"].startswith(hex_digits(reference)) for task in tasks):

@@ -42,10 +42,8 @@ class Attendance(TypedDict):
     """The accounts whose reputation has kept them from registering, if there are any."""
 
 
-def absence_groups(attendance: Attendance | None) -> dict[str, list[str]]:
-    """The absent members by a phrase for what they did. A node before version 0.6 reports no attendance."""
-    if attendance is None:
-        return {}
+def absence_groups(attendance: Attendance) -> dict[str, list[str]]:
+    """The absent members by a phrase for what they did."""
     unaccepted, joining = attendance["unaccepted"], attendance.get("joining", [])
     barred = [bar["account"] for bar in attendance.get("barred", ()) if bar["account"] in attendance["absent"]]
     explained = {*unaccepted, *joining, *barred}

@@ -55,9 +55,9 @@ class Trainer(TypedDict):
     note: str
     waiting: int
     process_id: int | None
-    device_setting: NotRequired[str]
-    device: NotRequired[str]
-    device_reason: NotRequired[str]
+    device_setting: str
+    device: str
+    device_reason: str
     task: NotRequired[str]
 
 
@@ -67,8 +67,8 @@ class PrivacyTold(TypedDict):
     epsilon: float
     agreed_epsilon: float
     """Once the tasks that it takes part in have ended."""
-    delta: NotRequired[float]
-    """At which the epsilons hold; nodes before 0.3 leave it out."""
+    delta: float
+    """The delta at which the epsilons hold."""
     right_picks: float
 
 
@@ -85,7 +85,7 @@ class PrivacyBudget(PrivacyTold):
 
     limit: float | None
     left_epsilon: float | None
-    tasks_without_noise: NotRequired[list[str]]
+    tasks_without_noise: list[str]
     """Ids of tasks that used data of this budget without differential privacy; the epsilons do not cover them."""
     shared_noise: NotRequired[SharedNoise]
     is_estimate: NotRequired[bool]
@@ -140,15 +140,15 @@ class PendingTask(TypedDict):
 
 
 class PrivacyStatus(TypedDict):
-    """The privacy part of a status. Nodes before 0.3 give only `privacy`."""
+    """The privacy part of a status."""
 
     privacy: PrivacyBudget | None
     """The home's budget; None while nothing is spent or reserved."""
-    separate_budgets: NotRequired[dict[str, PrivacyBudget]]
-    approval: NotRequired[str]
+    separate_budgets: dict[str, PrivacyBudget]
+    approval: str
     """Either `manual` or `automatic`."""
-    pending_tasks: NotRequired[list[PendingTask]]
-    privacy_fault: NotRequired[str]
+    pending_tasks: list[PendingTask]
+    privacy_fault: str
     """Why the privacy ledger or the policies cannot be read; empty if they can."""
     earlier_key_epsilon: NotRequired[float]
     """Spent by removed members of this member's name, and part of every budget; only for one that has returned."""
@@ -201,8 +201,8 @@ class RunningRoundLine(RoundProgress):
     """One of the learning rounds that run concurrently."""
 
     task_name: str
-    task_number: NotRequired[int]
-    is_cancelled: NotRequired[bool]
+    task_number: int
+    is_cancelled: bool
     """Whether the task was cancelled, which makes this round its last."""
 
 
@@ -218,7 +218,7 @@ class ChainStatus(RoundProgress):
     account: str
     balance: int
     is_admitted: bool
-    is_removed: NotRequired[bool]
+    is_removed: bool
     """Whether a decision has removed this account, or replaced its key."""
     stake: int
     standing: str
@@ -266,9 +266,9 @@ class Status(ChainStatus, PrivacyStatus):
     trainer: Trainer | None
     mempool: int
     network: Traffic | None
-    waits: NotRequired[list[Wait]]
-    downloads: NotRequired[list[FileDownload]]
-    progress: NotRequired[list[TaskProgress]]
+    waits: list[Wait]
+    downloads: list[FileDownload]
+    progress: list[TaskProgress]
 
 
 class FailingDuty(TypedDict):
@@ -389,7 +389,7 @@ class BlockLine(FirstBlock):
     agreement_round: int
     proposer: str
     kinds: list[str]
-    size_bytes: NotRequired[int]
+    size_bytes: int
 
 
 Head: TypeAlias = FirstBlock | BlockLine
@@ -482,11 +482,11 @@ class Block(TypedDict):
     transactions: list[TransactionLine]
     size_bytes: int
     commit: Json
-    signers: NotRequired[list[str]]
+    signers: list[str]
     """The validators whose signatures this node's commit has; another node's may have others. Empty if unknown."""
-    other_validators: NotRequired[list[str]]
+    other_validators: list[str]
     """The block's remaining validators. A commit needs only a quorum, so they need not have been away."""
-    rounds: NotRequired[list[BlockRound]]
+    rounds: list[BlockRound]
 
 
 class Sent(TypedDict):
@@ -528,7 +528,7 @@ class Proof(TypedDict):
     block: str
     time_ms: int
     proof: str
-    in_proof: NotRequired[Disclosure]
+    in_proof: Disclosure
     """The information about sites that anybody who gets the file can read."""
 
 
@@ -604,7 +604,7 @@ class Audit(TypedDict):
     tip: int
     payouts: int
     tasks: list[TaskPayouts]
-    unchecked: NotRequired[list[str]]
+    unchecked: list[str]
     fault: Fault | None
 
 
@@ -626,7 +626,7 @@ class Participation(TypedDict):
 
     task: str
     name: str
-    task_number: NotRequired[int]
+    task_number: int
     samples: int
     histogram: list[int]
     base: str
@@ -657,8 +657,8 @@ class Account(AccountLine):
     history: list[BalanceChange]
     next_nonce: NotRequired[int]
     """After the transactions that wait for a block; a running node says it."""
-    is_removed: NotRequired[bool]
-    """Whether a decision has removed or replaced this key; nodes before 0.4.0 omit it."""
+    is_removed: bool
+    """Whether a decision has removed or replaced this key."""
 
 
 class Unbonding(TypedDict):
@@ -684,7 +684,7 @@ class Validator(TypedDict):
     missed: int
     """Of the last `window` commits, those without it."""
     window: int
-    recorded: NotRequired[int]
+    recorded: int
     """The commits in the window so far: fewer than `window` on a young chain."""
     unbonding: list[Unbonding]
     queue_position: int | None
@@ -726,8 +726,8 @@ class Queue(TypedDict):
 
     task: str | None
     role: str
-    election: NotRequired[ElectionMethod | None]
-    queues_all_validators: NotRequired[bool]
+    election: ElectionMethod | None
+    queues_all_validators: bool
     """Whether every validator with an aggregated model joins the queue. Otherwise only the most central ones do."""
     queue: list[str]
     aggregator: str | None

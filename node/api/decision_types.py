@@ -11,13 +11,13 @@ class Decision(TypedDict):
     time_ms: int
     transaction: str
     trust: str | None
-    earliest_trust: NotRequired[str]
+    earliest_trust: str
     """The first block from the decision on that the node still has: `trust`, or a later anchor that serves as well."""
     actions: list[dict[str, Any]]
     summary: list[str]
-    code: NotRequired[str | None]
+    code: str | None
     """The code that its approvers compared; None before edition 7."""
-    is_admission: NotRequired[bool]
+    is_admission: bool
     """Whether it left the signatures of pending admissions valid."""
 
 
@@ -30,7 +30,7 @@ class Member(TypedDict):
     earlier_keys: list[str]
     votes: int
     """The weight of its approval: 1 or 0 where members vote, otherwise its stake."""
-    offer: NotRequired[int | None]
+    offer: int | None
     """The stake that it gets once its node has caught up; 0 for only a vote, None without an offer."""
 
 
@@ -58,6 +58,6 @@ class DecisionCheck(TypedDict):
     fault: str | None
     obstacle: str | None
     effects: list[str]
-    """Sentences. Front ends and older nodes agree on one format: a warning starts with `WARNING: `."""
+    """Sentences. A warning starts with `WARNING: `."""
     volatile_effects: NotRequired[list[str]]
     """The effects that state a balance, an escrow or the supply, and so change with every fee."""

@@ -176,9 +176,11 @@ class TaskLine(Consequences):
     obstacle: str
     """The reason why the queried node cannot accept or join the task; otherwise empty."""
     is_cancelled: bool
-    """A cancelled task still finishes its running round. Nodes before 0.6.0 omit the key in lists."""
+    """A cancelled task still finishes its running round."""
     best_label: NotRequired[str]
     """The best pooled metric and its round, for people; only if a task with `select` has one."""
+    is_outdated: NotRequired[bool]
+    """Present for an open task that no node trains, because it has the terms of an earlier edition."""
 
 
 class TaskParticipant(TypedDict):
@@ -192,7 +194,7 @@ class TaskParticipant(TypedDict):
     misses: int
     is_leaving: bool
     reputation: int
-    is_expelled: NotRequired[bool]
+    is_expelled: bool
     pace_ms: NotRequired[int]
     included: NotRequired[int]
     standing: float | None
@@ -290,29 +292,29 @@ class TaskDetails(TaskLine):
     """The collusion threshold of secure aggregation; None if every member can read each update."""
     cohort: list[str]
     """The accounts to which a task with secure aggregation and without noise is pinned; otherwise empty."""
-    is_converged: NotRequired[bool]
+    is_converged: bool
     """Whether the task has ended because two successive rounds changed no model."""
-    remarks: NotRequired[list[str]]
+    remarks: list[str]
     """Sentences on convergence, repeated models, capped sample weights and screened updates."""
-    earlier_remarks: NotRequired[list[str]]
+    earlier_remarks: list[str]
     """Sentences on the sites that earlier rounds left out, but not the latest."""
-    findings: NotRequired[list[SiteFinding]]
+    findings: list[SiteFinding]
     """The warnings of the last round, those of earlier rounds that left an update out, and the private findings."""
-    screen: NotRequired[str]
+    screen: str
     """The update screening in force: "on", "off" or "strict"."""
-    screen_text: NotRequired[str]
+    screen_text: str
     """The same for people. For a task on sums, it says whether they are bounded."""
     reserved: int
     valuing: str | None
     privacy: str
-    on_chain: NotRequired[Disclosure]
-    in_proof: NotRequired[Disclosure]
+    on_chain: Disclosure
+    in_proof: Disclosure
     """The part of `on_chain` that a proof of the result holds, and an analysis' result."""
     status_reason: str
     """Why validators have not accepted the task, or why failed rounds have cancelled it; otherwise empty."""
     class_names: list[str]
     """In label order, from the manifest or the terms; empty if the task names none."""
-    waiting_for: NotRequired[list[str]]
+    waiting_for: list[str]
     """The accounts of sites without which the task does not go on, and whose next step is outstanding."""
     selection: NotRequired[Selection]
     """The pooled metrics and the best model of a task with `select`."""
@@ -324,10 +326,10 @@ class Task(TaskDetails):
     """A task, and what taking part in it would pay this node."""
 
     prospect: Prospect | None
-    has_clusters: NotRequired[bool]
-    is_founding: NotRequired[bool]
+    has_clusters: bool
+    is_founding: bool
     """Whether the task is in the genesis."""
-    attendance: NotRequired[Attendance]
+    attendance: Attendance
 
 
 class Manifest(TypedDict):
@@ -394,9 +396,9 @@ class Screening(TypedDict):
     """Its cosine similarity with a close peer's update."""
     is_clipped: bool
     disagrees: bool
-    is_opposed: NotRequired[bool]
-    fails_label_check: NotRequired[bool]
-    has_outlying_statistics: NotRequired[bool]
+    is_opposed: bool
+    fails_label_check: bool
+    has_outlying_statistics: bool
     """Its BatchNorm variances suggest inputs on another scale."""
 
 
@@ -409,7 +411,7 @@ class RoundClient(TypedDict):
     base: str
     exclusion: str
     reason: str
-    is_unchanged: NotRequired[bool]
+    is_unchanged: bool
     """Whether it revealed its base model or its own earlier one, which is aggregated but earns nothing."""
     commit: str | None
     commit_order: int | None
@@ -418,10 +420,10 @@ class RoundClient(TypedDict):
     cluster: int | None
     epsilon: float | None
     """Privacy loss up to this round; None without differential privacy."""
-    screening: NotRequired[Screening | None]
-    label_report: NotRequired[int]
+    screening: Screening | None
+    label_report: int
     """As on the chain: 0 for none, 16 if its labels look wrong. A task of edition 7 adds a grade from 1 to 11."""
-    label_report_text: NotRequired[str]
+    label_report_text: str
     """For labels that look wrong: the report, and its effect or why it was ignored. Otherwise empty."""
 
 
@@ -448,7 +450,7 @@ class RoundDetails(TypedDict):
 
     task: str
     task_name: str
-    task_number: NotRequired[int]
+    task_number: int
     number: int
     rounds: int
     rule: str
@@ -458,10 +460,10 @@ class RoundDetails(TypedDict):
     """If false, the clients' `samples` are placeholders."""
     problem: str
     """Why it ended without a result; else empty."""
-    remarks: NotRequired[list[str]]
+    remarks: list[str]
     """Sentences on capped sample weights and on the public `findings`."""
-    findings: NotRequired[list[SiteFinding]]
-    expelled: NotRequired[list[str]]
+    findings: list[SiteFinding]
+    expelled: list[str]
     """The accounts that the task has expelled by now, whether before or after this round."""
     opened_height: int
     opened_ms: int
@@ -585,7 +587,7 @@ class ClientReward(Payout):
     """What a client got in a learning round, and for its models in the whole task."""
 
     included: bool
-    is_unchanged: NotRequired[bool]
+    is_unchanged: bool
     """As in `RoundClient`."""
     balance_before: int
     balance_after: int
@@ -670,8 +672,8 @@ class WorthRound(TypedDict):
     counts: bool
     alone: int | None
     last: int | None
-    loss_before: NotRequired[int | None]
-    loss_after: NotRequired[int | None]
+    loss_before: int | None
+    loss_after: int | None
     """The validation losses with no client's update and with all, to which the two reductions refer."""
 
 
@@ -756,8 +758,8 @@ class Standing(BookEntry):
     is_own: bool
     standing: float
     is_barred: bool
-    bar: NotRequired[Bar | None]
-    barred_from: NotRequired[list[int]]
+    bar: Bar | None
+    barred_from: list[int]
     """The numbers of the ended tasks that it was barred from, as far as the node can replay the table."""
 
 
@@ -768,7 +770,7 @@ class Reputation(TypedDict):
     ended_tasks: int
     new: float
     bad_cost: int
-    max_good: NotRequired[int]
+    max_good: int
     """The maximum number of good tasks that count."""
     bar: float
     accounts: list[Standing]
@@ -779,12 +781,12 @@ class Step(BookEntry):
 
     task: str
     name: str
-    task_number: NotRequired[int]
+    task_number: int
     shown: str | None
     standing: float
-    standing_before: NotRequired[float]
+    standing_before: float
     """The score that was in force during the task."""
-    bar: NotRequired[Bar | None]
+    bar: Bar | None
     """The bar that kept the account out of the task."""
 
 
@@ -795,7 +797,7 @@ class ReputationHistory(TypedDict):
     account: str
     standing: float
     is_barred: bool
-    bar: NotRequired[Bar | None]
+    bar: Bar | None
     new: float
     tasks: list[Step]
 
@@ -832,7 +834,7 @@ class Model(Consequences):
     id: str
     task: str
     task_name: str
-    task_number: NotRequired[int]
+    task_number: int
     architecture: str
     class_names: list[str]
     schema: str
@@ -846,7 +848,7 @@ class Model(Consequences):
     method: str
     """As in `TaskLine`."""
     origin: str
-    cautions: NotRequired[list[str]]
+    cautions: list[str]
     """Sentences to read before using the model, such as that its task was cancelled."""
     private_cautions: NotRequired[list[str]]
     """Those of the `cautions` that state a private finding, which only the node's owner gets."""
@@ -863,10 +865,10 @@ class Model(Consequences):
     boosts_small_sites: NotRequired[bool]
     """Whether a table's local-only baseline tries boosting with under 200 rows; false if absent."""
     is_private: bool
-    epsilon: NotRequired[float]
+    epsilon: float
     """The epsilon of the whole task; 0 without differential privacy."""
-    planned_rounds: NotRequired[int]
-    is_finished: NotRequired[bool]
+    planned_rounds: int
+    is_finished: bool
     """Whether the task's training has ended without being cancelled, which early stopping can do sooner."""
     is_initial: bool
     """Whether the task started from it, so that no learning round has changed it."""
@@ -899,9 +901,9 @@ class Group(TypedDict):
     """Each site's name, or else its short id."""
     absent: list[str]
     """Those of the `sites` whose updates the round did not aggregate."""
-    uncounted: NotRequired[list[str]]
+    uncounted: list[str]
     """Those of the `absent` that count towards no majority, because they have left the task or their group split."""
-    left_out: NotRequired[list[str]]
+    left_out: list[str]
     """Those of the `absent` whose updates screening or the label check left out. They only receive the model."""
     is_result: bool
     """Whether the model is also the round's result."""
@@ -911,7 +913,7 @@ class Result(Model):
     """The global model of a published task after a learning round."""
 
     rounds: int
-    notes: NotRequired[list[str]]
+    notes: list[str]
     """Those of the `cautions` that report no fault, such as a site that joined late."""
-    groups: NotRequired[list[Group]]
+    groups: list[Group]
     """Empty if all sites hold the result."""

@@ -179,8 +179,7 @@ class Questions(Protocol):
         self, reference: str = "", before: int | None = None, *, payments: bool = False
     ) -> AccountTransactions:
         """A page of what an account sent and received, below a height. `payments` leaves out a node's own duties."""
-        chosen = {"payments": True} if payments else {}  # which nodes before version 0.8 refuse
-        return self.call("account_transactions", reference=reference, before=before, **chosen)
+        return self.call("account_transactions", reference=reference, before=before, payments=payments)
 
     def accounts(self) -> list[AccountLine]:
         """All accounts."""
@@ -200,7 +199,7 @@ class Questions(Protocol):
 
     def queue(self, task: int | str = "") -> Queue:
         """A task's packing queue, with its current and following aggregators."""
-        return self.call("queue") if task == "" else self.call("queue", task=task)  # older nodes take no task
+        return self.call("queue", task=task)
 
     def names(self) -> dict[str, str]:
         """Each name's account, from the genesis file, decisions and the node's names.toml."""
@@ -226,8 +225,7 @@ class Questions(Protocol):
 
     def result(self, task: int | str = "", number: int | str = "", cluster: int | None = None) -> Result:
         """A published task's global model, or that of one of its `groups`; by default after the last settled round."""
-        chosen: dict[str, Any] = {} if cluster is None else {"cluster": cluster}  # nodes before 0.8.0 refuse the key
-        return self.call("result", task=task, number=number, **chosen)
+        return self.call("result", task=task, number=number, cluster=cluster)
 
     def analysis(self, task: int | str = "") -> AnalysisInfo:
         """The result of an analysis: coefficients, summaries, survival curves or metrics."""
@@ -241,7 +239,7 @@ class Questions(Protocol):
 
     def rounds(self, task: int | str = "", count: int | None = None, before: int | None = None) -> list[RoundLine]:
         """All settled learning rounds, oldest first; with `count` or `before` at most 100, the last below a number."""
-        return self.call("rounds", task=task, **_given(count=count, before=before))
+        return self.call("rounds", task=task, count=count, before=before)
 
     def clusters(self, number: int | str = "latest", task: int | str = "") -> Clusters:
         """The clusters of a learning round, and how similar its clients are."""
@@ -253,7 +251,7 @@ class Questions(Protocol):
 
     def journal(self, count: int | None = None, task: int | str | None = None) -> list[JournalEntry]:
         """What the node measured in each learning round, or in the last ones; by default of all tasks."""
-        return self.call("journal", **_given(count=count, task=task))
+        return self.call("journal", count=count, task=task)
 
     def learning_curve(self, task: int | str = "") -> list[JournalEntry]:
         """Up to 128 evenly spaced journal entries that span a task."""
@@ -302,8 +300,3 @@ class Questions(Protocol):
     ) -> Model:
         """A model by id, or by client or cluster of a learning round; by default what the node trains from next."""
         return self.call("model", identifier=identifier, client=client, cluster=cluster, number=number, task=task)
-
-
-def _given(**params: int | str | None) -> dict[str, int | str]:
-    """Parameters that older nodes don't know, without those that aren't needed."""
-    return {name: value for name, value in params.items() if value is not None}

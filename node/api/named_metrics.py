@@ -19,7 +19,7 @@ Entry = Mapping[str, Any]
 
 
 def stage_metrics(entry: Entry, stage: str) -> dict[str, float]:
-    """The metrics of one stage. Nodes before version 0.3 send them in separate fields."""
+    """The metrics of one stage. Stored reports and experiments can have them in separate fields."""
     if named := (entry.get("metrics") or {}).get(stage):
         return dict(named)
     evaluation = entry.get(stage) or {}

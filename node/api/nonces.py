@@ -3,7 +3,6 @@
 A node's duties and its owner's commands share one account, so the next nonce can be used between reading and sending.
 """
 
-import re
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -17,9 +16,6 @@ Answer = TypeVar("Answer")
 
 MAX_ATTEMPTS = 8
 """Each lost attempt means that another transaction of the account is in a block, and few are ever concurrent."""
-
-_OLDER_NONCE_USED = re.compile(r"(transaction \w+ was dropped: )?wrong-nonce: ")
-"""Nodes up to 0.7.0 give the reason for a dropped transaction only in their message, which starts like this."""
 
 
 def pending_reason(found: WaitingTransaction) -> str:
@@ -43,8 +39,7 @@ def _is_nonce_used(error: Exception) -> bool:
 
     A nonce that is too high is no error: its transaction waits.
     """
-    code = rejection_code(error)
-    return bool(_OLDER_NONCE_USED.match(str(error))) if code is None else code == Reason.WRONG_NONCE.value
+    return rejection_code(error) == Reason.WRONG_NONCE.value
 
 
 def with_unused_nonce(

@@ -84,7 +84,7 @@ def items_text(found: Disclosure) -> str:
 
 
 def chain_facts(found: Disclosure | None, indent: str = "") -> list[tuple[str, str]]:
-    """The rows of a consent; none for None, as from a node before version 0.7."""
+    """The rows of a consent; none for None."""
     if found is None:
         return []
     warning = [(f"{indent}warning", found["warning"])] if found["warning"] else []

@@ -114,7 +114,7 @@ class RoundView(TypedDict):
 
     task: str
     task_name: str
-    task_number: NotRequired[int]
+    task_number: int
     repetition: int | None
     """The task's number if it is one of a testnet's repeating tasks, which share their name; else None."""
     number: int
@@ -134,7 +134,7 @@ class RoundView(TypedDict):
     """None while the round runs."""
     notes: list[str]
     """Remarks on the round, and the parts that this node lacks."""
-    barred: NotRequired[list[Bar]]
+    barred: list[Bar]
     """The accounts whose reputation has kept them out of the task."""
     summary: list[SummaryLine]
 
@@ -144,7 +144,7 @@ class BlockRound(TypedDict):
 
     task: str
     task_name: str
-    task_number: NotRequired[int]
+    task_number: int
     number: int
     view: RoundView | None
     """Only if the block has the round's aggregation."""
@@ -161,7 +161,7 @@ def summary_lines(view: RoundView) -> list[SummaryLine]:
         ("hashes", _hash_text(view)),
         *_pay_facts(view),
         *_exclusion_facts(view["clients"]),
-        *([("barred", bars_text(bars))] if (bars := view.get("barred")) else []),
+        *([("barred", bars_text(bars))] if (bars := view["barred"]) else []),
         *(("note", note) for note in view["notes"]),
         (OWN_TOPIC, f"{short(view['own_account'])}: {_own_text(view)}"),
     )
@@ -326,7 +326,7 @@ def _exclusion_facts(clients: Sequence[ViewClient]) -> Iterator[Fact]:
 def _own_text(view: RoundView) -> str:
     own = next((client for client in view["clients"] if client["is_own"]), None)
     if own is None:
-        is_barred = any(bar["account"] == view["own_account"] for bar in view.get("barred", ()))
+        is_barred = any(bar["account"] == view["own_account"] for bar in view["barred"])
         return "not a client of this round" + ", because it is barred" * is_barred
     if own["exclusion"] != "none":
         part = "its model was excluded" if own["model"] else "it delivered no model"

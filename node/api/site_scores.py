@@ -11,7 +11,7 @@ from .site_model_types import GLOBAL, PERSONALISED, ModelScore, NextStep, SiteMo
 
 
 def is_scoring(site: SiteModels | None) -> bool:
-    """Whether a node has yet to store its final scores. A node before version 0.6 has none."""
+    """Whether a node has yet to store its final scores. None, which callers without the RPC token get, has none."""
     return site is not None and site["status"] in ("training", "pending")
 
 

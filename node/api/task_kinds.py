@@ -1,4 +1,4 @@
-"""A task's kind in JSON: the consequences that answers carry, and the released keys that name the kind itself."""
+"""A task's kind in JSON: the keys that name it, and its consequences for front ends."""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, TypedDict
@@ -11,13 +11,13 @@ if TYPE_CHECKING:
 
 
 class AnalysisKey(TypedDict):
-    """The released key of rounds and participations."""
+    """The key that rounds and participations have."""
 
     is_analysis: bool
 
 
 class KindKeys(AnalysisKey):
-    """The released keys of tasks."""
+    """The keys that tasks have."""
 
     secure_aggregation: bool
 
@@ -35,14 +35,14 @@ def consequences(profile: "TaskProfile") -> Consequences:
 
 
 def analysis_key(terms: "Terms | None") -> AnalysisKey:
-    """For programs that were written against 0.3."""
+    """Whether a task with these terms is an analysis."""
     from bflnode.consensus.chain.terms import is_analysis
 
     return {"is_analysis": is_analysis(terms)}
 
 
 def kind_keys(terms: "Terms | None") -> KindKeys:
-    """For programs that were written against 0.3."""
+    """Whether a task with these terms is an analysis, and whether it masks its sums."""
     from bflnode.consensus.chain.terms import is_masked
 
     return {**analysis_key(terms), "secure_aggregation": is_masked(terms)}
@@ -57,7 +57,7 @@ def report_keys(task: "TaskLike") -> dict[str, Any]:
 
 
 def derive_consequences(answer: Mapping[str, Any]) -> Consequences:
-    """The consequences for a task, a model or a testnet report of an older version; 0.2 had only gradient steps."""
+    """The consequences for a stored testnet report that lacks them. Without `method`, it has gradient steps."""
     from bflnode.node.task_profile import defines_inputs
 
     method = answer.get("method", "gradient")

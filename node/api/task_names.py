@@ -79,7 +79,7 @@ def name_in_use_warning(reader: Questions, name: str) -> str:
 
 
 def _is_finished(task: TaskLine) -> bool:
-    return task["status"] in ("valuing", "done") and not task.get("is_cancelled")
+    return task["status"] in ("valuing", "done") and not task["is_cancelled"]
 
 
 def _label(task: TaskLine) -> str:

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable
-from typing import Literal, NotRequired, TypedDict
+from typing import Literal, TypedDict
 
 from bflnode.node.formatting import duration, listed, size_text, title_of_task_in
 
@@ -98,7 +98,7 @@ class Wait(TypedDict):
 
     task: str
     task_name: str
-    task_number: NotRequired[int]
+    task_number: int
     round: int
     phase: str
     awaited: list[str]
@@ -126,7 +126,7 @@ class TaskProgress(TypedDict):
 
     task: str
     task_name: str
-    task_number: NotRequired[int]
+    task_number: int
     round: int
     phase: str
     sites: int

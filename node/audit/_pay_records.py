@@ -108,7 +108,7 @@ class TaskRecords:
     @cached_property
     def refund(self) -> Amount:
         """The refund according to the task's statement. A caller that has the statement may set it."""
-        return task_statement(self.chain.genesis, self._state, self.task)["refund"] or 0
+        return task_statement(self.chain.genesis, self._state, self.task)["refund"]
 
     @cached_property
     def valuation(self) -> Valuation | None:

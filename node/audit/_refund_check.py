@@ -26,7 +26,7 @@ MAX_CANCELLATION_BLOCKS = 20
 def with_refund_check(store: ChainStore, state: StateReader, task: Task, statement: Statement) -> Statement:
     """The statement, with a note if the requester was evidently credited with another amount than its refund."""
     stated = statement["refund"]
-    if stated is None or statement["refund_to"] is None:
+    if statement["refund_to"] is None:
         return statement
     found = credited_refund(store, state, task, stated)
     if found is None or found[1] == stated:

@@ -139,13 +139,13 @@ def account_for(genesis: Genesis, state: StateReader, *, without: Collection[Has
             name=statement["name"],
             status=statement["status"],
             rounds=totals.paid_rounds,
-            funded=statement["deposit"] or 0,
+            funded=statement["deposit"],
             clients=sum(site["round_pay"] for site in sites),
             aggregators=sum(site["aggregation_fees"] for site in sites),
             worth=sum(site["contribution_pay"] for site in sites),
             centre=sum(site["evaluation_fee"] for site in sites),
             pool=statement["rounding"],
-            refunded=statement["refund"] or 0,
+            refunded=statement["refund"],
             held=statement["escrow"],
         )
 

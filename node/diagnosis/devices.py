@@ -31,8 +31,8 @@ def device_checks(patient: Patient) -> list[Check]:
     if not training.enabled:
         return []
     gpus = visible_gpus()
-    if trainer is not None and (device := trainer.get("device")):
-        setting, use = trainer.get("device_setting", ""), DeviceUse(device, trainer.get("device_reason", ""))
+    if trainer is not None and (device := trainer["device"]):
+        setting, use = trainer["device_setting"], DeviceUse(device, trainer["device_reason"])
         return [_verdict(setting, use, "the running node reports: ", has_gpu=bool(gpus))]
     if training.device == "cpu":
         return [_verdict("cpu", DeviceUse("cpu", 'training.device is "cpu"'), "", has_gpu=False)]

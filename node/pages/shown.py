@@ -23,11 +23,20 @@ from bflnode.node.api.comparison_text import score as score
 from bflnode.node.api.comparison_text import worth as worth
 from bflnode.node.api.learning_types import OPEN, JournalEntry, TaskLine
 from bflnode.node.api.named_metrics import metric_names, stage_metrics
+from bflnode.node.api.record_text import items_text
 from bflnode.node.api.round_view import shown_lines
 from bflnode.node.api.site_model_types import Verdict
-from bflnode.node.formatting import duration, percent, plain_tokens, short, size_text, task_title, title_of_task_in
+from bflnode.node.formatting import (
+    duration,
+    percent,
+    plain_tokens,
+    short,
+    size_text,
+    task_label,
+    task_title,
+    title_of_task_in,
+)
 from bflnode.node.privacy.budget_text import budget_text, cost_text, public_text
-from bflnode.node.privacy.disclosure.on_chain import items_text
 
 MIN_SQUARE, LETTER_WIDTH = 14, 8
 """In pixels. The squares of a large similarity matrix are as high as its names."""
@@ -150,7 +159,10 @@ def ranked(tasks: Sequence[TaskLine]) -> dict[str, Any]:
 
 def titled(record: Mapping[str, Any]) -> str:
     """The title of a task, or of the task that a record belongs to."""
-    return title_of_task_in(record) if "task" in record else task_title(record["number"], record["name"])
+    if "task" not in record:
+        return task_title(record["number"], record["name"])
+    has_number = "task_number" in record  # a pending task has none
+    return title_of_task_in(record) if has_number else task_label(record["name"], record["task"])
 
 
 def task_state(task: TaskLine) -> str:
@@ -158,7 +170,7 @@ def task_state(task: TaskLine) -> str:
     status = task["status"]
     if status == "registration" and task["clients"]:
         return "queued"
-    if status == "running" and task.get("is_cancelled"):
+    if status == "running" and task["is_cancelled"]:
         return "cancelling"
     return STATES.get(status, status)
 

@@ -73,7 +73,7 @@ class StewardViews:
         found, health = self.decisions(), self._reader.health()
         has_confirmed = self._home.has_confirmed_withdrawals()
         items: dict[str, list[Any]] = {
-            "faults": [one for one in (status.get("privacy_fault"), "" if has_confirmed else _UNCONFIRMED) if one],
+            "faults": [one for one in (status["privacy_fault"], "" if has_confirmed else _UNCONFIRMED) if one],
             "unsigned": [one for one in found["decisions"] if one["waits"]],
             "stuck": stuck,
             "doubted": [labels for labels in _labels(gate).values() if labels["findings"]],

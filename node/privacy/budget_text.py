@@ -33,8 +33,8 @@ def picks_text(right: float) -> str:
 
 def told_text(found: PrivacyTold) -> str:
     """The result of `public_json` as text."""
-    delta = f" at delta {found['delta']:.2g}" if "delta" in found else ""
-    return f"epsilon {found['epsilon']:.3g} spent{delta}, {found['agreed_epsilon']:.3g} including reserved budget"
+    spent = f"epsilon {found['epsilon']:.3g} spent at delta {found['delta']:.2g}"
+    return f"{spent}, {found['agreed_epsilon']:.3g} including reserved budget"
 
 
 def public_text(found: PrivacyTold) -> str:
@@ -63,7 +63,7 @@ def budget_text(found: PrivacyBudget, *, is_brief: bool = False) -> str:
             f"{shared['colluders']} of them collude or omit their noise; if all do, epsilon "
             f"{shared['unconditional_epsilon']:.3g} is spent"
         )
-    if unprotected := len(found.get("tasks_without_noise", ())):
+    if unprotected := len(found["tasks_without_noise"]):
         tasks = "1 task" if unprotected == 1 else f"{unprotected} tasks"
         if not any(key.strip("0") for key in found["tasks_without_noise"]):
             tasks = "the member file"

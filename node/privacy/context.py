@@ -91,7 +91,7 @@ class TaskView(Record):
     status: TaskStatus | None = None
     """None for a task that is not on this chain."""
     repeats: bool = field(default=False, compare=False)
-    """As in `Task`. It is not in the JSON, because older clients refuse unknown fields."""
+    """As in `Task`. It is not in the JSON, because the commands of 0.12.0 refuse unknown fields."""
 
     @property
     def key(self) -> str:
@@ -195,7 +195,6 @@ class Context:
         delta: `training.delta`; 0 for the delta of the chain's first edition.
         began_with_fixed_delta: whether the genesis has edition 4 or later.
         has_fixed_delta: whether the chain has such an edition now.
-        accepts_unchanged_models: whether a client may reveal its base model; only for duties, so not in the JSON.
         is_automatic: `tasks.automatic`.
         is_client: `training.enabled`.
         index: from `ContextReader`; read it by `task_index`.
@@ -213,7 +212,6 @@ class Context:
     has_fixed_delta: bool = True
     is_automatic: bool = True
     is_client: bool = True
-    accepts_unchanged_models: bool = field(default=False, compare=False)
     index: TaskIndex | None = field(default=None, compare=False, repr=False)
     model_origins: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
     split_sources: Mapping[str, Sequence[TaskView]] = field(default_factory=dict, compare=False, repr=False)
@@ -292,7 +290,6 @@ class ContextReader:
             delta=0.0 if settings is None else settings.training.delta,
             began_with_fixed_delta=rules_of(self._genesis.first_edition).has_fixed_delta,
             has_fixed_delta=current_rules(state).has_fixed_delta,
-            accepts_unchanged_models=current_rules(state).accepts_unchanged_models,
             is_automatic=tasks.automatic,
             is_client=settings is None or settings.training.enabled,
             series_requesters=tuple(one.requester for one in self._genesis.tasks if one.repeats and tasks.repetitions),

@@ -4,8 +4,8 @@ The chain says who revealed a model in which round, and a task's terms say what 
 `fl.dp.accounting`). The node's own accounting, which enforces the limit, is in `accounting.budget`.
 """
 
-from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from functools import partial
 
@@ -25,7 +25,7 @@ from bflnode.consensus.chain.terms import (
     terms_in_force,
 )
 from bflnode.consensus.codec.bitmaps import has_bit
-from bflnode.consensus.codec.types import AccountId, Hash
+from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.archive import SUMMARIES, ClientSummary, TaskSummary
 from bflnode.consensus.store.membership import lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, round_of
@@ -44,10 +44,7 @@ from bflnode.fl.sums._gam import budget as gam_budget
 from bflnode.fl.sums.heads import budget as class_means_budget
 from bflnode.fl.sums.newton_budget import budget_share
 from bflnode.node.api.chain_types import PrivacyTold
-from bflnode.node.state.journal import RoundEntry
 
-from .budget_text import APPROVALS as APPROVALS
-from .budget_text import MECHANISM as MECHANISM
 from .budget_text import MODEL_RISK as MODEL_RISK
 from .budget_text import RELATION, picks_text
 from .budget_text import SITE_FIGURES as SITE_FIGURES
@@ -219,29 +216,14 @@ def epsilons_told(reader: StateReader, task: Task, until: int | None = None) -> 
     }
 
 
-NONE: Mapping[Hash, int] = {}
-
-
-def exposure(
-    reader: StateReader,
-    account: AccountId,
-    entries: Iterable[RoundEntry] | None,
-    joining: Mapping[Hash, int] = NONE,
-    past: Iterable[PastTask] = (),
-) -> Exposure:
-    """What an account has told, and has agreed to tell.
+def exposure(reader: StateReader, account: AccountId, past: Iterable[PastTask] = ()) -> Exposure:
+    """An account's spent and reserved privacy budget, as anybody can compute them from the chain.
 
     Args:
         reader: the state after the last block.
         account: whose models.
-        entries: of its journal; those of tasks that this chain doesn't know count too. None for what is public.
-        joining: tasks that it is about to take part in, and with how many samples.
         past: the tasks of the chains that this one continues.
     """
-    journalled = Counter[str]()
-    for entry in entries or ():
-        if entry.exposure:
-            journalled[entry.task] += entry.exposure  # type: ignore[assignment]  # a Counter adds up floats as well
     told, agreed, most, is_fixed = 0.0, 0.0, 0, True
     keys = lineage(reader, account)
     for old in past:
@@ -250,7 +232,6 @@ def exposure(
             told = agreed = told + _loss(old.terms, own.samples, share)
             most, is_fixed = max(most, own.samples), is_fixed and has_fixed_delta(old.terms)
     for task in all_tasks(reader):
-        known = float(journalled.pop(task.id.hex(), 0))
         summary = SUMMARIES.get(reader, task.id)
         records: Iterable[Participant | ClientSummary | None] = (
             summary.clients_among(keys)
@@ -258,24 +239,19 @@ def exposure(
             else (PARTICIPANTS.get(reader, participant_key(task.id, key)) for key in keys)
         )
         participant = next((record for record in records if record is not None), None)
-        samples = joining.get(task.id, participant.samples if participant else 0)
-        if epsilon_asked(task.terms) and samples:
-            whole = _loss(task.terms, samples, 1)
-            if participant is not None:
-                public = (
-                    {one.account: _archived_loss(task, summary, one) for one in summary.clients_among(keys)}
-                    if summary
-                    else told_in_public(reader, task)
-                )
-                known = max(known, min(whole, sum(public.get(key, 0.0) for key in keys)))
-            takes_part = task.id in joining or (participant is not None and not participant.is_leaving)
-            agreed += max(known, whole) if takes_part and _is_open(task) else known
-            most, is_fixed = max(most, samples), is_fixed and has_fixed_delta(task.terms)
-        else:
-            agreed += known
-        told += known
-    rest = float(sum(journalled.values()))
-    return Exposure(told + rest, agreed + rest, most, is_fixed and most > 0)
+        if participant is None or not (epsilon_asked(task.terms) and participant.samples):
+            continue
+        public = (
+            {one.account: _archived_loss(task, summary, one) for one in summary.clients_among(keys)}
+            if summary
+            else told_in_public(reader, task)
+        )
+        whole = _loss(task.terms, participant.samples, 1)
+        spent = min(whole, sum(public.get(key, 0.0) for key in keys))
+        told += spent
+        agreed += whole if _is_open(task) and not participant.is_leaving else spent
+        most, is_fixed = max(most, participant.samples), is_fixed and has_fixed_delta(task.terms)
+    return Exposure(told, agreed, most, is_fixed and most > 0)
 
 
 WITHOUT_PRIVACY = (

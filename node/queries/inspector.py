@@ -362,7 +362,7 @@ class Inspector:
             "unbonding": stake_of(self._state, account).total - stake_of(self._state, account).bonded,
             "queue_position": queue.index(account) if account in queue else None,
             "tasks": [participation(task, entry) for task, entry in participations if entry is not None],
-            "privacy": public_json(exposure(self._state, account, None, past=past)),
+            "privacy": public_json(exposure(self._state, account, past)),
             "history": [
                 {"height": change.height, "balance": change.balance}
                 for change in self._store.account_history(account, limit=HISTORY_LISTED)

@@ -60,7 +60,7 @@ def manifest_json(blobs: BlobStore, task: Task) -> learning_types.Manifest:
 
 
 def query_model(reader: Questions, task: learning_types.TaskDetails) -> TaskModel:
-    """A task's model, for commands. Only tasks with a manifest need a request, so this works with older nodes too.
+    """A task's model, for commands. Only tasks with a manifest need a request.
 
     Raises:
         InspectionError: the node does not have the manifest.

@@ -268,7 +268,7 @@ def _live_outage(topology: Topology, state: StateReader, name: _Namer, *, has_ga
         away = frozenset()  # a validator that has returned counts as away until the next block
     risk, unreported = outage_risk(topology, validators, away), topology.unreported
     missing = [account for account in validators.accounts if account not in topology.links or account in away]
-    gap = f"there is no connection report from {name(unreported, 'and')} (nodes before 0.6.0 send none)"
+    gap = f"there is no connection report from {name(unreported, 'and')}"
     if has_gaps and (hidden := set(missing) - away):
         text = f"Whose outage would halt the chain is unknown: this node cannot see {name(hidden, 'or')}, and {gap}."
         return {**_outage_json(OutageRisk(True), unreported, text), "has_quorum": risk.has_quorum or None}

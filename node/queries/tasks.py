@@ -57,6 +57,7 @@ from bflnode.node.runtime.last_seen import load_sightings
 from bflnode.node.runtime.member_names import founders_of
 from bflnode.node.state._round_findings import spoilt_cause, task_warnings
 from bflnode.node.state.journal import RoundEntry
+from bflnode.node.state.outdated_tasks import is_outdated, is_stranded, outdated_reason
 from bflnode.node.state.participation import (
     JOINABLE,
     awaited_sites,
@@ -119,6 +120,8 @@ def task_line(task: Task, blobs: BlobStore | None = None) -> learning_types.Task
         "obstacle": "",
         "is_cancelled": task.is_cancelled,
     }
+    if task.status in JOINABLE and is_outdated(task):
+        line["is_outdated"] = True
     if best := best_text(task):
         line["best_label"] = best
     return line
@@ -179,7 +182,9 @@ def queue_role(task: Task | None) -> str:
 
 
 def status_reason(state: StateReader, task: Task) -> str:
-    """Why a task waits for validators or a key, has expired unaccepted, or has failed in a round; else empty."""
+    """Why a task is not trained, waits for validators or a key, has expired, or has failed in a round; else empty."""
+    if reason := outdated_reason(state, task):
+        return reason
     last = SETTLED.get(state, settled_key(task.id, task.round)) if task.status is TaskStatus.CANCELLED else None
     if last is not None and last.aggregation is None and task.attempt + 1 == MAX_ATTEMPTS:
         cause, remedy = void_round_cause(task, last)
@@ -350,7 +355,7 @@ class Roster:
             found["unaccepted"] = sorted(map(account_text, unaccepted - late))
             if late and task.status in JOINABLE:
                 found["joining"] = sorted(map(account_text, late))
-        elif task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION):
+        elif task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION) and not is_stranded(self.state, task):
             missing = sites - {account for account, entry in entries if not entry.is_leaving}
             abstained = {current_key(self.state, one.account) for _, one in ABSTENTIONS.scan(self.state, task.id)}
             found["declined"] = sorted(map(account_text, missing & abstained))

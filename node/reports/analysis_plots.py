@@ -11,13 +11,14 @@ from typing import Any
 from bflnode.fl.sums.analyses.results import INTERCEPT, Coefficient, Comparison, Findings, TermGroup
 from bflnode.storage.durable import atomic_file
 
-from .analysis_tables import RATIOS, option_facts, p_text, term_label, title
+from .analysis_tables import RATIOS, option_facts, term_label, title
 from .cautions import cautions_for, notes_of, subgroup_cautions
 from .curve_figures import draw_calibration, draw_histogram, draw_spline, draw_survival, numbers_at_risk
 from .drawing import Drawing
 from .forest_figure import ForestRow, draw_forest
 from .naming import by_stem, members
 from .noisy_tables import is_noisy
+from .result_text import p_text
 
 SPLINE_POINTS = 60
 """Straight pieces of a spline's curve; more are not visible."""
@@ -131,12 +132,8 @@ def _result_notes(found: Findings, sketch: _Sketch) -> Iterator[str]:
 
 
 def _groups(found: Findings) -> list[TermGroup]:
-    """The terms without the intercept. A node of 0.3.0 answers without `term_groups`."""
-    columns = groupby(found["coefficients"], lambda one: one["column"])
-    groups = found.get("term_groups") or [
-        TermGroup(term=column, coefficients=[one["term"] for one in own], knots=[]) for column, own in columns
-    ]
-    return [group for group in groups if group["term"] != INTERCEPT]
+    """The terms without the intercept."""
+    return [group for group in found["term_groups"] if group["term"] != INTERCEPT]
 
 
 def _chosen(found: Findings, terms: Sequence[str]) -> list[tuple[TermGroup, list[Coefficient]]]:

@@ -9,9 +9,7 @@ from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 from . import noisy_tables
 from .cautions import notes_of
 from .result_table import Record, ResultTable, flat_record
-from .result_text import curve_label, number_text
-from .result_text import effect_texts as effect_texts
-from .result_text import p_text as p_text
+from .result_text import curve_label, effect_texts, number_text, p_text
 from .study_tables import plan_tables as plan_tables
 from .study_tables import study_tables
 

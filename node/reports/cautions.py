@@ -2,13 +2,27 @@
 
 from collections.abc import Iterable
 
+from bflnode.fl.sums.analyses.known_faults import version_2_notes
 from bflnode.fl.sums.analyses.notes import Note, note
 from bflnode.fl.sums.analyses.results import Findings, analysis_label
 
+_VERSION_1_CURVES = (
+    "Warning: the survival curves are from version 1 of the analysis. They can be far too low from the time at which "
+    "many patients' follow-up ends, and the last point can lie after that end."
+)
+
 
 def notes_of(found: Findings) -> list[Note]:
-    """The typed notes of one analysis, or a plan's own."""
-    return list(found.get("typed_notes", ()))
+    """The typed notes of one analysis, or a plan's own.
+
+    Testnet reports that 0.3.0 and 0.4.0 stored have only texts. Each then counts as a caution about all tables.
+    """
+    if "typed_notes" in found:
+        return list(found["typed_notes"])
+    notes = [Note(code="other", severity="caution", text=text, tables=[], subjects=[]) for text in found["notes"]]
+    if found["curves"] and found.get("version") is None:  # 0.4.0 has its own note
+        notes.append(note("version-1-curves", _VERSION_1_CURVES))
+    return [*notes, *version_2_notes(found)]
 
 
 def cautions_for(notes: Iterable[Note], *tables: str) -> list[str]:

@@ -7,7 +7,6 @@ from typing import Any, cast
 
 from bflnode.fl.sums.analyses.results import Coefficient
 
-from .analysis_tables import effect_texts
 from .drawing import (
     FAINT,
     INK,
@@ -21,6 +20,7 @@ from .drawing import (
     text_width,
     wrapped,
 )
+from .result_text import effect_texts
 
 MAX_LABEL_WIDTH, PLOT_WIDTH = 250, 260
 INDENT, GAP, ROW_PADDING = 12, 18, 5

@@ -148,7 +148,7 @@ def _obstacle(answer: Mapping[str, Any]) -> str:
 
 
 def _task_facts(answer: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """Only a node's answer has `model` and `round`. A node of 0.3.0 answers without `rounds` and `stages`."""
+    """Only a node's answer has `model` and `round`. A report that 0.3.0 stored lacks `rounds` and `stages`."""
     if answer.get("model"):
         yield "model", answer["model"]
     if stages := answer.get("stages"):

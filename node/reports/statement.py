@@ -75,14 +75,13 @@ class Statement(TypedDict):
     """The number of settled rounds."""
     has_noisy_samples: bool
     sites: list[SiteStatement]
-    deposit: int | None
-    """None, like `refund`, for a founding task at a node before 0.9.0."""
+    deposit: int
     paid: int
     """For updates: round pay and contribution pay."""
     fees: int
     rounding: int
     """The remainder of a contribution pool without a computing centre, which goes to the admission pool."""
-    refund: int | None
+    refund: int
     refund_to: str | None
     """The requester; None for the admission pool."""
     escrow: int
@@ -138,8 +137,6 @@ def deposit_text(statement: Statement, label: Label) -> str:
     if statement["escrow"]:
         parts.append(f"{_exact(statement['escrow'])} in escrow")
     deposit, refund, recipient = statement["deposit"], statement["refund"], statement["refund_to"]
-    if deposit is None or refund is None:
-        return f"Deposit and refund are unknown. The rest is {' + '.join(parts)}."
     if refund:
         parts.append(f"{_exact(refund)} refunded to {label(recipient) if recipient else 'the admission pool'}")
     elif not statement["escrow"]:

@@ -160,7 +160,7 @@ class RpcMethods:
         return await self._in_turn(lambda: inspection(self._inspector, **values))
 
     async def call_for_owner(self, method: str, params: dict[str, Any]) -> Any:
-        """`call` for the owner's programs, whose polling starts a deferred baseline. An open dashboard must not."""
+        """`call` for the owner's programs, which expect the personalised scores of a settled round."""
         if method in ("journal", "round"):
             with trio.move_on_after(SCORES_PATIENCE_S):
                 await self._node.participant.personaliser.caught_up()
@@ -451,7 +451,7 @@ class RpcMethods:
                 answer.setdefault("progress", progress)
         if "progress" in answer and self._node.watch.halt() is not None:
             answer["progress"] = on_halted_chain(answer["progress"])
-            answer["waiting_for"] = self._not_running(answer.get("waiting_for", []))
+            answer["waiting_for"] = self._not_running(answer["waiting_for"])
         return answer
 
     async def tasks(self) -> list[learning_types.TaskLine]:

@@ -37,6 +37,7 @@ from bflnode.node.formatting import duration, moment
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.label_warnings import LabelWarning, remedy_text
 from bflnode.node.state._round_findings import spoilt_cause
+from bflnode.node.state.outdated_tasks import OUTDATED, has_lapsed, is_stranded, outdated_remedy
 from bflnode.node.state.participation import awaited_sites, expulsion_text, has_expelled, task_label, void_round_cause
 from bflnode.node.state.task_history import is_replaced, recent_tasks
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
@@ -169,7 +170,10 @@ def task_findings(
         if task.status is TaskStatus.DONE and not task.is_cancelled:
             continue
         is_client = is_enrolled(state, task.id, account)
-        if is_learning(task):
+        if is_stranded(state, task):
+            text, remedy = f"{task_label(task)}: {OUTDATED}", outdated_remedy(state, task)
+            yield Rated(Finding(Cause.TASK_OUTDATED, "the task's requester", text, remedy))
+        elif is_learning(task):
             if is_client:
                 yield from _left_out(state, task, account, started_ms)
         elif task.status is TaskStatus.CANCELLED or task.is_cancelled:
@@ -307,6 +311,8 @@ def cancellation_cause(state: StateReader, task: Task, last: SettledRound | None
     actions = (action for _, decision in DECISIONS.scan(state) for action in decision.actions)
     if any(action.kind is ActionKind.STOP_TASK and action.task == task.id for action in actions):
         return "by a decision", "see `bflnode decision list`"
+    if has_lapsed(state, task):
+        return f"and refunded; {OUTDATED}", outdated_remedy(state, task)
     if last is not None and last.aggregation is None:
         cause, remedy = void_round_cause(task, last)
         return f"after learning round {task.round} was void: {cause}", remedy

@@ -48,6 +48,7 @@ class Cause(StrEnum):
     UPDATE_SCALE = "update-scale"
     LABELS = "labels"
     TASK_CANCELLED = "task-cancelled"
+    TASK_OUTDATED = "task-outdated"
     RECIPE = "recipe"
     EVALUATION = "evaluation"
     NO_ACCOUNT = "no-account"

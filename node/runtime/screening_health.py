@@ -16,7 +16,6 @@ from bflnode.node.config.home import Home
 from bflnode.node.formatting import short
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs._open_findings import is_closed
-from bflnode.node.state import _round_findings
 from bflnode.node.state._round_findings import LABELS, STATISTICS, private_findings, round_findings
 from bflnode.node.state._site_findings import (
     Severity,
@@ -39,8 +38,6 @@ MAX_LOGGED_ROUNDS = 10
 
 CLEAN_ROUNDS = 10
 """Rounds without a verdict that end its episode, so that a borderline site is not warned again and again."""
-
-REMEDY, LABEL_REMEDY = _round_findings.DATA_REMEDY, _round_findings.LABEL_REMEDY
 
 
 class LabelVerdict(Finding):

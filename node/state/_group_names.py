@@ -7,7 +7,7 @@ from bflnode.node.formatting import natural_order
 def split_names(group: Group) -> tuple[list[str], list[str], list[str]]:
     """The sorted names of the members, of the sites that no longer count, and of others whose update was left out."""
     named = sorted(zip(group["names"], group["sites"], strict=True), key=lambda pair: natural_order(pair[0]))
-    uncounted, left_out = group.get("uncounted", []), group.get("left_out", [])
+    uncounted, left_out = group["uncounted"], group["left_out"]
     return (
         [name for name, site in named if site not in uncounted and site not in left_out],
         [name for name, site in named if site in uncounted],

@@ -16,6 +16,7 @@ from bflnode.consensus.store.task_tables import VALUATIONS, Stage
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.reports._bars import bar_reason
 from bflnode.node.state._task_reputation import bar_of, task_bar
+from bflnode.node.state.outdated_tasks import OUTDATED, is_outdated, is_stranded
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.task_profile import profile_of
 
@@ -55,10 +56,13 @@ def awaited_approval(
 def registration_refusal(state: StateReader, task: Task, account: AccountId) -> str:
     """Why `consensus.rounds.registration.register` refuses this account for an open task, whatever its data, in ASCII.
 
-    Empty if it does not, if the account takes part already, or if the task is over.
+    Empty if it does not, if the account takes part already, or if the task is over. An outdated task is refused by the
+    node instead, also for an account that is registered.
     """
     if task.status not in JOINABLE:
         return ""
+    if is_outdated(task):
+        return f"{OUTDATED}. See `bflnode task show {task.number}`"
     participant = PARTICIPANTS.get(state, participant_key(task.id, account))
     if participant is not None and not participant.is_leaving:
         return ""
@@ -108,6 +112,9 @@ def task_notes(state: StateReader, account: AccountId) -> list[str]:
     if not any(PARTICIPANTS.get(state, participant_key(task.id, account)) for task in tasks):
         tasks += [task for task in recent_tasks(state)[-1:] if task not in tasks]
     for task in tasks:
+        if is_stranded(state, task):
+            notes.append(f"{task_label(task)} is outdated, so no node trains it: see `bflnode task show {task.number}`")
+            continue
         if is_expelled_here := has_expelled(state, task, account):
             notes.append(f"{expulsion_text(task)}: see `bflnode reward explain --task {task.number}`")
         elif bar := task_bar(state, task, account):
@@ -145,7 +152,7 @@ def awaited_sites(state: StateReader, task: Task) -> tuple[AccountId, ...]:
     These are the members of a pinned cohort, the clients of a task that waits for all, and the clients whose masks are
     needed. They may well be at work.
     """
-    if task.terms is None or task.status not in JOINABLE:
+    if task.terms is None or task.status not in JOINABLE or is_stranded(state, task):
         return ()
     members = ((account, PARTICIPANTS.get(state, participant_key(task.id, account))) for account in task.cohort)
     awaited = {account for account, participant in members if participant is None or participant.is_leaving}

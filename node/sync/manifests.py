@@ -71,15 +71,14 @@ async def _keep_task_files(chain: Chain, exchange: Exchange) -> None:
 
 def _schemas(reader: StateReader) -> Iterator[BlobId]:
     """The schemas and analysis plans of accepted tasks, from which a site derives its view and its consent screen."""
-    if current_rules(reader).has_tables:
-        for task in open_tasks(reader):
-            if task.terms and task.status is not TaskStatus.PROPOSED:
-                yield from (task.terms.schema, plan_id(task.terms))
+    for task in open_tasks(reader):
+        if task.terms and task.status is not TaskStatus.PROPOSED:
+            yield from (task.terms.schema, plan_id(task.terms))
 
 
 def _wanted(reader: StateReader) -> Iterator[BlobId]:
     """The manifests of accepted tasks, and of ended ones whose models pruning keeps."""
-    if not current_rules(reader).has_manifests:
+    if not current_rules(reader).has_manifests:  # the first edition has no index of tasks
         return
     yield from (manifest_id(task.terms) for task in open_tasks(reader) if task.status is not TaskStatus.PROPOSED)
     for ended in (TASKS.get(reader, task) for task in task_index(reader).ended):

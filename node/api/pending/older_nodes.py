@@ -1,4 +1,4 @@
-"""Infers the pending work where no node lists it: in a stopped home, and for non-owners."""
+"""Infers the pending work where no node lists it: in a stopped home, and for callers without the RPC token."""
 
 from bflnode.node.api.errors import FORBIDDEN, RpcError
 from bflnode.node.api.learning_types import ENDED, JournalEntry, Task
@@ -11,30 +11,30 @@ from bflnode.node.api.wait_types import FINAL_SCORING
 from .work import BASELINE, FINAL_SCORES, PERSONALISATION, ROUND_SCORES, ROUNDS, PendingWork, WorkItem, work_item
 
 
-def query_work(node: Questions, task: str, start_baseline: bool, *, trains_baseline: bool = False) -> PendingWork:
-    """`pending_work` of a running node of any version. Only one before 0.6 needs `trains_baseline`, its setting."""
+def query_work(node: Questions, task: str, start_baseline: bool) -> PendingWork:
+    """A running node's `pending_work`, or the inferred work if the caller is not its owner."""
     try:
         return node.pending_work(task, start_baseline)
     except RpcError as error:
         if error.code != FORBIDDEN:
             raise
     found, status = node.task(task), node.status()
-    items = inferred_items(node, found, trains_baseline=trains_baseline)
+    items = inferred_items(node, found)
     is_training = any(one["rounds"] or (one["kind"] == PERSONALISATION and not one["problem"]) for one in items)
-    is_scoring = any(one["phase"] == FINAL_SCORING for one in status.get("progress", ()))
-    is_working = is_training or is_scoring or bool(status.get("downloads"))
+    is_scoring = any(one["phase"] == FINAL_SCORING for one in status["progress"])
+    is_working = is_training or is_scoring or bool(status["downloads"])
     return {"items": items, "is_working": is_working, "progress": found.get("progress")}
 
 
-def inferred_items(node: Questions, task: Task, *, trains_baseline: bool = False) -> list[WorkItem]:
+def inferred_items(node: Questions, task: Task) -> list[WorkItem]:
     """The pending work according to the methods `model` and `journal`."""
     items = [] if task["status"] in ENDED else [work_item(ROUNDS)]
     if not task["has_model"]:
         return items
     model = node.model(task=task["id"])
-    if not items and (entry := last_entry(node, task)) is not None:
-        if model.get("schema") or task["scores_after_round"]:
-            items += [] if entry.get("comparison") else [work_item(ROUND_SCORES)]
+    is_compared = model["schema"] or task["scores_after_round"]
+    if not items and is_compared and (entry := last_entry(node, task)) is not None and not entry.get("comparison"):
+        items.append(work_item(ROUND_SCORES))
     return [*_site_items(model["site"]), *items] if "site" in model else items
 
 

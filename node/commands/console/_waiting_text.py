@@ -11,7 +11,7 @@ LONG_WAIT_MS = 3_600_000
 
 def missing_text(task: Task, label: Labels, own: str = "") -> str:
     """The members that have not registered, without the account `own`; empty if there are none."""
-    awaited = [account for account in task["attendance"]["awaited"] if account != own] if "attendance" in task else []
+    awaited = [account for account in task["attendance"]["awaited"] if account != own]
     return ", ".join(sorted(map(label, awaited)))
 
 
@@ -43,7 +43,7 @@ def rejection_text(task: Task) -> str:
 
 
 def _waits_long(task: Task) -> bool:
-    is_waiting = "attendance" in task and bool(task["attendance"]["start"])
+    is_waiting = bool(task["attendance"]["start"])
     specification = task["specification"]
     is_long = specification["deadlines"]["registration_ms"] > LONG_WAIT_MS
     return is_waiting and is_long and task["terms"] is not None and task["clients"] < specification["clients_start"]

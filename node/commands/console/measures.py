@@ -11,8 +11,7 @@ from bflnode.node.api.named_metrics import (
     stage_metrics,
     stage_values,
 )
-from bflnode.node.formatting import class_list as class_list
-from bflnode.node.formatting import percent
+from bflnode.node.formatting import class_list, percent
 
 from .output import printable
 

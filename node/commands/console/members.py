@@ -44,7 +44,7 @@ class Labels:
         return re.sub(r"\b[0-9a-f]{64,72}\b", lambda found: short(found[0]), with_names(text, self.names))
 
 
-def labels_of(reader: "Questions", home: "Home") -> Labels:
+def labels_of(reader: "Questions") -> Labels:
     """The names that a node knows and accepts."""
     return Labels(reader.names())
 
@@ -67,7 +67,7 @@ def task_labels(reader: "Questions") -> dict[str, str]:
     """The label of each task, by id. It says if the task was cancelled."""
     return {
         task["id"]: task_title(task["number"], task["name"])
-        + ", cancelled" * (task["status"] == "cancelled" or bool(task.get("is_cancelled")))
+        + ", cancelled" * (task["status"] == "cancelled" or task["is_cancelled"])
         for task in reader.tasks()
     }
 

@@ -78,11 +78,11 @@ class StatusText:
 
     def _node(self) -> Facts:
         answer = self.answer
-        is_halted, members = answer.get("is_halted"), answer.get("members")
+        is_halted, members = answer.get("is_halted"), answer["members"]
         state = f"running, process {answer['pid']}, up {duration(answer['uptime_ms'])}"
         standing = {"active": "yes", "none": "no"}.get(answer["standing"], f"no, {answer['standing']}")
         stake = f", with a stake of {plain_tokens(answer['stake'])} tokens" if answer["stake"] else ""
-        absence = ", account closed" if answer.get("is_removed") else ", not admitted yet"
+        absence = ", account closed" if answer["is_removed"] else ", not admitted yet"
         vote: Facts = [("vote", f"one of {members}" if answer["has_vote"] else "none")] if members else []
         return [
             ("node", f"{answer['name']} ({state if answer['running'] else 'stopped'})"),
@@ -91,7 +91,7 @@ class StatusText:
             *self._details(("node id", answer["node_id"]), ("account", answer["account"])),
             ("balance", f"{plain_tokens(answer['balance'])} tokens{absence * (not answer['is_admitted'])}"),
             ("validator", standing + stake),
-            *(self._details(*vote) if answer.get("has_vote") else vote),
+            *(self._details(*vote) if answer["has_vote"] else vote),
             *([("next step", self.advice)] if self.advice and not is_halted else []),
         ]
 
@@ -105,7 +105,7 @@ class StatusText:
             ("block store", f"LevelDB in the home's data/chain{size}"),
             *self._details(("verification", answer["verification"])),
         ]
-        if missing := answer.get("missing_archives"):
+        if missing := answer["missing_archives"]:
             text = f"no peer has sent the records of {missing} old tasks yet, so they cannot be shown"
             lines.append(("archives", text))
         if answer["running"]:
@@ -126,21 +126,20 @@ class StatusText:
         answer, limit = self.answer, None if self.is_full else MAX_WAIT_LINES
         return [
             *(("learning round", self.label.in_text(text)) for text in self._round_texts()),
-            *(("progress", f"task {title_of_task_in(one)}: {phase_text(one)}") for one in answer.get("progress", ())),
-            *(("waiting", text) for wait in answer.get("waits", ()) for text in wait_texts(wait, self.label)[:limit]),
-            *(("downloading", download_text(one)) for one in answer.get("downloads", ())),
-            *(("note", text) for text in answer.get("task_notes", ())),
+            *(("progress", f"task {title_of_task_in(one)}: {phase_text(one)}") for one in answer["progress"]),
+            *(("waiting", text) for wait in answer["waits"] for text in wait_texts(wait, self.label)[:limit]),
+            *(("downloading", download_text(one)) for one in answer["downloads"]),
+            *(("note", text) for text in answer["task_notes"]),
         ]
 
     def _round_texts(self) -> list[str]:
         if self.answer["round"] is None:
             return [f"none running, {self.answer['settled_rounds']} settled"]
-        running = [
+        return [
             f"task {title_of_task_in(one)}: {self._round_text(one)}"
-            + ("; cancelled after this round" if one.get("is_cancelled") else "")
-            for one in self.answer.get("running_rounds", ())
+            + ("; cancelled after this round" if one["is_cancelled"] else "")
+            for one in self.answer["running_rounds"]
         ]
-        return running or [self._round_text(self.answer)]  # nodes before version 0.3 send no list
 
     def _round_text(self, progress: "chain_types.RoundProgress") -> str:
         text = (
@@ -163,7 +162,7 @@ class StatusText:
         if not self.is_full:
             activity = job if job.startswith(activity) else "; ".join(filter(None, (activity, job)))
         lines: Facts = [("activity", activity or _idle_text(self.answer)), *self._details(("trainer", job or "idle"))]
-        if trainer and trainer.get("device_setting"):  # older nodes report no device
+        if trainer and trainer["device_setting"]:
             reason = trainer["device_reason"] if trainer["device"] or self.is_full else "not chosen yet"
             lines.append(("device", f"{trainer['device'] or trainer['device_setting']} ({reason})"))
         return lines
@@ -173,7 +172,7 @@ class StatusText:
         if not entry:
             return []
         lines: Facts = []
-        if self.is_full or [one["task"] for one in self.answer.get("running_rounds", ())] != [entry["task"]]:
+        if self.is_full or [one["task"] for one in self.answer["running_rounds"]] != [entry["task"]]:
             lines.append(("last task", self.titles.get(entry["task"], short(entry["task"]))))
         if comparison := entry.get("comparison"):
             lines.append(("evaluation", f"round {entry['number']}, {comparison['rows']} local test rows"))
@@ -199,21 +198,20 @@ class StatusText:
     def _privacy(self) -> Facts:
         answer = self.answer
         lines: Facts = [("privacy", self._budget_text(answer["privacy"]))] if answer["privacy"] else []
-        for name, budget in answer.get("separate_budgets", {}).items():
+        for name, budget in answer["separate_budgets"].items():
             lines.append((f"privacy ({name})", self._budget_text(budget)))
-        if answer.get("privacy_fault"):
+        if answer["privacy_fault"]:
             lines.append(("privacy", answer["privacy_fault"]))
-        if "approval" in answer:
-            lines.append(("approval", APPROVALS[answer["approval"]] if self.is_full else answer["approval"]))
+        lines.append(("approval", APPROVALS[answer["approval"]] if self.is_full else answer["approval"]))
         return lines
 
     def _budget_text(self, budget: "chain_types.PrivacyBudget") -> str:
-        is_deciding = bool(self.answer.get("pending_tasks"))  # consent needs the whole text
+        is_deciding = bool(self.answer["pending_tasks"])  # consent needs the whole text
         return budget_text(budget, is_brief=not (self.is_full or is_deciding))
 
 
 def _idle_text(answer: "chain_types.Status") -> str:
-    waiting = len(answer.get("pending_tasks", ()))
+    waiting = len(answer["pending_tasks"])
     if waiting:
         return f"waiting for your decision on {waiting} task{'s' * (waiting > 1)}"
-    return next((one["phase"] for one in answer.get("progress", ()) if one["jobs"]), "nothing to do")
+    return next((one["phase"] for one in answer["progress"] if one["jobs"]), "nothing to do")

@@ -12,7 +12,7 @@ from bflnode.node.api.attendance_types import BARRED, absence_groups
 from bflnode.node.api.record_text import chain_facts, setting_facts
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_labels import named_account
-from bflnode.node.formatting import duration, moment, natural_order, plain_tokens, short, task_title
+from bflnode.node.formatting import class_list, duration, moment, natural_order, plain_tokens, short, task_title
 from bflnode.node.operations.quote import PARTS, Plan, division_text, plan_text
 from bflnode.node.reports._bars import bars_text
 from bflnode.node.reports.statement import (
@@ -25,7 +25,6 @@ from bflnode.node.reports.statement import (
 )
 
 from ._waiting_text import sooner_text
-from .measures import class_list
 from .members import Labels
 from .output import facts, paragraph, size_text, table
 from .selection_text import print_pooled_rounds
@@ -86,24 +85,24 @@ def render_task(
     Without `is_full`, the settings are left out. Warnings are always printed, and so are the facts that consent
     depends on, until the account `own` has had an update included.
     """
-    awaited = ", ".join(named_account(account, names or {}) for account in answer.get("waiting_for", ()))
+    awaited = ", ".join(named_account(account, names or {}) for account in answer["waiting_for"])
     label = Labels(names or {})
-    expelled = [entry["account"] for entry in answer["participants"] if entry.get("is_expelled")]
+    expelled = [entry["account"] for entry in answer["participants"] if entry["is_expelled"]]
     paid = statement if statement and statement["rounds"] else None
     has_trained = any(one["account"] == own and one.get("included") for one in answer["participants"])
     may_decide = _needs_consent(answer) and not has_trained
-    remarks = [remark if is_full else _GROUP_ADVICE.sub("", remark) for remark in answer.get("remarks", ())]
+    remarks = [remark if is_full else _GROUP_ADVICE.sub("", remark) for remark in answer["remarks"]]
     facts(
         [
             ("task", f"{task_title(answer['number'], answer['name'])}, id {short(answer['id'])}"),
             ("status", _status_text(answer)),
-            *([("reason", answer["status_reason"])] if answer.get("status_reason") else []),
-            *(("note", label.in_text(remark)) for remark in (*remarks, *answer.get("earlier_remarks", ()))),
+            *([("reason", answer["status_reason"])] if answer["status_reason"] else []),
+            *(("note", label.in_text(remark)) for remark in (*remarks, *answer["earlier_remarks"])),
             *((PRIVATE_TOPIC, label.in_text(text)) for text in private_finding_texts(answer)),
             *expulsion_facts(expelled, label),
             *([("waiting for", awaited)] if awaited else []),
             *_attendance_facts(answer, label, has_statement=paid is not None and not is_full),
-            *([("model", answer.get("model_label", answer["architecture"]))] if answer["has_model"] else []),
+            *([("model", answer["model_label"])] if answer["has_model"] else []),
             *(selection_facts(answer["selection"]) if "selection" in answer else ()),
             *query,
             *(_detailed_facts(answer, label) if is_full else _summary_facts(answer, label, may_decide=may_decide)),
@@ -121,7 +120,7 @@ def render_task(
     print_pooled_rounds(answer.get("selection"), answer["clients"], has_table=is_full)
     if not is_full:
         more = f"{hidden} more participant{'s' * (hidden > 1)}, " if hidden else ""
-        if remarks != list(answer.get("remarks", ())):
+        if remarks != list(answer["remarks"]):
             more += "how to get a group's model, "
         is_noisy = paid is None and answer["publishes_count"] and epsilon_heading(shown)
         counts = f"{_NOISY_COUNTS} Publishing a count spends a part of epsilon before training. " if is_noisy else ""
@@ -158,19 +157,19 @@ def _summary_facts(answer: learning_types.Task, label: Labels, *, may_decide: bo
     if (terms := answer["terms"]) is None:
         found.append(("pay", pay))
     else:
-        split = "by cluster size" if answer.get("has_clusters", True) else "in equal shares"
+        split = "by cluster size" if answer["has_clusters"] else "in equal shares"
         known = {"bfln": split, "shapley": "by contribution"}
         found.append(("pay", f"{pay}, {known.get(terms['pay'], 'by the pay rule ' + terms['pay'])}"))
         found += _prospect_facts(answer)
     if answer["privacy"]:
         guarantee = answer["privacy"] if may_decide else _ILLUSTRATION.sub("", answer["privacy"])
         found.append(("privacy", guarantee))
-    kept = answer.get("on_chain")
-    return found + (chain_facts(kept) if kept and (kept["warning"] or may_decide) else [])
+    kept = answer["on_chain"]
+    return [*found, *chain_facts(kept)] if kept["warning"] or may_decide else found
 
 
 def _requester_text(answer: learning_types.Task, label: Labels) -> str:
-    return label.with_id(answer["requester"]) + ", for the founders" * answer.get("is_founding", False)
+    return label.with_id(answer["requester"]) + ", for the founders" * answer["is_founding"]
 
 
 def _needs_consent(answer: learning_types.Task) -> bool:
@@ -191,7 +190,7 @@ def _detailed_facts(answer: learning_types.Task, label: Labels) -> list[tuple[st
         ("escrow", f"{plain_tokens(answer['escrow'])} tokens"),
         *_acceptance_facts(answer, label),
         *_contract_facts(answer),
-        *chain_facts(answer.get("on_chain")),
+        *chain_facts(answer["on_chain"]),
         *setting_facts(_shown_specification(answer), trains_locally=answer["trains_locally"]),
     ]
 
@@ -210,9 +209,7 @@ def _print_participants(
                 entry["reputation"],
                 *(entry["standing"] for _ in rating),
                 entry["misses"],
-                participant_status(
-                    entry["misses"], is_leaving=entry["is_leaving"], is_expelled=entry.get("is_expelled", False)
-                ),
+                participant_status(entry["misses"], is_leaving=entry["is_leaving"], is_expelled=entry["is_expelled"]),
                 *(f"{entry['epsilon']:.2f}" for _ in heading),
             )
             for entry in shown
@@ -229,8 +226,7 @@ def _shown_specification(answer: learning_types.Task) -> dict[str, Any]:
 
 
 def _attendance_facts(answer: learning_types.Task, label: Labels, *, has_statement: bool) -> list[tuple[str, object]]:
-    if (found := answer.get("attendance")) is None:  # a node before version 0.6
-        return []
+    found = answer["attendance"]
     if has_statement and len(answer["participants"]) <= MAX_SHOWN_PARTICIPANTS:  # its rows show these sites
         absent = [account for account in found["absent"] if account not in found["unaccepted"]]
         found = {**found, "absent": absent, "unaccepted": []}
@@ -254,7 +250,7 @@ def expulsion_facts(accounts: Sequence[str], label: Labels) -> list[tuple[str, o
 
 
 def _status_text(answer: learning_types.Task) -> str:
-    status = STATUSES.get(answer["status"], answer["status"]) + " (converged)" * answer.get("is_converged", False)
+    status = STATUSES.get(answer["status"], answer["status"]) + " (converged)" * answer["is_converged"]
     if answer["status"] == "valuing" and answer["valuing"] == "unseal":
         status = "trained: waits for the key of the validation set"
     if answer["has_model"]:
@@ -273,7 +269,7 @@ def _method_text(answer: learning_types.Task) -> str:
 def _bounds_text(answer: learning_types.Task) -> str:
     if answer["trains_locally"] or not answer["has_model"]:
         return ""
-    return f"; sums are {'not ' * (answer.get('screen', 'off') == 'off')}bounded"
+    return f"; sums are {'not ' * (answer['screen'] == 'off')}bounded"
 
 
 def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
@@ -283,7 +279,7 @@ def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     found += training_facts(answer)
     if (compression := (answer["terms"] or {}).get("compression", "none")) != "none" and answer["terms"]:
         found.append(("compression", f"{compression}, {size_text(answer['terms']['compressed_bytes'])} per update"))
-    return [*found, ("update screening", answer.get("screen_text") or answer.get("screen", "off"))]
+    return [*found, ("update screening", answer["screen_text"])]
 
 
 def _masking_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str, object]]:
@@ -302,7 +298,7 @@ def _masking_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str
 
 def epsilon_heading(clients: Sequence[learning_types.TaskParticipant | learning_types.RoundClient]) -> list[str]:
     """That of a column with what clients' models have told, where a task is private."""
-    return ["epsilon spent"] if any(client.get("epsilon") is not None for client in clients) else []
+    return ["epsilon spent"] if any(client["epsilon"] is not None for client in clients) else []
 
 
 def _acceptance_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str, object]]:
@@ -329,7 +325,7 @@ def _contract_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     """A task's terms, and the risks that no rule prevents."""
     if (terms := answer["terms"]) is None:
         return []
-    is_valued, classes = terms["pay"] == "shapley", answer.get("class_names") or terms.get("class_names", ())
+    is_valued, classes = terms["pay"] == "shapley", answer["class_names"] or terms.get("class_names", ())
     return [
         ("pay", "by contribution (approximate Shapley value)" if is_valued else division_text(terms["pay"])),
         *((f"  {terms[name] / 100:g} %", who) for name, who in PARTS.items() if terms[name]),
@@ -349,7 +345,7 @@ def _valuation_deadlines(terms: dict[str, Any]) -> str:
 
 def _prospect_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     """What this node's account would be paid for reputation, while people decide whether to take part."""
-    prospect = answer.get("prospect")
+    prospect = answer["prospect"]
     if prospect is None or answer["status"] not in learning_types.OPEN:
         return []
     if prospect["is_barred"]:

@@ -27,9 +27,7 @@ from bflnode.node.commands.console.options import (
 from bflnode.node.commands.console.output import emit, facts, notify, printable, reading_bar
 from bflnode.node.commands.console.spellings import dataset_name
 from bflnode.node.formatting import short
-from bflnode.node.stewardship.descriptions import ENDED, MAX_REASON
-from bflnode.node.stewardship.descriptions import NEXT_ROUND as NEXT_ROUND
-from bflnode.node.stewardship.descriptions import next_step as next_step
+from bflnode.node.stewardship.descriptions import ENDED, MAX_REASON, next_step, outdated_notes
 from bflnode.node.stewardship.query_report import named_site_facts, offer_facts, queries_of, query_facts, risk_facts
 
 from ._dataset_question import ask_dataset
@@ -66,20 +64,21 @@ def task_pending(home: "Home", as_json: bool) -> None:
     """
     with reading(home) as reader:
         status = reader.status()
-        if status.get("privacy_fault"):
+        if status["privacy_fault"]:
             raise CommandError(status["privacy_fault"])
-        pending = status.get("pending_tasks", [])
+        pending = status["pending_tasks"]
         offers = [one for one in pending if not one.get("is_left_out")]
         queries = local_queries(home, reader, dict.fromkeys((one["task"] for one in offers), ""))
         others = {one["task"]: one["dataset"] for one in offers if one["task"] not in queries}
         warnings = local_warnings(home, reader, others)
+        notes = [("note", note) for note in outdated_notes(reader.tasks())]
     for one in pending:
         if one["task"] in queries:
             one["query"] = queries[one["task"]]
         if one["task"] in warnings:
             one["warnings"] = warnings[one["task"]]
-    lines = pending_facts(home, status) or [("pending", f"no task; approval is {status.get('approval', 'automatic')}")]
-    emit(pending, as_json, lambda _: facts(lines))
+    lines = pending_facts(home, status) or [("pending", f"no task; approval is {status['approval']}")]
+    emit(pending, as_json, lambda _: facts([*lines, *notes]))
 
 
 @click.command(
@@ -177,7 +176,8 @@ def task_approve(
 
 def _owners_choices(gate: "Gate", task: "TaskView", name: str, flags: Mapping[str, Any]) -> "Choices":
     """The choices that the options --exact, --allow-differencing, --allow and --share-metrics stand for."""
-    from bflnode.node.privacy.disclosure.consent import METRICS_CONSENTS, needed_consents
+    from bflnode.node.privacy.disclosure.consent import needed_consents
+    from bflnode.node.privacy.disclosure.risks import METRICS_CONSENTS
     from bflnode.node.privacy.owner.enrolment import Consent
     from bflnode.node.stewardship.approvals import Choices
 
@@ -197,8 +197,8 @@ def _owners_choices(gate: "Gate", task: "TaskView", name: str, flags: Mapping[st
 def _risks_of_sums(named: tuple[str, ...]) -> list[str]:
     """The names that no task without exact sums needs."""
     from bflnode.node.privacy.disclosure._task_consents import TASK_CONSENTS
-    from bflnode.node.privacy.disclosure.consent import FEW_TEST_SAMPLES, METRICS_CONSENTS
-    from bflnode.node.privacy.disclosure.risks import CHANGED_DATA, REPEATED_QUERY, SMALL_FILTER
+    from bflnode.node.privacy.disclosure.consent import FEW_TEST_SAMPLES
+    from bflnode.node.privacy.disclosure.risks import CHANGED_DATA, METRICS_CONSENTS, REPEATED_QUERY, SMALL_FILTER
     from bflnode.node.stewardship._approval_plan import STEPS
 
     others = {CHANGED_DATA, FEW_TEST_SAMPLES, REPEATED_QUERY, SMALL_FILTER, *TASK_CONSENTS, *STEPS}
@@ -217,9 +217,9 @@ def _approve(
     agreed: "ApprovalPlan | None" = None,
 ) -> None:
     """Plan an approval, ask or refuse once, and carry it out. `agreed` is the plan for the draft of an own task."""
+    from bflnode.node.api.record_text import chain_facts
     from bflnode.node.operations._approval import carry_out
     from bflnode.node.privacy.disclosure._task_consents import CODE
-    from bflnode.node.privacy.disclosure.on_chain import chain_facts
     from bflnode.node.stewardship._approval_plan import plan_approval
     from bflnode.node.stewardship.descriptions import few_rounds_warning
 
@@ -267,7 +267,7 @@ def _report_approval(
     plan: "ApprovalPlan", approved: "PreparedApproval", *, as_json: bool, is_shown: bool, is_requester: bool
 ) -> None:
     """`is_shown` leaves out the lines that the question had."""
-    from bflnode.node.privacy.disclosure.on_chain import chain_facts
+    from bflnode.node.api.record_text import chain_facts
     from bflnode.node.privacy.owner.query import risk_json
 
     home, task, answer = approved.gate.store.home, approved.task, approved.offer
@@ -276,9 +276,9 @@ def _report_approval(
         when = next_step(found, task, has_account=account["exists"])
         offer = f"task {short(task.key)} {answer['name']!r}" if when == ENDED else offer_text(home, answer)
         when = approved.next_step(when) if reader.is_running else f"the node is stopped: {home.how_to_start}"
-        is_waiting = "attendance" in found and found["attendance"]["start"] and not is_requester
+        is_waiting = found["attendance"]["start"] and not is_requester
         is_short = is_waiting and found["clients"] + 1 < found["specification"]["clients_start"]
-        missing = missing_text(found, labels_of(reader, home), account["account"]) if is_short else ""
+        missing = missing_text(found, labels_of(reader), account["account"]) if is_short else ""
     risks = list(map(risk_json, plan.risks))
     lines: list[tuple[str, object]] = [("approved", offer), *_choice_facts(answer)]
     if not is_shown:
@@ -329,7 +329,7 @@ def task_reject(reference: str, reason: str, home: "Home", as_json: bool, *, all
 
 def local_queries(home: "Home", reader: "Reader", datasets: dict[str, str]) -> "dict[str, Query]":
     """`queries_of` for a reading command. A node at --rpc has other data than this home, and so gets none."""
-    if not datasets or rpc_url() is not None or "approval" not in reader.status():
+    if not datasets or rpc_url() is not None:
         return {}
     return queries_of(*open_gate(home, reader, is_writing=False), datasets)
 
@@ -354,7 +354,7 @@ def local_warnings(home: "Home", reader: "Reader", datasets: dict[str, str]) -> 
     """As `local_queries`, the warnings about open tasks that have no query."""
     from bflnode.node.stewardship.approvals import task_warnings
 
-    if not datasets or rpc_url() is not None or "approval" not in reader.status():
+    if not datasets or rpc_url() is not None:
         return {}
     gate, context = open_gate(home, reader, is_writing=False)
     return {
@@ -367,9 +367,9 @@ def local_warnings(home: "Home", reader: "Reader", datasets: dict[str, str]) -> 
 @command_errors()
 def open_gate(home: "Home", reader: "Reader", *, is_writing: bool = True) -> "tuple[Gate, Context]":
     """The gate of a home, and its context as the node sees it; raises `CommandError`."""
-    from bflnode.node.operations import datasets
+    from bflnode.node.stewardship.approvals import load_gate
 
-    return datasets.open_gate(home, reader, is_writing=is_writing)
+    return load_gate(home, reader, is_writing=is_writing)
 
 
 @contextmanager
@@ -397,9 +397,9 @@ def require_dataset(gate: "Gate", name: str) -> None:
 
 def pending_facts(home: "Home", status: "chain_types.Status") -> list[tuple[str, object]]:
     """The lines of each pending task, and one that says how to decide."""
-    if not status.get("pending_tasks"):
+    if not status["pending_tasks"]:
         return []
-    from bflnode.node.privacy.disclosure.on_chain import chain_facts
+    from bflnode.node.api.record_text import chain_facts
 
     lines: list[tuple[str, object]] = []
     for one in status["pending_tasks"]:
@@ -453,7 +453,8 @@ def approval_json(home: "Home") -> dict[str, Any]:
 
 def approval_facts(answer: dict[str, Any]) -> list[tuple[str, str]]:
     """The result of `approval_json` as lines."""
-    from bflnode.node.privacy.guarantee import APPROVALS, limit_text
+    from bflnode.node.privacy.budget_text import APPROVALS
+    from bflnode.node.privacy.guarantee import limit_text
 
     return [("approval", APPROVALS[answer["approval"]]), ("limit", limit_text(answer["limit"], answer["limit_delta"]))]
 

@@ -18,6 +18,7 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, paragraph, printable, reading_bar, size_text, table
 from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.stewardship.descriptions import policy_facts
 
 from .approval import open_gate
 from .data_inheritance import (
@@ -28,7 +29,6 @@ from .data_policy import (
     POLICY_OPTIONS,
     changed_policy,
     chosen_fields,
-    policy_facts,
     policy_options,
     print_warnings,
     recipe_hint,
@@ -82,17 +82,17 @@ def _list_data(home: "Home", as_json: bool) -> None:
     sets = data_sets(home)
     with reading(home) as reader:
         status = reader.status()
-        opened = open_gate(home, reader, is_writing=False) if "approval" in status else None
+        gate, context = open_gate(home, reader, is_writing=False)
     rows = []
     for path in sets.files():
         if not path.is_file():
             continue
         row: dict[str, Any] = {"name": _name_of(home, path), "path": str(path), "size_bytes": path.stat().st_size}
-        row["policy"] = opened and policy_json(*opened, row["name"])
-        row["privacy"] = status.get("separate_budgets", {}).get(_budget_of(row), status["privacy"])
+        row["policy"] = policy_json(gate, context, row["name"])
+        row["privacy"] = status["separate_budgets"].get(_budget_of(row), status["privacy"])
         row["obstacle"] = ""
         try:
-            row["obstacle"] = persons_obstacle(opened[0].store, opened[1], row["name"]) if opened else ""
+            row["obstacle"] = persons_obstacle(gate.store, context, row["name"])
             rows.append({**row, **_summary_json(summary(path), path), "fault": None})
         except DatasetError as error:
             unknown = dict.fromkeys(("input_shape", "encoder", "intensity", "folder", "table", "has_random_split"))
@@ -101,7 +101,7 @@ def _list_data(home: "Home", as_json: bool) -> None:
 
 
 def _budget_of(row: dict[str, Any]) -> str:
-    return str(row["policy"]["budget"]) if row["policy"] else ""
+    return str(row["policy"]["budget"])
 
 
 def _content_cells(row: dict[str, Any]) -> tuple[object, ...]:
@@ -136,7 +136,7 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
             (
                 row["name"],
                 *_content_cells(row),
-                row["policy"] and row["policy"]["requires_privacy"],
+                row["policy"]["requires_privacy"],
                 _budget_of(row) or "shared",
             )
             for row in rows
@@ -150,7 +150,7 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
         paragraph(with_home(f"Privacy budget ({name or 'shared'}): {budget_text(budget)}."))
     for obstacle in filter(None, (row["obstacle"] for row in rows)):
         paragraph(with_home(printable(f"Not usable: {obstacle}.")))
-    notes: dict[str, str] = next((row["policy"].get("rebuilt", {}) for row in rows if row["policy"]), {})
+    notes: dict[str, str] = next((row["policy"].get("rebuilt", {}) for row in rows), {})
     for label, text in hold_facts(notes):
         paragraph(with_home(f"{label.capitalize()}: {text}."))
 

@@ -10,7 +10,7 @@ from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import CommandError, Function, examples, local_options, reading
 from bflnode.node.commands.console.output import emit, facts, notify, printable
 from bflnode.node.config.dataset_names import FIRST
-from bflnode.node.stewardship.descriptions import policy_facts as policy_facts
+from bflnode.node.stewardship.descriptions import policy_facts
 
 from .approval import open_gate, refusals, require_dataset
 
@@ -185,7 +185,7 @@ def _chain_accounts(home: "Home") -> tuple[list[str], list[str]]:
         with open_reader(home) as reader:
             chain = reader.decisions()
         return [member["account"] for member in chain["members"]], chain["removed"]
-    except (RpcError, UnreachableError):  # a node of an earlier version, or one that is starting
+    except (RpcError, UnreachableError):  # such as a node that is starting
         return [], []
 
 

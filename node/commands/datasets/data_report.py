@@ -21,10 +21,9 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, table
 from bflnode.node.formatting import moment, short
-from bflnode.node.stewardship.descriptions import action_text, loss_text
+from bflnode.node.stewardship.descriptions import action_text, loss_text, policy_facts
 
 from .approval import open_gate
-from .data_policy import policy_facts
 
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home

@@ -28,7 +28,7 @@ from bflnode.node.commands.console.output import emit, facts, notify, printable,
 from bflnode.node.commands.console.recipe_settings import recipe_settings_option
 from bflnode.node.commands.console.spellings import dataset_name
 from bflnode.node.formatting import hex_digits
-from bflnode.node.operations.waiting import long_step
+from bflnode.node.wait_notices import long_step
 
 from ._recipe_output import show_output
 from .approval import open_gate

@@ -132,7 +132,7 @@ def _check_admissible(home: "Home", account: str) -> bool:
     try:
         with reading(home) as reader:
             chain = reader.decisions()
-    except (RpcError, UnreachableError) as error:  # a node of an earlier version, or one that is starting
+    except (RpcError, UnreachableError) as error:  # such as a node that is starting
         click.echo(f"warning: cannot check that a place for a newcomer is left: {error}", err=True)
         return False
     if any(member["account"] == account for member in chain["members"]):
@@ -176,12 +176,12 @@ def account(account_id: str, show_all: bool, home: "Home", as_json: bool) -> Non
     if show_all or account_id == "list":
         with reading(home) as reader:
             accounts = reader.accounts()
-            label = labels_of(reader, home)
+            label = labels_of(reader)
         emit(accounts, as_json, partial(_render_accounts, label=label))
     else:
         with reading(home) as reader:
             found = reader.account(reference=account_id)
-            label = labels_of(reader, home)
+            label = labels_of(reader)
         emit(found, as_json, partial(_render_account, label=label))
 
 
@@ -201,9 +201,9 @@ def _render_account(answer: "chain_types.Account", label: Labels) -> None:
     from bflnode.node.formatting import plain_tokens, tokens_text
     from bflnode.node.privacy.budget_text import public_text
 
-    position, told = answer["queue_position"], answer.get("privacy")  # older nodes don't say it
+    position, told = answer["queue_position"], answer["privacy"]
     absence = (
-        "a decision has removed or replaced this key" if answer.get("is_removed") else "the account does not exist yet"
+        "a decision has removed or replaced this key" if answer["is_removed"] else "the account does not exist yet"
     )
     facts(
         [
@@ -241,8 +241,8 @@ def queue(home: "Home", as_json: bool, task: str = "") -> None:
     """
     with reading(home) as reader:
         answer = reader.queue(task)
-        label = labels_of(reader, home)
-        title = task_labels(reader).get(answer.get("task") or "")
+        label = labels_of(reader)
+        title = task_labels(reader).get(answer["task"] or "")
         is_stale = not reader.is_running
     emit(answer, as_json, partial(_render_queue, label=label, task=title, is_stale=is_stale))
 
@@ -250,9 +250,9 @@ def queue(home: "Home", as_json: bool, task: str = "") -> None:
 def _election_facts(answer: "chain_types.Queue", label: Labels) -> list[tuple[str, object]]:
     from bflnode.node.api.chain_types import QUEUE_ROLES
 
-    role, queued = answer.get("role", "proposes"), label.listed(answer["queue"])  # older nodes show the proposers'
+    role, queued = answer["role"], label.listed(answer["queue"])
     drawn = {"race": "a race, in an order drawn by stake and reputation", "stake": "a draw by stake"}
-    if election := drawn.get(answer.get("election") or ""):
+    if election := drawn.get(answer["election"] or ""):
         return [
             ("election", f"{election}; {task_command('round latest', answer['task'])} shows the last one"),
             (
@@ -261,13 +261,13 @@ def _election_facts(answer: "chain_types.Queue", label: Labels) -> list[tuple[st
             ),
         ]
     eligible = "each cluster's centroid, with its ties, or else its most central validator"
-    if answer.get("queues_all_validators"):
+    if answer["queues_all_validators"]:
         eligible = "validators whose models were aggregated, the most central of each cluster first"
     return [
         ("packing queue", queued or "empty" + ": validators are drawn by stake" * (role not in ("ended", "no_task"))),
         ("effect", QUEUE_ROLES.get(role)),
         ("eligible", eligible),
-        *([("last entrants", task_command("clusters latest", answer["task"]))] if answer.get("task") else []),
+        *([("last entrants", task_command("clusters latest", answer["task"]))] if answer["task"] else []),
     ]
 
 
@@ -293,7 +293,7 @@ def _render_queue(answer: "chain_types.Queue", label: Labels, task: str | None, 
         "queue position": [None if one["queue_position"] is None else one["queue_position"] + 1 for one in voters],
         "own": [one["is_own"] for one in voters],
     }
-    if answer.get("election") in ("race", "stake"):  # a position would read as the order of the aggregators
+    if answer["election"] in ("race", "stake"):  # a position would read as the order of the aggregators
         del columns["queue position"]
     table(list(columns), zip(*columns.values(), strict=True))
 
@@ -334,7 +334,7 @@ def transfer(
     with reading(home) as reader:
         require_running(reader, home)
         to = reader.account(reference=recipient)
-        subject = f"transfer of {plain_tokens(micro_tokens)} tokens to {labels_of(reader, home).with_id(to['account'])}"
+        subject = f"transfer of {plain_tokens(micro_tokens)} tokens to {labels_of(reader).with_id(to['account'])}"
         if note := _treasury_note(reader, home, to["account"]):
             notify(note)
         try:

@@ -87,14 +87,14 @@ class _Follower:
         status = reader.status()
         if not self._chain_id:
             self._chain_id = status["chain_id"]
-            self._next_height = max(status.get("base", 0), status["height"] - self._count) + 1
+            self._next_height = max(status["base"], status["height"] - self._count) + 1
         elif status["chain_id"] != self._chain_id:
             raise CommandError("the node now has another chain: repeat the command to follow that one")
 
     def _print_up_to(self, reader: "Reader", last: int) -> None:
         blocks = reader.blockchain(count=last - self._next_height + 1, before=last + 1)[::-1]
-        first = blocks[0]["height"] if blocks else max(last, reader.status().get("base", 0)) + 1
-        label = Labels({}) if self._as_json else labels_of(reader, self._home)
+        first = blocks[0]["height"] if blocks else max(last, reader.status()["base"]) + 1
+        label = Labels({}) if self._as_json else labels_of(reader)
         if first > self._next_height:
             notify(f"skipping blocks {self._next_height} to {first - 1}: the node's chain now starts from a snapshot")
         for block in blocks:

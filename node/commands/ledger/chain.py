@@ -18,7 +18,7 @@ from bflnode.node.commands.console.options import (
 from bflnode.node.commands.console.output import Facts, emit, facts, notify, paragraph, table
 from bflnode.node.commands.console.spellings import round_selector
 from bflnode.node.formatting import duration, moment, plain_tokens, short, title_of_task_in
-from bflnode.node.operations.waiting import long_step
+from bflnode.node.wait_notices import long_step
 
 from .block_lines import follow_blocks, render_blocks
 from .round_text import print_next_steps, render_round, render_view, task_command
@@ -83,7 +83,7 @@ def chain_list(home: "Home", as_json: bool, count: int, before: int | None, foll
         return
     with reading(home) as reader:
         answer = reader.blockchain(count=count, before=before)
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     emit(answer, as_json, lambda blocks: render_blocks(blocks, before, label))
 
 
@@ -171,13 +171,13 @@ def block(reference: str, home: "Home", as_json: bool, is_full: bool = False) ->
         return
     with reading(home) as reader:
         answer = reader.block(reference=reference)
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     emit(answer, as_json, partial(_render_block, label=label, is_full=is_full))
 
 
 def _render_block(answer: "chain_types.Block", label: Labels, is_full: bool) -> None:
     heading = _block_facts(answer, label, is_full)
-    rounds = answer.get("rounds", [])  # nodes before version 0.7 send none
+    rounds = answer["rounds"]
     views = [entry["view"] for entry in rounds if entry["view"] is not None]
     for entry in rounds:
         heading += [("round", _round_title(entry))] * (entry["view"] is None)
@@ -214,7 +214,7 @@ def _block_facts(answer: "chain_types.Block", label: Labels, is_full: bool) -> F
         lines += [
             ("id", answer["id"]),
             ("parent", answer["header"]["parent"]),
-            *([("signers", label.listed(answer["signers"]))] if answer.get("signers") else []),
+            *([("signers", label.listed(answer["signers"]))] if answer["signers"] else []),
             ("BFT round", answer["agreement_round"]),
             ("state root", answer["state_root"]),
             ("size", f"{answer['size_bytes']} bytes"),
@@ -270,7 +270,7 @@ def tx(
         raise click.UsageError("ACCOUNT, --count, --before and --all are for `bflnode tx list`.")
     with reading(home) as reader:
         answer = reader.tx(reference=identifier)
-        label = labels_of(reader, home)
+        label = labels_of(reader)
         tasks = {} if as_json else task_labels(reader)
     emit(answer, as_json, partial(_render_transaction, label=label, tasks=tasks))
 
@@ -316,7 +316,7 @@ def learning_round(number: str, home: "Home", as_json: bool, task: str, is_full:
         return
     with reading(home) as reader:
         answer = reader.round(number=number, task=task)
-        label = labels_of(reader, home)
+        label = labels_of(reader)
         is_stale = not reader.is_running and (number in ("current", "latest") or answer["status"] == "running")
     emit(answer, as_json, partial(render_round, label=label, is_full=is_full, is_stale=is_stale))
 
@@ -329,7 +329,7 @@ def learning_rounds(home: "Home", as_json: bool, task: str) -> None:
     with reading(home) as reader:
         task, title = chosen_task(reader, task)
         answer = reader.rounds(task=task)
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     emit(answer, as_json, partial(_render_rounds, label=label, task=title))
     if answer and not as_json:
         paragraph(f"One round in detail: {task_command('round latest', task)}")
@@ -342,7 +342,7 @@ def _render_rounds(rounds: "list[learning_types.RoundLine]", label: Labels, task
         [
             (
                 entry["number"],
-                "spoilt" if entry.get("is_spoilt") else entry["status"],
+                "spoilt" if entry["is_spoilt"] else entry["status"],
                 entry["attempt"] + 1,
                 entry["height"],
                 duration(entry["duration_ms"]),
@@ -373,5 +373,5 @@ def clusters(number: str, home: "Home", as_json: bool, task: str, is_full: bool 
     with reading(home) as reader:
         task, title = chosen_task(reader, task)
         answer = reader.clusters(number=number, task=task)
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     emit(answer, as_json, partial(render_clusters, label=label, task=title, is_full=is_full))

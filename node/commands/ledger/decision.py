@@ -539,6 +539,6 @@ def _show_list(chain: "Decisions", names: dict[str, str]) -> None:
             ("admission", chain["admission_obstacle"] or "credentials open accounts"),
             ("bonding", "retired" if chain["is_retired"] else bonding),
             ("tokens", f"{plain_tokens(chain['pool'])} in the pool, {plain_tokens(chain['minted'])} minted"),
-            *(("trust anchor", one.get("earliest_trust", one["trust"])) for one in chain["decisions"][-1:]),
+            *(("trust anchor", one["earliest_trust"]) for one in chain["decisions"][-1:]),
         ]
     )

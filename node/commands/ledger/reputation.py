@@ -56,7 +56,7 @@ def reputation_show(account: str, home: "Home", as_json: bool, requester: str) -
     """Show a requester's reputation table, or one account's score."""
     with reading(home) as reader:
         answer = reader.reputation(account=account, requester=requester)
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     emit(answer, as_json, partial(_render_book, label=label))
 
 
@@ -83,17 +83,17 @@ def _render_book(answer: "learning_types.Reputation", label: Labels) -> None:
         f"credit starts at {answer['new']:g}, the score of unlisted accounts, and halves with each task. An account "
         f"whose score without the credit is below {answer['bar']:g} is barred."
     )
-    if (cap := answer.get("max_good")) and any(entry["good"] >= cap for entry in accounts):
+    if (cap := answer["max_good"]) and any(entry["good"] >= cap for entry in accounts):
         paragraph(
             f"At most {cap} good tasks count. After that, each good task only halves the credit, so the score falls "
             f"towards {cap} for an account without bad tasks."
         )
     for entry in accounts:
-        if numbers := entry.get("barred_from"):
+        if numbers := entry["barred_from"]:
             paragraph(f"{label(entry['account'])} was barred from task{'s' * (len(numbers) > 1)} {listed(numbers)}.")
-    if bars := [bar for entry in accounts if (bar := entry.get("bar"))]:
+    if bars := [bar for entry in accounts if (bar := entry["bar"])]:
         paragraph(f"Barred now: {bars_text(bars, label)}")
-    elif any(entry.get("barred_from") for entry in accounts):
+    elif any(entry["barred_from"] for entry in accounts):
         paragraph(BAR_EFFECT)
     paragraph(with_home("`bflnode reputation history ACCOUNT` shows the score that each task used."))
 
@@ -109,7 +109,7 @@ def reputation_history(account: str, home: "Home", as_json: bool, requester: str
     """
     with reading(home) as reader:
         answer = reader.reputation_history(account=account, requester=requester)
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     emit(answer, as_json, partial(_render_history, label=label))
 
 
@@ -126,8 +126,8 @@ def _render_history(answer: "learning_types.ReputationHistory", label: Labels) -
         [
             (
                 title_of_task_in(step),
-                f"{step['standing_before']:.3f}" if "standing_before" in step else None,
-                f"barred: {bar_reason(bar)}" if (bar := step.get("bar")) else SHOWN[step["shown"]],
+                f"{step['standing_before']:.3f}",
+                f"barred: {bar_reason(bar)}" if (bar := step["bar"]) else SHOWN[step["shown"]],
                 step["good"],
                 step["bad"],
                 f"{step['advance']:.3f}",
@@ -137,10 +137,10 @@ def _render_history(answer: "learning_types.ReputationHistory", label: Labels) -
         ],
         empty=f"no task of this requester has ended: every account has the initial score of {answer['new']:.3f}",
     )
-    if present := answer.get("bar"):
+    if present := answer["bar"]:
         paragraph(f"Barred now: {bar_reason(present)}.")
-    if present or any(step.get("bar") for step in answer["tasks"]):
+    if present or any(step["bar"] for step in answer["tasks"]):
         paragraph(BAR_EFFECT)
-    if any(step["standing"] < step.get("standing_before", 0) and step["shown"] == "good" for step in answer["tasks"]):
+    if any(step["standing"] < step["standing_before"] and step["shown"] == "good" for step in answer["tasks"]):
         paragraph("Good tasks count only up to a limit. Beyond it the score falls, as the newcomer credit halves.")
     paragraph(with_home("`bflnode reward income` shows each member's pay from all tasks."))

@@ -69,7 +69,7 @@ def reward_show(number: str, home: "Home", as_json: bool, task: str) -> None:
     has_round = ParameterSource.COMMANDLINE in sources
     with reading(home) as reader:
         task, title = chosen_task(reader, task)
-        label = labels_of(reader, home)
+        label = labels_of(reader)
         if not has_round and not as_json:
             _render_statement(reader.statement(task), label)
             return
@@ -89,7 +89,7 @@ def reward_statement(home: "Home", as_json: bool, task: str) -> None:
     """
     with reading(home) as reader:
         answer = reader.statement(chosen_task(reader, task)[0])
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     emit(answer, as_json, partial(_render_statement, label=label))
 
 
@@ -157,7 +157,7 @@ def reward_income(home: "Home", as_json: bool) -> None:
             sums = members.setdefault(site["account"], dict.fromkeys(_INCOME, 0))
             for part in _INCOME:
                 sums[part] += site[part]
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     accounts = sorted(members, key=lambda account: natural_order(label(account)))
     answer = {"tasks": len(tasks), "members": [{"account": account, **members[account]} for account in accounts]}
     emit(answer, as_json, partial(_render_income, label=label))
@@ -178,7 +178,7 @@ def _render_income(answer: "dict[str, Any]", label: Labels) -> None:
 def _render_rewards(answer: "learning_types.Rewards", label: Labels, task: str) -> None:
     from bflnode.node.formatting import tokens_text
 
-    is_by_worth = answer.get("pay") == "shapley"
+    is_by_worth = answer["pay"] == "shapley"
     aggregator = f"{label(answer['aggregator'])} received {tokens_text(answer['aggregator_income'])}"
     lines: list[tuple[str, object]] = [
         ("task", task),
@@ -190,7 +190,7 @@ def _render_rewards(answer: "learning_types.Rewards", label: Labels, task: str) 
         lines.append(("reserved", f"{tokens_text(answer['reserved'])} for the task's contribution pool"))
     facts(lines)
     if is_by_worth:
-        _render_worth(answer["clients"], answer.get("other_clients", []), label)
+        _render_worth(answer["clients"], answer["other_clients"], label)
     else:
         _render_clusters(answer, label)
     if any(client["exclusion"] == "no_commit" for client in answer["clients"]):
@@ -253,7 +253,7 @@ def _nats(micronats: int | None) -> str | None:
 
 
 def _left_out(client: "learning_types.ClientReward") -> str:
-    if client["exclusion"] == "none" and client.get("is_unchanged"):
+    if client["exclusion"] == "none" and client["is_unchanged"]:
         return "from pay: unchanged model"
     return "-" if client["exclusion"] == "none" else str(client["exclusion"]).replace("_", " ")
 
@@ -284,7 +284,7 @@ def reward_explain(number: str, client: str, home: "Home", as_json: bool, task: 
     with reading(home) as reader:
         task, title = chosen_task(reader, task)
         answer = reader.reward(number=number, client=client, task=task)
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     emit(answer, as_json, partial(_render_explanation, label=label, task=title, is_full=is_full))
 
 
@@ -306,7 +306,7 @@ def _render_explanation(answer: "learning_types.Reward", label: Labels, task: st
             ("balance before", tokens_text(answer["balance_before"])),
             ("balance after", tokens_text(answer["balance_after"])),
         ]
-    worth = answer.get("worth")
+    worth = answer["worth"]
     if worth is not None and worth["amount"] is not None:
         lines.append(("contribution payout", tokens_text(worth["amount"])))
     facts(lines)
@@ -354,7 +354,7 @@ def reward_audit(home: "Home", as_json: bool) -> None:
         answer = reader.audit(progress)
     emit(answer, as_json, _render_audit)
     require_valid(answer)
-    if unchecked := answer.get("unchecked"):
+    if unchecked := answer["unchecked"]:
         raise CommandError(
             f"the audit is incomplete: no peer has sent the records of {len(unchecked)} archived "
             f"task{'s' * (len(unchecked) != 1)} yet. Keep the node running with a peer that has them and audit again, "
@@ -393,7 +393,7 @@ def _render_audit(answer: "chain_types.Audit") -> None:
                 for one in tasks
             ],
         )
-    unchecked = answer.get("unchecked", [])
+    unchecked = answer["unchecked"]
     for task in unchecked:
         paragraph(f"task {short(task)}: not checked, because its archived records are missing")
     click.echo("the payouts of the other tasks are correct" if unchecked else "all payouts are correct")

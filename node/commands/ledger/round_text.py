@@ -39,12 +39,8 @@ STOPPED: tuple[str, object] = ("node", "stopped, so the network may be further o
 
 def render_round(answer: "Round", label: Labels, *, is_full: bool, is_stale: bool = False) -> None:
     """Print a round on one screen, or with all details. `is_stale` adds that the node is stopped."""
-    view = answer.get("view")
+    view = answer["view"]
     heading, expelled = [*_heading_facts(answer), *[STOPPED] * is_stale], _expulsion_facts(answer, label)
-    if view is None:
-        facts([*heading, *_older_node_facts(answer, label), *expelled, *_detail_facts(answer, label)])
-        _print_submissions(answer, label)
-        return
     details = _detail_facts(answer, label) if is_full else []
     private: Facts = [(PRIVATE_TOPIC, label.in_text(text)) for text in private_finding_texts(answer)]
     render_view(view, label, heading, private + expelled + details)
@@ -83,7 +79,7 @@ def render_view(view: "RoundView", label: Labels, before: Facts, after: Facts) -
 
 def print_next_steps(view: "RoundView", *, is_full: bool) -> None:
     """Print the commands that explain the pay and the clusters, or that show a settled round."""
-    number, task = view["number"], str(view.get("task_number", view["task"]))
+    number, task = view["number"], str(view["task_number"])
     if view["pay"] is not None:
         has_clusters = view["has_clusters"] and view["aggregate"] is not None
         screens = ("reward explain", "clusters") if has_clusters else ("reward explain",)
@@ -112,12 +108,6 @@ def _place(client: "ViewClient", view: "RoundView") -> str:
     return f"{client['cluster']}{role}" if view["has_clusters"] else "yes"
 
 
-def _epsilons(answer: "Round") -> dict[str, str]:
-    """Each client's privacy budget spent; empty without differential privacy."""
-    spent = {client["account"]: client.get("epsilon") for client in answer["clients"]}
-    return {account: f"{epsilon:.2f}" for account, epsilon in spent.items() if epsilon is not None}
-
-
 def _heading_facts(answer: "Round") -> Facts:
     text = f"{answer['number']} of {answer['rounds']} of task {title_of_task_in(answer)}"
     if answer["attempt"]:
@@ -126,26 +116,17 @@ def _heading_facts(answer: "Round") -> Facts:
         phase = f"{answer['phase']}, until {moment(answer['deadline_ms'])} at the latest"
         return [("round", f"{text}, running"), ("phase", phase)]
     heading: Facts = [("round", f"{text}, {answer['status']} in block {answer['height']}")]
-    if answer.get("problem"):  # older nodes don't say it
+    if answer["problem"]:
         heading.append(("void because" if answer["status"] == "void" else "problem", with_home(answer["problem"])))
     return heading
 
 
 def _expulsion_facts(answer: "Round", label: Labels) -> Facts:
-    if not (expelled := answer.get("expelled")):
+    if not (expelled := answer["expelled"]):
         return []
     from bflnode.node.commands.console.task_report import expulsion_facts
 
     return expulsion_facts(expelled, label)
-
-
-def _older_node_facts(answer: "Round", label: Labels) -> Facts:
-    """Stands in for the view, which nodes before version 0.7 do not send."""
-    return [
-        ("aggregator", label.with_id(answer["aggregator"])),
-        *(("note", label.in_text(remark)) for remark in answer.get("remarks", ())),
-        ("note", "This node's version reports neither the election nor the check of the commitments."),
-    ]
 
 
 def _detail_facts(answer: "Round", label: Labels) -> Facts:
@@ -170,7 +151,7 @@ def _label_report_facts(answer: "Round", label: Labels) -> Facts:
     """The reports of wrong labels; clients whose reports had the same effect share a line."""
     reporters: dict[str, list[str]] = {}
     for client in answer["clients"]:
-        if text := client.get("label_report_text"):
+        if text := client["label_report_text"]:
             reporters.setdefault(text, []).append(client["account"])
     return [("label report", f"{label.listed(accounts)}: {text}") for text, accounts in reporters.items()]
 
@@ -194,15 +175,13 @@ def _local_facts(answer: "Round") -> Facts:
 
 
 def _print_submissions(answer: "Round", label: Labels) -> None:
-    epsilons = {} if "view" in answer else _epsilons(answer)
     table(
-        ["client", "samples", "sent", *["epsilon spent"] * bool(epsilons), "model id", "cluster", "excluded"],
+        ["client", "samples", "sent", "model id", "cluster", "excluded"],
         [
             (
                 label(client["account"]),
                 client["samples"] if answer["publishes_count"] else None,
                 "reveal" if client["reveal"] else "commit" if client["commit"] else "nothing",
-                *([epsilons[client["account"]]] if epsilons else []),
                 short(client["model"]),
                 client["cluster"],
                 "-" if client["exclusion"] == "none" else client["exclusion"].replace("_", " "),

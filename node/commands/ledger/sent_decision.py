@@ -71,7 +71,7 @@ def find_sent(home: "Home", code: str) -> "SentDecision":
 
 
 def _applied_with_code(chain: "Decisions", digits: str) -> "Decision | None":
-    found = (one for one in chain["decisions"] if (one.get("code") or "").replace(" ", "").startswith(digits))
+    found = (one for one in chain["decisions"] if (one["code"] or "").replace(" ", "").startswith(digits))
     return next(found, None)
 
 

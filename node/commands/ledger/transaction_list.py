@@ -5,7 +5,7 @@ from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING, TypedDict
 
-from bflnode.node.api.chain_types import AccountEntry, AccountTransactions
+from bflnode.node.api.chain_types import AccountEntry
 from bflnode.node.commands.console.members import Labels, labels_of
 from bflnode.node.commands.console.options import reading
 from bflnode.node.commands.console.output import emit, notify, paragraph, table
@@ -43,7 +43,7 @@ def list_transactions(
     with reading(home) as reader, long_step(notify, "searching the chain"):
         account = reader.account(reference=reference)
         entries, before = _entries(reader, account["account"], count, before, show_all=show_all)
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     answer = _Listing(account=account["account"], balance=account["balance"], entries=entries, before=before)
     emit(answer, as_json, partial(_render, label=label))
 
@@ -58,7 +58,7 @@ def list_totals(home: "Home", reference: str, *, as_json: bool) -> None:
         while before is not None:
             found, before = _entries(reader, account["account"], sys.maxsize, before, show_all=False)
             entries += found
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     for entry in reversed(entries):
         sums[entry.get("category", entry["reason"])] += entry["change"]
     # A pruned chain's opening balance may be later than the account's last change.
@@ -84,7 +84,7 @@ def _entries(
     entries: list[_Entry] = []
     empty_pages = 0
     while len(entries) < count and empty_pages < MAX_EMPTY_PAGES:
-        page = _page(reader, account, before, show_all=show_all)
+        page = reader.account_transactions(account, before, payments=not show_all)
         found = [
             *(_entry(one, None, None) for one in page["other_changes"]),
             *(_entry(one, one["id"], one["kind"]) for one in page["transactions"]),
@@ -96,10 +96,6 @@ def _entries(
     if len(entries) > count and entries[-1]["height"] < (lowest := entries[count - 1]["height"]):
         return [entry for entry in entries if entry["height"] >= lowest], lowest
     return entries, before
-
-
-def _page(reader: "Reader", account: str, before: int | None, *, show_all: bool) -> AccountTransactions:
-    return reader.account_transactions(account, before, payments=not show_all)
 
 
 def _entry(entry: AccountEntry, identifier: str | None, kind: str | None) -> _Entry:

@@ -62,7 +62,7 @@ def upgrade_status(home: "Home", as_json: bool) -> None:
     from bflnode.node.state.upgrades import corrections
 
     with reading(home) as reader:
-        answer, label = reader.edition(), labels_of(reader, home).with_id
+        answer, label = reader.edition(), labels_of(reader).with_id
     corrected = corrections(answer["edition"], max(answer["edition"], answer["latest_edition"]))
     emit({**answer, "corrections": corrected}, as_json, lambda _: _render_status(answer, corrected, label))
 
@@ -84,7 +84,7 @@ def _render_status(answer: "chain_types.Edition", corrected: dict[str, str], lab
             ),
         ]
     )
-    members = answer.get("members")
+    members = answer["members"]
     if members:
         facts([("approvals", f"more than two thirds of the {len(members)} members must approve")])
     _show_corrections(latest, corrected)
@@ -159,8 +159,8 @@ def upgrade_approve(
     if edition <= present:
         raise CommandError(f"this chain has edition {present} already: there is nothing to approve")
     key = home.load_account_key()
-    if account_text(key.account) not in {entry["account"] for entry in chain.get("members") or chain["validators"]}:
-        if chain.get("members"):
+    if account_text(key.account) not in {entry["account"] for entry in chain["members"] or chain["validators"]}:
+        if chain["members"]:
             raise CommandError("this account has no vote, so its approval does not count: see `bflnode decision list`")
         raise CommandError(
             "this account is not a validator, so its approval does not count: see `bflnode validator show`"
@@ -216,9 +216,9 @@ def upgrade_apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bo
             raise CommandError(f"{files[0]} is for chain {chain_id.hex()[:16]}, this is {chain['chain_id'][:16]}")
         if chain["edition"] >= body.edition:
             raise CommandError(f"this chain has edition {chain['edition']} already: there is nothing to apply")
-        label = labels_of(reader, home)
+        label = labels_of(reader)
         _require_versions(chain, label)
-        approved = _count(body, chain, label) if chain.get("members") else _weigh(body, chain, label)
+        approved = _count(body, chain, label) if chain["members"] else _weigh(body, chain, label)
         transaction = sign_transaction(home.load_account_key(), chain_id, body)
         try:
             sent = hand_in(reader, transaction, wait=wait)

@@ -40,7 +40,7 @@ def list_validators(home: "Home", as_json: bool) -> None:
     """List the active validators and other accounts with stake."""
     with reading(home) as reader:
         answer = reader.validators()
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     emit(answer, as_json, partial(_render_list, label=label))
 
 
@@ -55,7 +55,7 @@ def _render_list(answer: "list[chain_types.ValidatorLine]", label: Labels) -> No
                 plain_tokens(entry["stake"]),
                 percent(entry["share"]) if entry["votes"] else "-",
                 entry["standing"],
-                f"{entry['missed']} of {entry.get('recorded', entry['window'])}",
+                f"{entry['missed']} of {entry['recorded']}",
                 plain_tokens(sum(part["amount"] for part in entry["unbonding"])),
                 entry["is_own"],
             )
@@ -74,7 +74,7 @@ def show(account: str, home: "Home", as_json: bool) -> None:
     """
     with reading(home) as reader:
         answer = reader.validator(reference=account)
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     emit(answer, as_json, partial(_render_validator, label=label))
 
 
@@ -90,7 +90,7 @@ def _render_validator(answer: "chain_types.Validator", label: Labels) -> None:
             ("voting power", percent(answer["share"]) if answer["votes"] else "none"),
             ("index in commits", answer["index"]),
             ("proposer queue", "not queued" if position is None else f"position {position + 1}"),
-            ("missed", f"{answer['missed']} of the last {answer.get('recorded', answer['window'])} commits"),
+            ("missed", f"{answer['missed']} of the last {answer['recorded']} commits"),
             ("jailed until", moment(answer["jailed_until_ms"])),
             *(
                 ("unbonding", f"{tokens_text(entry['amount'])}, released at {moment(entry['release_ms'])}")
@@ -242,7 +242,7 @@ def list_evidence(home: "Home", as_json: bool) -> None:
     """
     with reading(home) as reader:
         answer = reader.evidence()
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     emit(answer, as_json, partial(_render_evidence, label=label))
 
 

@@ -367,6 +367,9 @@ def join(
 
     Verifies GENESIS, shows the network's terms and installs the genesis in your home. To verify it, the node recomputes
     the genesis from your network file and the member files that all founders signed.
+
+    If an earlier version made GENESIS with an earlier edition, its founding task cannot be recomputed. Joining then
+    approves no task and changes no privacy setting.
     """
     from bflnode.node.founding.founding_file import comparison_code
     from bflnode.node.founding.joining import check_genesis, record_consent
@@ -383,7 +386,9 @@ def join(
     if not as_json:
         _show_network(answer)
     approval = approval or chosen_approval(home)
-    if answer["needs_exact_consent"] and joining.own.rows and not exact:
+    if not (joining.is_task_checked or joining.is_task_outdated):
+        approval = Approval.MANUAL  # an automatic node would register for the founding task unasked
+    if answer["needs_exact_consent"] and joining.own.rows and joining.is_task_checked and not exact:
         raise CommandError(
             "the network's first task is an analysis, which has no differential privacy: consent with --exact"
         )
@@ -399,7 +404,7 @@ def join(
         set_approval(home, Approval(approval))  # before the genesis makes the home startable
     record_consent(joining, exact=exact)
     take(joining)
-    if approval == Approval.MANUAL:
+    if approval == Approval.MANUAL and joining.is_task_checked:
         approve_founding_tasks(home, joining.founded.genesis)
     emit(answer | {"home": str(home.root)} | approval_json(home), as_json, _show_joined)
 
@@ -441,7 +446,9 @@ def _terms(joining: "Joining") -> dict[str, Any]:
         "columns": schema and len(network.selected_columns or schema.columns),
         "class_names": list(manifest.class_names or joining.agreement.task.body.terms.class_names),
         "recipe_command": approval_command(manifest.recipe, f"--data {FIRST}") if manifest.recipe else "",
-        "query": founding_parts(genesis, joining.founded.schema, joining.founded.plan),
+        "query": founding_parts(genesis, joining.founded.schema, joining.founded.plan)
+        if joining.is_task_checked
+        else [],
         "initial_model": joining.agreement.initial_model,
         "rounds": task.rounds,
         "reward": task.reward,
@@ -449,12 +456,29 @@ def _terms(joining: "Joining") -> dict[str, Any]:
         "private": network.private,
         "admits": network.admitting,
         "newcomers": network.newcomers,
+        **({} if joining.is_task_checked else {"unchecked_task": _unchecked_task_text(joining)}),
     }
 
 
+def _unchecked_task_text(joining: "Joining") -> str:
+    text = (
+        f"The genesis has edition {joining.file.genesis.edition}, so its founding task was not checked against your "
+        "network file. Joining approves no task and changes no privacy setting, not even with --exact. "
+    )
+    if joining.is_task_outdated:
+        return text + (
+            "The task is outdated, so no node trains it. Once the nodes run, upgrade the chain (see `bflnode chain "
+            "upgrade status`), and publish it again with `bflnode task publish 0`; each founder can then review and "
+            "approve it with `bflnode task approve 1`. Or have the genesis made again with `bflnode found`."
+        )
+    return text + (
+        "So that the node waits for you, approval is manual (`tasks.automatic = false`). Start the node, review the "
+        "task with `bflnode task show 0 --full`, and approve it with `bflnode task approve 0`."
+    )
+
+
 def _show_network(answer: dict[str, Any]) -> None:
-    from bflnode.node.commands.console.measures import class_list
-    from bflnode.node.formatting import tokens_text
+    from bflnode.node.formatting import class_list, tokens_text
     from bflnode.node.stewardship.query_report import part_facts
 
     _show_founders(answer["founders"])
@@ -469,6 +493,8 @@ def _show_network(answer: dict[str, Any]) -> None:
     task = f"{learnt}{answer['model_label']}: {classes}; {answer['rounds']} learning rounds{start}"
     if answer.get("analysis") and answer["query"] and not answer["target"]:
         task = f"analysis of the founders' tables; rounds: at most {answer['rounds']}"
+    if "unchecked_task" in answer:  # the target, the classes and the first model are those of the network file
+        task = f"not checked: {answer['model_label']}; {answer['rounds']} learning rounds"
     staking = "founder" if all(row["is_validator"] for row in answer["founders"]) else "validator"
     seen = "only nodes with the pre-shared network key can connect" if answer["private"] else "anybody can connect"
     facts(
@@ -486,12 +512,13 @@ def _show_network(answer: dict[str, Any]) -> None:
             ("new members", newcomers),
             ("visibility", f"{seen}; {answer['visibility']}"),
             *_privacy(answer),
+            *([("not checked", answer["unchecked_task"])] if "unchecked_task" in answer else []),
         ]
     )
 
 
 def _privacy(answer: dict[str, Any]) -> list[tuple[str, str]]:
-    from bflnode.node.privacy.disclosure.on_chain import chain_facts
+    from bflnode.node.api.record_text import chain_facts
 
     privacy = answer["privacy"] or answer["privacy_note"]
     notes = [("note", note) for note in answer["notes"]]
@@ -501,6 +528,6 @@ def _privacy(answer: dict[str, Any]) -> list[tuple[str, str]]:
 def _show_joined(answer: dict[str, Any]) -> None:
     facts(approval_facts(answer))
     home = shlex.quote(answer["home"])
-    if answer["recipe_command"]:
+    if answer["recipe_command"] and "unchecked_task" not in answer:
         click.echo(f"to train, review the recipe and approve it: `{answer['recipe_command']} --home {home}`")
     click.echo(f"joined: start the node with `bflnode start --home {home}`")

@@ -242,7 +242,7 @@ def _show_invitations(answers: Sequence[dict[str, Any]], home: "Home") -> None:
     for answer in answers:
         if answer["replaces"]:
             holder = "Its holder" if is_single else f"The holder of {answer['file']}"
-            _say(f"{holder} takes over the account {short(answer['replaces'])}. Both nodes need version 0.6 or later.")
+            _say(f"{holder} takes over the account {short(answer['replaces'])}.")
     secret = f"this secret invitation only to {first['name']}" if is_single else "each secret file only to its site"
     _say(f"Send {secret}. It works once, until {moment(first['expires_ms'])}.")
     testnet = hosted_testnet(home)
@@ -345,7 +345,7 @@ def join_by_invitation(home: "Home", request: JoinRequest, advise: Callable[[str
             raise CommandError(f"{home.root} belongs to another network: add --home NEW-FOLDER to this command")
         with reading(home) as reader:
             is_running, account = reader.is_running, reader.account()
-        if account.get("is_removed") or (account["exists"] and _is_reported_removed(home, invitation)):
+        if account["is_removed"] or (account["exists"] and _is_reported_removed(home, invitation)):
             raise CommandError(_removed_text(home))
         note_existing_home(home, request)
         if account["exists"]:
@@ -425,15 +425,15 @@ def _request_admission(
 
 
 def _read_invitation(target: str) -> "Invitation":
-    from bflnode.fl.support.text_file import TextFileError, read_text
+    from bflnode.fl.support.text_file import TextFileError, read_stream, read_text
     from bflnode.node.config.home import expanded
     from bflnode.node.invitations.invitation import MAX_MAIL_BYTES, PREFIX, Invitation
 
     if target == "-" and sys.stdin.isatty():
         return Invitation.from_text(click.prompt("Invitation", hide_input=True, err=True))
-    if target == "-":
-        return Invitation.from_text(sys.stdin.buffer.read(MAX_MAIL_BYTES).decode(errors="replace"))
     try:
+        if target == "-":
+            return Invitation.from_text(read_stream(sys.stdin.buffer, MAX_MAIL_BYTES))
         return Invitation.from_text(read_text(expanded(target), MAX_MAIL_BYTES))
     except TextFileError as error:
         raise CommandError(f"{target} is not an invitation: it {error}") from error

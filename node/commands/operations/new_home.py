@@ -222,8 +222,9 @@ def show_terms(
 
 
 def _task_facts(genesis: "Genesis") -> list[tuple[str, str]]:
+    from bflnode.node.api.record_text import chain_facts
     from bflnode.node.formatting import plain_tokens
-    from bflnode.node.privacy.disclosure.on_chain import chain_facts, kept_by_founding_task
+    from bflnode.node.privacy.disclosure.on_chain import kept_by_founding_task
     from bflnode.node.privacy.guarantee import founding_privacy_text
     from bflnode.node.tasks.notes import visibility_text
 

@@ -434,7 +434,7 @@ def _render_status(answer: "chain_types.Status", home: "Home", reader: "Reader",
     from bflnode.node.commands.datasets.approval import pending_facts
     from bflnode.node.runtime.disk_use import files_below
 
-    is_local, label = rpc_url() is None, labels_of(reader, home)
+    is_local, label = rpc_url() is None, labels_of(reader)
     text = StatusText(
         answer=answer,
         label=label,
@@ -519,7 +519,7 @@ def health(home: "Home", as_json: bool) -> None:
 
 
 def _each_remedy_once(lines: Sequence[str], findings: "Sequence[chain_types.Finding]") -> list[str]:
-    """The findings' lines, grouped by remedy. Only a group's first line keeps it. Older nodes send lines alone."""
+    """The findings' lines, grouped by remedy. Only a group's first line keeps it. An old node sends no findings."""
     groups: dict[str, list[str]] = {}
     for line, finding in zip_longest(lines, findings[: len(lines)]):
         remedy = finding["remedy"] if finding else ""

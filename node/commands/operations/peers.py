@@ -155,7 +155,7 @@ def _until(until_ms: int | None) -> str:
 def _list_connected(home: "Home", as_json: bool) -> None:
     with reading(home) as reader:
         answer = reader.net_info()
-        label = labels_of(reader, home)
+        label = labels_of(reader)
     emit(answer, as_json, partial(_render_peers, label=label))
 
 
@@ -167,7 +167,7 @@ def _render_peers(answer: "chain_types.Network", label: Labels) -> None:
                 label(peer["account"]),
                 peer["height"] if peer["is_validator"] else f"{peer['height']} or more",
                 peer["is_validator"],
-                "sends" if peer.get("is_source") else "receives" if peer.get("is_follower") else "-",
+                "sends" if peer["is_source"] else "receives" if peer["is_follower"] else "-",
                 peer["version"],
                 f"{peer['clock_offset_ms'] / 1000:+.1f} s",
             )
@@ -176,7 +176,7 @@ def _render_peers(answer: "chain_types.Network", label: Labels) -> None:
         empty="no peers: add one with `bflnode start --peer MULTIADDR`; `bflnode doctor` diagnoses connection problems",
     )
     facts((label(peer["account"]), f"{peer['node_id']} at {_address(peer)}") for peer in answer["peers"])
-    if any(peer.get("is_source") or peer.get("is_follower") for peer in answer["peers"]):
+    if any(peer["is_source"] or peer["is_follower"] for peer in answer["peers"]):
         paragraph("The column blocks says whether a peer sends final blocks to this node, or receives them from it.")
     if not all(peer["is_validator"] for peer in answer["peers"]):
         paragraph("Only validators report every block; other peers may be ahead of the height shown.")

@@ -170,7 +170,7 @@ def _named_account(reader: "Reader", home: "Home", reference: str) -> str:
     names = known_names(home)
     if not hex_digits(reference).strip(" 0123456789abcdef"):
         return names.get(reference, reference)
-    found = matching_accounts(reference, {**labels_of(reader, home).names, **names})
+    found = matching_accounts(reference, {**labels_of(reader).names, **names})
     return found[0] if len(found) == 1 else reference
 
 

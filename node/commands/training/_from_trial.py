@@ -19,7 +19,6 @@ from bflnode.node.commands.console.recipe_settings import parse_assignment
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import listed
 from bflnode.node.operations.quote import Plan
-from bflnode.node.operations.review import site_counts
 from bflnode.node.studies._earlier_task import EarlierTask, read_earlier_task
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.testnets._trial_task import Trial, read_trial
@@ -85,7 +84,7 @@ def review_trial(trial: Trial | EarlierTask, home: Home, order: Draft, plan: Pla
 def _require_other_members(home: Home) -> None:
     """A task for all members would otherwise start at once, and spend the founder's privacy budget."""
     with reading(home) as reader:
-        if site_counts(reader, reader.publishing(architecture=""))["sites"] < 2:
+        if reader.publishing(architecture="")["counts"]["sites"] < 2:
             raise CommandError(
                 "the network has only one member: first admit the others from `bflnode decision list`, or name the "
                 "number of sites to wait for with --set participants=N"

@@ -76,7 +76,7 @@ def table_model(
     if file is not None:
         return _exported(file, kinds)
     found = find_model(home, **choice)
-    if (kind := found["architecture"].partition("/")[0]) not in kinds or not found.get("schema"):
+    if (kind := found["architecture"].partition("/")[0]) not in kinds or not found["schema"]:
         wanted = " or ".join(f'"{one}"' for one in kinds)
         raise CommandError(
             f"{purpose} needs architecture = {wanted}, and task {printable(found['task_name'])} has "

@@ -351,7 +351,7 @@ def _with_column_mapping(description: "ModelDescription", predictor: "Predictor"
 def _print_written(
     output: Path, found: "learning_types.Model", predictor: "Predictor | None", *, is_personal: bool
 ) -> None:
-    origin, label = found["origin"], found.get("model_label", found["architecture"])
+    origin, label = found["origin"], found["model_label"]
     if is_personal:
         kind = found["applied"]["kind"]
         origin, label = site_model_text.model_name(kind), label if predictor is None else predictor.model.label

@@ -24,8 +24,9 @@ POLL_S = 0.5
 
 
 def wait_through_restarts(home: "Home", reference: str) -> None:
-    from bflnode.node.operations.waiting import RECONNECT_S, Reconnection
+    from bflnode.node.operations.waiting import Reconnection
     from bflnode.node.queries.reader import open_reader
+    from bflnode.node.wait_notices import RECONNECT_S
 
     reconnection = Reconnection(home, notify)
 
@@ -33,7 +34,7 @@ def wait_through_restarts(home: "Home", reference: str) -> None:
         with open_reader(home) as reader:
             if not reader.is_running:
                 raise UnreachableError(f"no node runs on {home.root}: {home.how_to_start}")
-            wait_for_end(reader, reference, reconnection.note_answer, labels_of(reader, home))
+            wait_for_end(reader, reference, reconnection.note_answer, labels_of(reader))
 
     try:
         reconnection.run(attempt, limit_s=RECONNECT_S)
@@ -57,8 +58,8 @@ def wait_for_end(
             has_warned = True
             remedy = f"`bflnode task cancel {found['number']}` refunds the remaining rounds"
             click.echo(with_home(f"? So far the task has {NO_REPORTS}. {remedy}."), err=True)
-        text = found.get("status_reason") or f"learning round {found['round']} of {found['rounds']}"
-        if found["status"] == "registration":
+        text = found["status_reason"] or f"learning round {found['round']} of {found['rounds']}"
+        if found["status"] == "registration" and not found["status_reason"]:
             missing = f" ({names})" if (names := missing_text(found, label or Labels({}))) else ""
             text = f"waiting for sites to register{missing}: see `bflnode task show {found['number']}`"
         if text != said:
@@ -88,9 +89,11 @@ def wait_for_model(home: "Home", reference: str) -> str:
                 wait_at_home(home, task, kind, notify, FIRST_LINE_S)
     with reading(home) as reader:
         if (found := reader.task(reference=task))["status"] == "cancelled":
-            label = labels_of(reader, home)
+            label = labels_of(reader)
             for text in private_finding_texts(found):
                 notify(with_home(printable(label.in_text(text))))
+            if found["status_reason"]:
+                notify(with_home(printable(found["status_reason"])))
             raise CommandError(
                 f"task {found['number']} was cancelled: `bflnode task pending` lists any task that replaces it. For "
                 "the last model that there is, leave out --wait"
@@ -108,7 +111,7 @@ def _newest_own_task(reader: "Reader", home: "Home") -> str:
     trusted = [line["id"] for line in tasks if line["requester"] == own or line["id"] in approved]
     chosen = trusted[-1] if trusted else reader.model()["task"]
     if tasks and (newest := tasks[-1])["id"] != chosen:
-        pending = reader.status().get("pending_tasks", ())
+        pending = reader.status()["pending_tasks"]
         if any(one["task"] == newest["id"] for one in pending):
             text = f"? Not waiting for the newer task {newest['number']}, which this site has not approved"
             notify(with_home(f"{text}: see `bflnode task pending`."))

@@ -64,12 +64,12 @@ def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learnin
         if is_next and not choice["number"]:
             _mention_best(reader, found)
     path_of(found)
-    if choice["number"].isdigit() and found.get("round", 0) != int(choice["number"]):
+    if choice["number"].isdigit() and found["round"] != int(choice["number"]):
         why = "use --round with --cluster or --client" if choice["cluster"] is None else "its group missed that round"
         click.echo(f"? this model is not from round {choice['number']}: {why}", err=True)
-    if found.get("is_initial"):  # nodes of version 0.1 don't say
+    if found["is_initial"]:
         click.echo(f"? task {printable(found['task_name'])} {UNTRAINED}", err=True)
-    found["cautions"] = [*found.get("cautions", ()), *recipe_cautions(home, found, found["task"])]
+    found["cautions"] = [*found["cautions"], *recipe_cautions(home, found, found["task"])]
     for caution in found["cautions"]:
         click.echo(f"? {caution}", err=True)
     return _decoded(found) if decodes and "base_path" in found else found

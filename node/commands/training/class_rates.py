@@ -89,4 +89,4 @@ def _equally_frequent_classes(found: "Model") -> int:
     try:
         return task_model_of(found).classes if assumes_equal_rates(found) else 0
     except (InspectionError, OSError):  # the manifest has not arrived, or the node is on another machine
-        return len(found.get("class_names", ())) if omits_class_rates(found) else 0
+        return len(found["class_names"]) if omits_class_rates(found) else 0

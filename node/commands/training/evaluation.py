@@ -294,7 +294,7 @@ def _read_by_record(
 
     is_dataset = not Path(source).exists() and source in DatasetStore.of(home).names()
     kind, path = ("", None) if is_dataset else kind_and_place(source)
-    is_table = bool(found.get("schema")) or predictor._table() is not None
+    is_table = bool(found["schema"]) or predictor._table() is not None
     inputs = predictor_inputs(predictor, warn, is_table=is_table, prepared=prepared)
     names = description(home, found).class_names
     return inputs.labelled(path if kind in (IMAGES, "npz") else None, names, target, read)
@@ -334,7 +334,7 @@ def _measure(
         raise CommandError(f"the data has {samples.classes} classes, but the model has {predictor.model.classes}")
     outputs = predictor.function()(samples.inputs) if outputs is None else outputs
     result = evaluate_outputs(outputs, samples)
-    is_compared = found.get("schema") or found["personalisation"] == Personalisation.BLEND
+    is_compared = found["schema"] or found["personalisation"] == Personalisation.BLEND
     comparison = _compare(home, found, predictor, samples, outputs) if is_compared else None
     if comparison and is_test_split and _has_repeated_rows(home, found):
         comparison = comparison_without_verdict(comparison)

@@ -37,7 +37,7 @@ def print_summary(found: "Model", curve: "Sequence[JournalEntry]", restart: str 
         for text in filter(None, (worth(curve, verdict), site and site_model_text.status_text(site))):
             paragraph(text)
         paragraph(with_home(f"Next step: {_unscored_step(found, restart)}."))
-    for text in (*found.get("cautions", ()), *(site["warnings"] if site else ())):
+    for text in (*found["cautions"], *(site["warnings"] if site else ())):
         warn(text)
     if site is not None:
         _print_absent_classes(site)
@@ -82,12 +82,12 @@ def _print_outcome(site: SiteModels) -> None:
 
 
 def _unscored_model(found: "Model") -> str:
-    if found.get("is_initial"):
+    if found["is_initial"]:
         return "the initial model, which no learning round has changed"
     site = found.get("site")
     if site is not None and (site["status"] != "none" or serves_last_model(found)):
         return f"the {site_model_text.model_name(site['served'])}"
-    return f"the shared model of round {found['round']}" if found.get("round") else "the shared model"
+    return f"the shared model of round {found['round']}" if found["round"] else "the shared model"
 
 
 def _scored_step(site: SiteModels) -> str:
@@ -101,7 +101,7 @@ def _scored_step(site: SiteModels) -> str:
 
 def _unscored_step(found: "Model", restart: str) -> str:
     site = found.get("site")
-    if found.get("is_initial") or (site is not None and site["status"] == "training"):
+    if found["is_initial"] or (site is not None and site["status"] == "training"):
         return f"continue the training with `{restart}`" if restart else "follow the training with `bflnode journal`"
     if site is not None and site["status"] == "pending":
         return "let the node run, and repeat this command: the scores may change the model in service"
@@ -114,4 +114,4 @@ def serves_last_model(found: "Model") -> bool:
         return False
     from bflnode.node.task_profile import Personalisation
 
-    return found.get("personalisation") == Personalisation.LAST_MODEL
+    return found["personalisation"] == Personalisation.LAST_MODEL

@@ -51,7 +51,7 @@ def model_use(reference: str, clear: bool, home: "Home", as_json: bool) -> None:
     choice = read_choice(home)
     if choice and served is not None and served["task"] != choice:
         raise CommandError("the choice is stored, but the running node is too old to follow it: restart the node")
-    for caution in served.get("cautions", ()) if served else ():
+    for caution in served["cautions"] if served else ():
         click.echo(f"? {caution}", err=True)
     emit({"is_chosen": bool(choice), "model": served}, as_json, _render)
 
@@ -61,7 +61,7 @@ def _usable_model(reader: "Reader", reference: str) -> "Model":
     from bflnode.node.operations.local_models import ask_peers
 
     found = reader.model(task=reference)
-    if found.get("round") == 0:
+    if found["round"] == 0:
         task = short(found["task"])
         raise CommandError(f"task {task} has no trained model on this node yet: see `bflnode task show {task}`")
     if found["path"] is None:

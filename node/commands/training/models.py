@@ -81,7 +81,7 @@ def model_list(
             with suppress(QuestionError):  # an analysis has files, but no model
                 found = _checked(home, reader.model(task=task))
                 curve = reader.learning_curve(found["task"])
-        label, is_running = labels_of(reader, home), reader.is_running
+        label, is_running = labels_of(reader), reader.is_running
         title = task_labels(reader).get(answer[0].get("task", "")) if answer else None
     if title and not as_json:
         paragraph(f"task {title}")
@@ -106,7 +106,7 @@ def _list_scores(number: str, home: "Home", as_json: bool, task: str) -> None:
     with reading(home) as reader:
         found = _checked(home, reader.model(task=task))
     if (site := found.get("site")) is None:
-        raise CommandError("final scores stay at the site: use --home at a node of version 0.6.0 or later")
+        raise CommandError("final scores stay at the site: run this command there, with --home instead of --rpc")
     if not as_json:
         rounds = unfinished_text(found)
         paragraph(f"task {title_of_task_in(found)}" + f", unfinished after {rounds}" * bool(rounds))

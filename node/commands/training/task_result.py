@@ -158,7 +158,7 @@ def task_result(
             reader = reopened.enter_context(open_reader(home))  # noqa: PLW2901 - a restart may change the node's port
         elif wait:
             wait_for_end(reader, reference)
-        label, task = labels_of(reader, home), reader.task(reference=reference)
+        label, task = labels_of(reader), reader.task(reference=reference)
         selection = task.get("selection")
         if selection and not selection["trains"]:
             _evaluation_result(reader.task(reference=reference), as_json)
@@ -189,14 +189,14 @@ def task_result(
         click.echo("? The task has not finished: --wait waits for its final model.", err=True)
     elif wait:
         _mention_baseline(home, reference)
-    found["cautions"] = [*found.get("cautions", ()), *recipe_cautions(home, found, found["task"])]
+    found["cautions"] = [*found["cautions"], *recipe_cautions(home, found, found["task"])]
     for caution in found["cautions"]:
         if as_json or caution not in proven["proven"].get("cautions", ()):
             click.echo(printable(f"? {with_names(caution, label.names)}"), err=True)
     warn_of_local_tensors(home, found)
     answer = {**found, "status": status, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
     answer |= announce_rates(found, command=export_command(found))
-    answer["absent"] = _absent(task)
+    answer["absent"] = task["attendance"]["absent"]
     _show_absent(task, label)
     answer |= {key: proven[key] for key in PROOF_KEYS}
     emit(answer, as_json, lambda shown: _render_result(shown, label))
@@ -217,15 +217,10 @@ def _mention_baseline(home: "Home", task: str) -> None:
                 notify(with_home(f"The local-only baseline is unfinished, and {item['problem'] or advice}."))
 
 
-def _absent(task: "learning_types.Task") -> list[str]:
-    """The members that contributed to no round; a node before version 0.6 does not say."""
-    return task["attendance"]["absent"] if "attendance" in task else []
-
-
 def _show_absent(task: "learning_types.Task", label: Labels) -> None:
     from bflnode.node.api.attendance_types import absence_groups
 
-    for phrase, absent in absence_groups(task.get("attendance")).items():
+    for phrase, absent in absence_groups(task["attendance"]).items():
         click.echo(printable(f"Members that {phrase}: {label.listed(absent)}."), err=True)
 
 
@@ -240,9 +235,7 @@ def _chosen_round(selection: "Selection | None", wants_best: bool) -> str:
         click.echo("? The task has no pooled metric, and so no best model: see `bflnode task show`.", err=True)
     if best is not None and not wants_best:
         click.echo(f"fetching the last model; --best fetches the best one, that of round {best['round']}", err=True)
-    if selection is None or best is None or not wants_best:
-        return ""
-    return BEST if "cautions" in selection else str(best["round"])  # a node of version 0.4.0 takes only numbers
+    return BEST if wants_best else ""
 
 
 def _evaluation_result(task: "learning_types.Task", as_json: bool) -> None:
@@ -253,7 +246,7 @@ def _evaluation_result(task: "learning_types.Task", as_json: bool) -> None:
     if selection["best"] is None:
         raise CommandError(f"task {task['name']} has ended with {NO_REPORTS}")
     answer = {"task": task["id"], "task_name": task["name"], "metric": selection["metric"], **selection["best"]}
-    answer |= {"absent": _absent(task), "cautions": selection.get("cautions", [])}
+    answer |= {"absent": task["attendance"]["absent"], "cautions": selection.get("cautions", [])}
     emit(answer, as_json, lambda _: facts([("model", answer["model"]), *selection_facts(selection)[1:]]))
 
 
@@ -284,7 +277,7 @@ def _analysis_result(
             if output or start or (isinstance(error, CommandError) and error.code == VERIFICATION_FAILED):
                 raise
             click.echo(f"no proof was written: {error}", err=True)
-    answer["absent"] = _absent(reader.task(reference=task))
+    answer["absent"] = reader.task(reference=task)["attendance"]["absent"]
     answer["files"] = [str(path) for path in request.write(folders)]
     if as_json or found["status"] == "finished" or found.get("analyses"):
         emit(answer, as_json, lambda _: show_analysis(found))

@@ -94,6 +94,8 @@ def _list_tasks(home: "Home", as_json: bool) -> None:
 
 
 def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
+    from bflnode.node.stewardship.descriptions import outdated_notes
+
     best_heading = ["best model"] * any("best_label" in entry for entry in tasks)
     table(
         ["task", "id", "status", "model", "clients", "round", *best_heading],
@@ -102,7 +104,7 @@ def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
                 task_title(entry["number"], entry["name"]),
                 short(entry["id"]),
                 entry["status"],
-                entry.get("model_label", entry["architecture"]),
+                entry["model_label"],
                 entry["clients"],
                 f"{entry['round']} of {entry['rounds']}" if entry["has_model"] else entry["round"],
                 *(entry.get("best_label") for _ in best_heading),
@@ -111,6 +113,8 @@ def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
         ],
         empty=NO_TASKS,
     )
+    for note in outdated_notes(tasks):
+        click.echo(note)
 
 
 @task.command("show", epilog=examples("bflnode task show", "bflnode task show 0 --full", "bflnode task show 0 --json"))
@@ -139,12 +143,12 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
         if is_open and not has_query and may_have_warnings(reader, answer):
             with suppress(CommandError):  # `task pending` and `task approve` report a damaged privacy ledger
                 warnings = local_warnings(home, reader, {answer["id"]: ""}).get(answer["id"], [])
-        names = labels_of(reader, home).names
+        names = labels_of(reader).names
     if answer["needs_code_approval"]:
         from bflnode.node.operations.local_models import recipe_cautions
 
         if cautions := recipe_cautions(home, answer, answer["id"]):
-            answer["remarks"] = [*answer.get("remarks", ()), *cautions]
+            answer["remarks"] = [*answer["remarks"], *cautions]
     lines = query_facts(query) if query else [("warning", one) for one in warnings]
     local: dict[str, object] = {"query": query} if query else {"warnings": warnings} if warnings else {}
     local["statement"] = statement
@@ -264,7 +268,7 @@ def task_publish(
     trial, content, file = task_source(file, home, options)
     folder, full = file.parent if file else Path(), with_source_defaults(trial, content)
     settings = publish_settings(home, file, options["assignments"], options["name"], approval["name"], content=full)
-    order = draft_for_chain(settings, folder, home, dry_run, options)
+    order = draft_for_chain(settings, folder, home, options)
     repetition = Repetition(home, publish_call(content, folder, options), order)
     is_new = options.get("is_new", False)
     is_attempt = (lambda _: False) if is_new else repetition.is_attempt
@@ -285,11 +289,7 @@ def task_publish(
             from bflnode.node.operations.outlook import outlook_notes
             from bflnode.node.operations.plan_trial import trial_notes
 
-            plan["notes"] += outlook_notes(
-                home,
-                order,
-                own.dataset,
-            )
+            plan["notes"] += outlook_notes(home, order, own.dataset)
             plan["notes"] += trial_notes(home, order, own.dataset)
             if planned is not None:
                 _own_approval.amend(plan, planned)
@@ -310,7 +310,7 @@ def task_publish(
         answer = _publish(reader, home, order, repetition, own=own, wait=wait, is_new=is_new)
         if not as_json and "task" in answer:
             approver = reader.account()["account"] if options["approve"] else ""
-            answer["missing"] = missing_text(answer["task"], labels_of(reader, home), approver)
+            answer["missing"] = missing_text(answer["task"], labels_of(reader), approver)
     answer |= {"start": plan["start"], "on_chain": plan["on_chain"]}
     answer |= {"notes": plan["notes"]} if plan["notes"] else {}
     answer |= {"dataset_choice": own.facts} if own.facts else {}
@@ -400,9 +400,7 @@ def _emit_and_approve(
 
 
 @command_errors()
-def draft_for_chain(
-    settings: "TaskSettings", folder: Path, home: "Home", dry_run: bool, for_recipe: dict[str, Any]
-) -> "Draft":
+def draft_for_chain(settings: "TaskSettings", folder: Path, home: "Home", for_recipe: dict[str, Any]) -> "Draft":
     """Draft a task with a progress bar. `for_recipe` has the options --python, --recipe-data and --node-config."""
     from bflnode.node.operations.drafting import draft_task
     from bflnode.node.tasks.recipe_task import RecipeSite
@@ -410,7 +408,7 @@ def draft_for_chain(
     options = (for_recipe.get("python", ""), for_recipe.get("recipe_data"), for_recipe.get("node_config") or {})
     site = RecipeSite(*options) if any(options) else None
     with reading_bar() as progress:
-        return draft_task(home, settings, folder, site=site, is_dry_run=dry_run, progress=progress, notify=notify)
+        return draft_task(home, settings, folder, site=site, progress=progress, notify=notify)
 
 
 def _render_published(answer: dict[str, Any], *, is_approving: bool = False) -> None:
@@ -422,7 +420,7 @@ def _render_published(answer: dict[str, Any], *, is_approving: bool = False) -> 
         return
     click.echo(f"task {found['name']} ({short(found['id'])}) is in block {answer['height']}")
     show_resumed(answer)
-    if reason := found.get("status_reason"):
+    if reason := found["status_reason"]:
         click.echo(reason)
     if found["status"] == "cancelled":
         click.echo("the task was cancelled, and its unspent escrow is refunded")
@@ -494,7 +492,7 @@ def task_register(reference: str, name: str, wait: bool, home: "Home", as_json: 
         require_open(found)
         if _takes_part(found, own["account"]):
             advice = f": to change its dataset, run `bflnode task leave {short(found['id'])}` first"
-            is_changeable = bool(name) and not found.get("cohort")
+            is_changeable = bool(name) and not found["cohort"]
             raise CommandError(f"this node already takes part in task {found['name']}{advice * is_changeable}")
         body, choice = _registration(home, reader, found, dataset_name(home, name), may_ask=not as_json)
         answer = send(reader, home, body, own, wait=wait)
@@ -510,13 +508,13 @@ def _registration(
     """Register the dataset of `choose_dataset`, or the one that the owner chooses at the terminal."""
     from bflnode.node.api._dataset_choice import choice_text
     from bflnode.node.commands.datasets._dataset_question import ask_dataset
-    from bflnode.node.commands.datasets.approval import NEXT_ROUND, next_step, open_gate, refusals, require_dataset
+    from bflnode.node.commands.datasets.approval import open_gate, refusals, require_dataset
     from bflnode.node.commands.datasets.data_inheritance import has_terminal
     from bflnode.node.privacy.datasets.input_shapes import shape_warning
     from bflnode.node.privacy.owner._binding import choose_dataset, require_usable
     from bflnode.node.privacy.owner.enrolment import register
     from bflnode.node.state.privacy_ledger import Approval
-    from bflnode.node.stewardship.descriptions import _AT_START, is_too_late
+    from bflnode.node.stewardship.descriptions import _AT_START, NEXT_ROUND, is_too_late, next_step
 
     gate, context = open_gate(home, reader)
     view = context.task(found["id"])

@@ -234,7 +234,7 @@ class DatasetStore:
         pinned: Collection[str] = (),
         new_persons: bool = False,
     ) -> Filtered:
-        """`add` with a policy that has inherited already; `source` is the dataset's file with all its columns.
+        """Store or replace a dataset, whose policy has inherited already. `source` is its file with all columns.
 
         Tables and private datasets get the keyed split at once; others get it before their first private task.
         `pinned` are the versions that tasks still depend on. `new_persons` leaves out the persons of other budgets.

@@ -125,7 +125,7 @@ def _derived_files(store: DatasetStore, names: set[str], is_node_running: bool) 
     for task in tasks_with_files(store, names):
         patterns = [
             *site_model_patterns(home, task),
-            # The rounding error of a compressed update would carry these people into the next one.
+            # Releases up to 0.12.0 stored the rounding error of a compressed update, which derives from these people.
             home.held / (f"{task}-*[0-9]-residual" if is_node_running else f"{task}-*"),
             *(() if is_node_running else (home.scratch / f"*-{task[:32]}-*",)),
         ]

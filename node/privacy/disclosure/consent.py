@@ -18,8 +18,7 @@ from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .filters import check_small_filters, filter_texts
 from .requests import Request, request_of
-from .risks import METRICS_CONSENTS as METRICS_CONSENTS
-from .risks import decisions
+from .risks import METRICS_CONSENTS, decisions
 from .risks import with_consents as with_consents
 
 BLANKET_KINDS = frozenset({"describe", "linear", "logistic", "cox", "evaluate"})

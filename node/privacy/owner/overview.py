@@ -157,8 +157,8 @@ def _awaits_resumption(gate: Gate, task: TaskView) -> bool:
     """Whether a lost home took part in a task, did not leave it by choice, and this home has not approved it."""
     if task.participant is None or not task.is_open:
         return False
-    may_return = is_dropped(task.participant.misses, is_leaving=task.participant.is_leaving) and not task.refusal
-    return (task.takes_part or may_return) and needs_new_approval(gate.store, task)
+    may_return = is_dropped(task.participant.misses, is_leaving=task.participant.is_leaving)
+    return (task.takes_part or may_return) and not task.refusal and needs_new_approval(gate.store, task)
 
 
 def _has_filters(gate: Gate, task: TaskView) -> bool:

@@ -19,6 +19,7 @@ from bflnode.node.api.learning_types import Json
 from bflnode.node.clock import now_ms
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.accounting.budget import last_registration, missing_rounds, recovered_cost, unrecorded_cost
+from bflnode.node.privacy.budget_text import MECHANISM
 from bflnode.node.privacy.context import NO_TASK, Context, TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import rebuilt_notes
 from bflnode.node.privacy.datasets.sent_data import sent_without_noise
@@ -26,7 +27,7 @@ from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.disclosure.analysed_rows import rows_used
 from bflnode.node.privacy.disclosure.cohorts import release_event, released_cohort
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.guarantee import MECHANISM, epsilon_asked, task_delta
+from bflnode.node.privacy.guarantee import epsilon_asked, task_delta
 from bflnode.node.state._dataset_choices import recorded_choice
 from bflnode.node.state.privacy_ledger import _WITHDRAWAL_NOTE, ACTIONS, RELEASES, Entry, Event
 

@@ -82,7 +82,7 @@ def test_any_values_fit_the_chart(name, values):
     assert 2 <= len({tick.text for tick in drawn.ticks}) == len(drawn.ticks) <= 6
 
 
-def test_accuracy_is_a_named_metric_also_from_older_nodes():
+def test_accuracy_is_a_named_metric_also_in_stored_reports():
     assert stage_metrics({"post_accuracy": 0.5, "post": None}, "post") == {"accuracy": 0.5}
     assert [format_metric("accuracy", value) for value in (0.5, 87.0, None)] == ["50.0 %", "87.00", "-"]
 

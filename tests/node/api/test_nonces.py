@@ -1,15 +1,13 @@
 """A command or a page whose nonce another transaction of the account uses first still succeeds, and pays once."""
 
 import json
-from types import SimpleNamespace
 
 import pytest
 import trio
 
 from bflnode.consensus.chain.transaction import Transaction, Transfer, sign_transaction
 from bflnode.consensus.store.tables import ABSTENTIONS, ACCOUNTS
-from bflnode.node.api.errors import NOT_FOUND, RpcError
-from bflnode.node.api.nonces import MAX_ATTEMPTS, with_unused_nonce
+from bflnode.node.api.nonces import MAX_ATTEMPTS
 from bflnode.node.bft import mempool
 from bflnode.node.pages.forms import Fields
 from bflnode.node.pages.steward import _ThreadReader
@@ -78,15 +76,6 @@ async def test_a_transfer_is_signed_again_and_paid_once(payer, monkeypatch, is_i
     for payments in (1, 2):  # the second command is a new payment, and does not resume the first
         result = await payer.pay()
         assert (result.exit_code, payer.paid()) == (0, payments * AMOUNT + 2), result.output
-
-
-def test_an_older_node_names_a_used_nonce_only_in_its_message():
-    def attempt(nonce):
-        if nonce == 0:
-            raise RpcError(NOT_FOUND, "transaction ab12 was dropped: wrong-nonce: another transaction used nonce 0")
-        return nonce
-
-    assert with_unused_nonce(SimpleNamespace(account=lambda: {"next_nonce": 1}), 0, attempt, (RpcError,)) == 1
 
 
 @pytest.mark.slow

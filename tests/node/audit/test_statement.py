@@ -11,10 +11,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.ledger import next_deadline_ms
-from bflnode.node.api.errors import METHOD_NOT_FOUND, RpcError
 from bflnode.node.audit import _pay_records, statement
-from bflnode.node.audit.older_statement import OLDER_NODE
-from bflnode.node.queries.dispatch import INSPECTIONS
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.studies.training_tables import pay_table
 from bflnode.storage.chain_store import ChainStore
@@ -235,21 +232,6 @@ def test_a_request_reads_a_limited_number_of_rounds_and_no_other_task(home, harn
     with open_reader(home) as reader:
         assert [reader.call("statement", task=whole["task"]) for _ in range(3)] == [None, whole, whole]
         assert reader.account_transactions(account_text(harness.account(REQUESTER)), payments=True)["other_changes"]
-
-
-def test_an_earlier_node_gives_the_same_amounts(home, harness, monkeypatch):
-    def refuse(_, task: str):
-        raise RpcError(METHOD_NOT_FOUND, "there is no method 'statement'")
-
-    whole = statement_at(home)
-    row(whole, harness, 3).update(samples=10_000, capped_from=None)
-    del whole["losses"], whole["centre"], whole["barred"]
-    for site in whole["sites"]:
-        del site["reputation"]
-    monkeypatch.setitem(INSPECTIONS, "statement", refuse)
-    assert statement_at(home) == {**whole, "notes": [OLDER_NODE]}
-    assert "Deposit and refund are unknown" in run("reward", "--task", 0, "--home", home.root).stdout
-    assert "`bflnode reward --task 1` has the pay" in run("task", "show", 1, "--home", home.root).stdout
 
 
 def test_totals_are_refused_for_a_part_of_the_history(home):

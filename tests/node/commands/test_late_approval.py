@@ -12,13 +12,13 @@ from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.rounds.duties import Register
 from bflnode.consensus.store.tables import TASKS
 from bflnode.consensus.store.tree import StateView
-from bflnode.node.commands.datasets.approval import NEXT_ROUND, next_step
 from bflnode.node.config.settings import Tasks, change_settings, load_configuration
 from bflnode.node.privacy.context import ContextReader
 from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.queries.tasks import task_json
 from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
 from bflnode.node.stewardship.approvals import PreparedApproval
+from bflnode.node.stewardship.descriptions import NEXT_ROUND, next_step
 from bflnode.node.tasks.policy import TaskPolicy
 from tests.consensus.rounds.test_sums import ALL, masked, settle
 from tests.node.command_line import complaint, run

@@ -3,9 +3,10 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from nacl.secret import SecretBox
 
 from bflnode.consensus.codec.types import Hash
-from bflnode.node.keys.sealing import OVERHEAD_BYTES, SealError, open_sealed, seal
+from bflnode.node.keys.sealing import SealError, open_sealed, seal
 
 KEY = Hash(bytes(range(32)))
 
@@ -14,7 +15,7 @@ KEY = Hash(bytes(range(32)))
 def test_what_was_sealed_comes_back(content: bytes) -> None:
     sealed = seal(content, KEY)
     assert open_sealed(sealed, KEY) == content
-    assert len(sealed) == len(content) + OVERHEAD_BYTES
+    assert len(sealed) == len(content) + SecretBox.NONCE_SIZE + SecretBox.MACBYTES
 
 
 @given(st.binary(max_size=50), st.integers(0))

@@ -15,7 +15,7 @@ import pytest
 
 from bflnode.fl.sums.analyses.regressions.inference import estimate, spline_curve
 from bflnode.node.commands.training.analysis_output import FileRequest
-from bflnode.node.reports.analysis_export import OLD_CURVES, by_stem
+from bflnode.node.reports.analysis_export import by_stem
 from bflnode.node.reports.analysis_files import result_files, write_files
 from bflnode.node.reports.analysis_plots import FigureError, figures, without_terms
 from bflnode.node.reports.drawing import text_width
@@ -248,18 +248,6 @@ def test_an_interval_beyond_the_axis_has_an_arrow_and_its_figures():
 
     assert svg.count("continues beyond the axis") == 5
     assert "7.20e+10 (2.38e-330 to 2.18e+351)" in svg
-
-
-def test_the_answer_of_an_old_node_is_exported_with_the_warning_about_its_curves():
-    old_keys = "analysis status failure message target event time site_effects sites rows_used rows_dropped events"
-    lists = "coefficients references metrics variables curves calibration notes"
-    old = {key: value for key, value in analysis("centres").items() if key in f"{old_keys} {lists}".split()}
-    old["curves"] = [{key: curve[key] for key in ("column", "level", "points")} for curve in old["curves"]]
-    written = result_files(old)
-
-    assert {row["warning"] for row in rows(written["survival.csv"])} == {OLD_CURVES}
-    assert OLD_CURVES in Picture(written["survival-rx.svg"]).words
-    assert b"Warning" not in written["forest.svg"] + written["estimates.csv"] + files()["centres-survival.csv"]
 
 
 def test_private_results_keep_their_noise_intervals():

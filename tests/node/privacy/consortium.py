@@ -25,6 +25,7 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.differencing import with_overlaps
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner.enrolment import Consent, approve, register
+from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.state.privacy_ledger import Approval, Event
 from bflnode.node.workers.sum_jobs import sum_task
 from bflnode.storage.blob_store import BlobStore
@@ -66,7 +67,7 @@ class Site:
         read = read_site(path, TableOptions(schema=schema, unit=unit))
         data = encoded(read.table, schema, read.answers)
         about = {"schema": schema.to_bytes(), "unit": read.table.unit, "dropped": read.table.rows - len(data)}
-        self.gate.store.add(name, replace(split_off_tests(data), **about))
+        store_dataset(self.gate.store, Context(), name, replace(split_off_tests(data), **about))
 
     def lose_privacy_records(self):
         shutil.rmtree(self.home.privacy_ledger.parent)

@@ -12,13 +12,13 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.consensus.chain.terms import THIRD_TRAINING_VERSION, RecipeTraining
+from bflnode.consensus.chain.terms import RecipeTraining
 from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.fl.data.manifest import ModuleSpec, TaskManifest
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.data.recipe_sandbox import ModelBuildError
 from bflnode.node.data.recipes import RecipeFailedError, RecipeStore
-from bflnode.node.stewardship.approvals import Choices, prepare_approval, task_warnings
+from bflnode.node.stewardship.approvals import Choices, prepare_approval
 from bflnode.node.tasks.recipe_task import described_model
 from bflnode.storage.blob_store import BlobStore
 from tests.contrib.test_recipe_sandbox import skip_without_bubblewrap
@@ -155,15 +155,6 @@ def test_a_site_with_another_base_model_releases_nothing(tmp_path):
     assert site.gate.ledger.entries() == before
     with_loop(site, replace(WITH_BASE, frozen=()))
     assert site.register(1, "scans").samples == 42
-
-
-@pytest.mark.parametrize("version", [THIRD_TRAINING_VERSION - 1, THIRD_TRAINING_VERSION])
-def test_an_approval_says_that_an_older_task_does_not_check_the_base_model(tmp_path, version):
-    site = RecipeSite(tmp_path, "get_weights = dict")
-    site.allow()
-    with_loop(site, ModuleSpec(loads_data=True), training_version=version)
-    warnings = task_warnings(site.gate, site.context, site.task(1), "scans")
-    assert ["does not check" in one for one in warnings] == [True] * (version < THIRD_TRAINING_VERSION)
 
 
 @pytest.mark.slow

@@ -22,10 +22,12 @@ from bflnode.node.config.settings import change_settings
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.operations import sending
 from bflnode.node.operations._local_dataset import approved_dataset
+from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.owner import enrolment
 from bflnode.node.privacy.owner._binding import choose_dataset
 from bflnode.node.privacy.owner._node_registration import register_by_node
+from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.rpc.methods import RpcMethods
@@ -293,7 +295,7 @@ def test_all_sites_of_a_notebooks_testnet_use_the_named_dataset():
     with start_testnet(sites=[samples(100), samples(101)], config={"training": {"control": False}}) as net:
         stores = [DatasetStore.of(node.home) for node in net.nodes.values()]
         for store in stores:
-            store.add("current", load_shard(store.path("shard")))
+            store_dataset(store, Context(), "current", load_shard(store.path("shard")))
         task = net.train("linear", data="current", rounds=1)
         task.wait(300)
     for store in stores:
@@ -316,7 +318,7 @@ def test_a_notebooks_own_model_is_approved_for_and_trained_on_the_named_dataset(
         for store in stores:
             old = load_shard(store.path("shard"))
             train, test = (replace(one, labels=1 - one.labels) for one in (old.train, old.test))
-            store.add("current", replace(old, train=train, test=test))
+            store_dataset(store, Context(), "current", replace(old, train=train, test=test))
         task = net.train(build, data="current", rounds=1, epochs=20, learning_rate=0.1)
         model = task.wait(300).model()
         assert np.mean(np.asarray(model.predict(inputs)) == 1 - labels) > 0.7
@@ -410,7 +412,7 @@ def test_a_testnet_approves_code_for_the_namesake_only_if_it_fits(tmp_path, is_f
         site.add()
     else:
         other = LabelledData(np.eye(40, dtype="f4").reshape(40, 1, 5, 8), np.arange(40) % 2, ("a", "b"))
-        site.gate.store.add("study", Shard(other, other))
+        store_dataset(site.gate.store, Context(), "study", Shard(other, other))
     task = site.task(site.number)
     assert recipe_dataset(site.home, TaskPublish(task.specification, task.terms), named) == chosen
 

@@ -14,12 +14,14 @@ from bflnode.fl.formulas.terms import Condition, Factor
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
 from bflnode.node.privacy.budget_text import cost_text
+from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure import consent as rules
 from bflnode.node.privacy.disclosure.filters import filter_objections
 from bflnode.node.privacy.disclosure.objections import site_rules
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner.enrolment import Consent, approve, candidates, reject
+from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.owner.overview import offer, pending_tasks
 from bflnode.node.privacy.owner.report import signed_report
 from bflnode.node.privacy.owner.setup import genesis_context
@@ -139,7 +141,7 @@ async def test_empty_cells_warn_but_a_schema_may_not_leave_few_rows(tmp_path, em
     shard, values = table(0), all_records(table(0)).exact.copy()
     values[:empty, 0], cut = np.nan, len(shard.train)
     train, test = replace(shard.train, exact=values[:cut]), replace(shard.test, exact=values[cut:])
-    site.gate.store.add("shard", replace(shard, train=train, test=test))
+    store_dataset(site.gate.store, Context(), "shard", replace(shard, train=train, test=test))
     world.publish(Method.LOGISTIC, shape={"rounds": 25})
     warning, _unstaged = query(site)["warnings"]
     assert ("uses only 2 people" if is_refused else "drops 2 people for missing values") in warning
@@ -255,7 +257,7 @@ def test_images_register_levelled_counts_and_their_approval_names_the_risk(tmp_p
     site = Site(tmp_path, settings="rounds = 1\nepsilon = 0")
     pixels = np.random.default_rng(0).random((40, 1, 2, 2), np.float32)
     images = LabelledData(pixels, np.repeat([0, 2], [30, 10]), ("a", "b", "c"))
-    site.gate.store.add("scans", Shard(images, images.take(np.arange(4))))
+    store_dataset(site.gate.store, Context(), "scans", Shard(images, images.take(np.arange(4))))
     number = site.publish(schema=NO_BLOB)
     site.change(number, specification=replace(site.task(0).specification, architecture="linear/1x2x2/3", classes=3))
 

@@ -40,4 +40,4 @@ def test_a_task_that_ended_without_an_aggregation_stays_spent():
     while chain.phase is not None:
         chain.wait_until_due()
     assert revealed(chain, 0) == (1,)
-    assert exposure(chain.tree, chain.account(0), ()).told_epsilon == pytest.approx(2)
+    assert exposure(chain.tree, chain.account(0)).told_epsilon == pytest.approx(2)

@@ -10,12 +10,14 @@ import pytest
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.samples import LabelledData, joined, load_shard, save_shard
-from bflnode.fl.dp.accounting import COUNT_COST, cost_at, delta_of, noise_of, noisy_count, task_cost
+from bflnode.fl.dp.accounting import COUNT_COST, cost_at, delta_of, noisy_count, task_cost
 from bflnode.fl.loaders.options import split_off_tests
 from bflnode.node.founding.member import read_members
+from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner.enrolment import Consent, approve, register, reject
+from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Approval, Event
 from bflnode.storage.errors import StorageError
@@ -103,7 +105,7 @@ def test_an_owner_without_a_limit_trains_without_noise_until_the_policy_says_oth
 @pytest.mark.parametrize("is_private_first", [True, False])
 def test_data_that_is_no_table_keeps_the_protection_of_its_first_task(site, is_private_first):
     data = LabelledData(np.random.default_rng(0).random((60, 1, 1, 2), "f4"), np.arange(60) % 2, ("healthy", "ill"))
-    site.gate.store.add("scans", split_off_tests(data))
+    store_dataset(site.gate.store, Context(), "scans", split_off_tests(data))
     site.register(site.publish(schema=NO_BLOB) if is_private_first else site.publish(**PLAIN), "scans")
     site.register(site.publish(schema=NO_BLOB), "scans")
     assert site.gate.requires_privacy(site.context, "scans") == is_private_first
@@ -259,7 +261,7 @@ def test_tasks_and_limits_before_edition_4_keep_their_noise_and_delta(site):
     site.context = replace(site.context, began_with_fixed_delta=False)
     count = site.register(site.publish(has_fixed_delta=False)).samples
     steps = 2 * site.task(1).specification.epochs
-    assert site.train(1, 1).noise.size == pytest.approx(noise_of(2, count, steps))
+    assert site.train(1, 1).noise.size == pytest.approx(np.sqrt(steps / cost_at(2, delta_of(count))))
     assert site.budget()["delta"] == delta_of(count)
     site.register(site.publish())
 
@@ -306,7 +308,12 @@ def test_a_stale_ledger_does_not_bring_back_a_tasks_earlier_dataset(site):
 def test_images_stay_protected_as_a_copy_and_without_the_ledger(site):
     for seed, name in enumerate(("public", "scans")):
         inputs = np.random.default_rng(seed).random((60, 1, 1, 2), "f4")
-        site.gate.store.add(name, split_off_tests(LabelledData(inputs, np.arange(60) % 2, ("healthy", "ill"))))
+        store_dataset(
+            site.gate.store,
+            Context(),
+            name,
+            split_off_tests(LabelledData(inputs, np.arange(60) % 2, ("healthy", "ill"))),
+        )
     site.register(site.publish(**PLAIN), "public")
     site.register(site.publish(schema=NO_BLOB), "scans")
     site.command("data", "add", "copy", site.gate.store.path("scans"))

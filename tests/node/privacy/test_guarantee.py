@@ -1,4 +1,4 @@
-"""One budget for all private tasks: what was told stays told, whatever a home has forgotten."""
+"""The privacy loss that anybody can compute from the chain."""
 
 from dataclasses import replace
 
@@ -9,24 +9,23 @@ from bflnode.consensus.chain.terms import BFLN_TERMS, Terms
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
 from bflnode.consensus.store.tree import StateView
-from bflnode.fl.dp.accounting import COUNT_COST, cost_at, exposure_of
+from bflnode.fl.dp.accounting import COUNT_COST, cost_at, delta_of
+from bflnode.node.api.chain_types import PrivacyBudget
+from bflnode.node.privacy.budget_text import budget_text
 from bflnode.node.privacy.guarantee import (
     Exposure,
-    budget_text,
     epsilons_told,
     exposure,
-    exposure_json,
     limit_agreed,
-    reason_against,
+    public_json,
     told_in_public,
 )
-from bflnode.node.state.journal import RoundEntry
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, ordered
 from tests.consensus.harness import Harness
 
 SAMPLES = 200
 ROUNDS = 3
-WHOLE = exposure_of(2, SAMPLES)
+WHOLE = cost_at(2, delta_of(SAMPLES))
 """What a task of epsilon 2 tells in all of its learning rounds."""
 
 PRIVATE = replace(BFLN_TERMS, epsilon_milli=2000)
@@ -67,33 +66,18 @@ class Chain:
             PARTICIPANTS.put(self.view, participant_key(identifier, self.account), client)
         return identifier
 
-    def exposure(self, *entries: RoundEntry, joining: Hash | None = None) -> Exposure:
-        """What the account has told and agreed to tell, in tasks of epsilon 2."""
-        found = exposure(self.view, self.account, entries, {} if joining is None else {joining: SAMPLES})
+    def exposure(self) -> Exposure:
+        """What the account has spent and reserved, in tasks of epsilon 2."""
+        found = exposure(self.view, self.account)
         return replace(found, told=found.told / WHOLE, agreed=found.agreed / WHOLE)
 
 
-def trained(task: Hash, number: int, attempt: int = 0) -> RoundEntry:
-    """What the journal says of a round that this node trained in."""
-    return RoundEntry(task.hex(), number, attempt, exposure=WHOLE / ROUNDS)
-
-
-def test_rounds_that_were_trained_in_add_up_and_a_task_that_runs_is_agreed_in_full() -> None:
+def test_a_running_task_is_reserved_in_full_and_a_cancelled_one_is_not() -> None:
     chain = Chain()
-    first, second = chain.add(1, status=TaskStatus.CANCELLED), chain.add(2)
+    chain.add(1, status=TaskStatus.CANCELLED)
+    chain.add(2)
 
-    found = chain.exposure(trained(first, 1), trained(second, 1), trained(second, 2))
-
-    assert (found.told, found.agreed) == (pytest.approx(3 / 3), pytest.approx(1 / 3 + 1))
-
-
-def test_a_round_that_is_tried_again_with_the_same_model_is_paid_once() -> None:
-    chain = Chain()
-    task = chain.add(1)
-
-    again = replace(trained(task, 1, attempt=1), exposure=None)
-
-    assert chain.exposure(trained(task, 1), again).told == pytest.approx(1 / 3)
+    assert (chain.exposure().told, chain.exposure().agreed) == (0, pytest.approx(1))
 
 
 def learnt_privately() -> Harness:
@@ -113,7 +97,7 @@ def test_everybody_finds_on_the_chain_what_each_client_has_told() -> None:
     told = told_in_public(state, task)
     assert [(told[harness.account(actor)] - COUNT_COST) / third for actor in range(3)] == pytest.approx([2, 2, 1])
     assert epsilons_told(state, task, until=1)[harness.account(0)] == epsilons_told(state, task)[harness.account(2)]
-    seen = exposure(state, harness.account(2), None)
+    seen = exposure(state, harness.account(2))
     assert (seen.told, seen.agreed) == pytest.approx((COUNT_COST + third, cost_at(2, 1e-5)))
     assert told_in_public(state, replace(task, terms=BFLN_TERMS)) == {}
 
@@ -128,71 +112,27 @@ def test_a_round_that_is_tried_again_counts_for_whoever_may_have_shown_a_model()
     )
 
 
-def test_a_home_from_a_backup_finds_on_the_chain_what_it_has_told() -> None:
-    harness = learnt_privately()
-    account, public = harness.account(0), exposure(harness.tree, harness.account(0), None)
-
-    assert (
-        exposure(harness.tree, account, ())
-        == exposure(harness.tree, account, [replace(trained(harness.task_id, 1), exposure=0.08)])
-        == public
-    )
-
-
-def test_models_for_a_chain_that_began_anew_stay_told() -> None:
-    assert Chain().exposure(trained(Hash(bytes(32)), 1)).agreed == pytest.approx(1 / 3)
-
-
 def test_what_is_not_private_or_not_ones_own_costs_nothing() -> None:
     chain = Chain()
     chain.add(1, terms=BFLN_TERMS, included=3)
     chain.add(2, included=None)
 
     assert chain.exposure() == Exposure()
-    assert exposure_json(chain.exposure(), 4) is None
+    assert public_json(chain.exposure()) is None
 
 
 def test_people_see_what_is_told_and_what_is_left() -> None:
-    chain = Chain()
-    found = exposure(chain.view, chain.account, [trained(chain.add(1), 1)])
+    spent = public_json(Exposure(told=WHOLE / ROUNDS, agreed=WHOLE, samples=SAMPLES))
+    assert spent is not None
+    shown: PrivacyBudget = {**spent, "limit": 4, "left_epsilon": 3.06, "tasks_without_noise": []}
 
-    shown = exposure_json(found, 4)
-    assert shown is not None
-    assert (shown["agreed_epsilon"], shown["limit"]) == (pytest.approx(2), 4)
-    assert shown["left_epsilon"] == pytest.approx(3.1, abs=0.05)
     assert budget_text(shown) == (
         "epsilon 1.01 spent at delta 0.0029, 2 including reserved budget; the limit is 4, another task may ask for "
         "3.06. Bounded sums, Newton's method or DP-SGD with the Gaussian mechanism, "
         "for adding or removing one row (with --unit, one person). "
         "Membership inference between two records succeeds in at most 78 of 100 cases (guessing: 50)"
     )
-    assert "there is no limit" in budget_text(exposure_json(found, 0) or {})
-
-
-def test_a_task_that_would_pass_the_limit_is_refused_and_one_that_just_reaches_it_is_not() -> None:
-    chain = Chain()
-    specification = TASKS.get(chain.view, chain.add(1, included=None)).specification  # type: ignore[union-attr]
-    specification = replace(specification, architecture="linear/1x1x14/2")
-
-    entries = list[RoundEntry]()
-
-    def refused(limit: float, terms: Terms = PRIVATE) -> str:
-        agreed = exposure(chain.view, chain.account, entries, {Hash(bytes([1]) * 32): SAMPLES})
-        return reason_against(terms, agreed, limit)
-
-    assert refused(2) == refused(0) == ""
-    assert "to epsilon 2, and training.epsilon is 1.9" in refused(1.9)
-    entries += [trained(chain.add(2, status=TaskStatus.DONE), number) for number in range(ROUNDS)]
-    assert "to epsilon 3.1, and training.epsilon is 2; with more, member" in refused(2)
-    assert refused(4) == ""
-
-
-def test_a_table_is_learnt_without_privacy_only_where_its_owner_says_so() -> None:
-    ordinary = replace(BFLN_TERMS, schema=BlobId(b"s" * 32))
-
-    assert "find out who is in yours" in reason_against(ordinary, Exposure(), 4)
-    assert reason_against(ordinary, Exposure(), 0) == ""
-    assert reason_against(BFLN_TERMS, Exposure(), 4) == "", "pictures are learnt as before"
+    assert "there is no limit" in budget_text({**shown, "limit": None, "left_epsilon": None})
 
 
 def test_who_founds_a_network_has_agreed_to_what_its_models_tell() -> None:

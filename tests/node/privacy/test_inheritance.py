@@ -25,7 +25,9 @@ from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import schema_blob
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.diagnosis.debug_dump import write_dump
+from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.owner.inheritance import RULES
 from bflnode.node.privacy.policy import Policy, PolicyError
 from bflnode.node.state.privacy_ledger import Entry, Event
@@ -364,8 +366,11 @@ def test_an_array_of_a_tables_numbers_inherits(owner):
 
 def test_stored_tables_without_a_common_column_are_reported_if_they_have_equally_many_rows(owner):
     owner.add("first", owner.file(people()), schema("age", "pulse"), "--unit", "code")
-    owner.store.add(
-        "second", load("table", owner.file(people()), LoadOptions(table=TableOptions(schema=schema("weight"))))
+    store_dataset(
+        owner.store,
+        Context(),
+        "second",
+        load("table", owner.file(people()), LoadOptions(table=TableOptions(schema=schema("weight")))),
     )
     [fault] = data_faults(owner.home)
     assert fault.text.endswith("as dataset first and may hold the same people, but lacks the privacy unit code")

@@ -6,6 +6,8 @@ import pytest
 
 from bflnode.fl.data.splitting import all_records
 from bflnode.node.config.home import Home
+from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.owner.importing import store_dataset
 
 from . import test_withdrawing
 from .test_inheritance import COLUMNS, Owner, people, schema
@@ -70,7 +72,7 @@ def test_an_export_that_cannot_be_searched_gets_a_warning(owner, caplog):
     assert doubts(export(owner, "cleaned", "a", rows=ROWS[:60])) == []
     assert doubts(export(owner, "strangers", "s", "--disjoint", rows=people("south"))) == []
     [doubt] = doubts(export(owner, "later", "b", rows=[row | {"pulse": row["pulse"] + 1} for row in ROWS]))
-    owner.store.add("python", shard_of(owner.folder / "table.csv", ENCODING, "code"))
+    store_dataset(owner.store, Context(), "python", shard_of(owner.folder / "table.csv", ENCODING, "code"))
     assert "cannot tell whether dataset python holds people who have withdrawn" in caplog.text
     withdrawn(owner, "b70", *doubt.split("`")[1].split()[3:])
     assert missing(owner, "later") == {70}

@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.chain.sum_terms import Method
-from bflnode.node.privacy.context import NO_TASK
+from bflnode.node.privacy.context import NO_TASK, Context
 from bflnode.node.privacy.datasets.returned_member import former_use
 from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.disclosure.exact import noiseless_tasks
 from bflnode.node.privacy.owner.enrolment import Consent, approve
-from bflnode.node.privacy.owner.importing import exact_sums_warnings
+from bflnode.node.privacy.owner.importing import exact_sums_warnings, store_dataset
 from bflnode.node.privacy.owner.overview import budget_json
 from bflnode.node.privacy.owner.report import signed_report
 from bflnode.node.state.privacy_ledger import Entry, Event
@@ -67,7 +67,7 @@ async def test_all_answers_agree_also_without_the_ledger(tmp_path, task, steps, 
     if not has_ledger:
         dataset = site.gate.store.load("shard")
         site.lose_disk()
-        site.gate.store.add("shard", dataset)
+        store_dataset(site.gate.store, Context(), "shard", dataset)
     context = ended(site)
     assert former_use(replace(context, former_keys=(site.account,))).tasks_without_noise == expected[1]
     assert answers(site, context) == expected

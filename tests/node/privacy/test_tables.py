@@ -16,7 +16,7 @@ from bflnode.node.privacy.datasets import views
 from bflnode.node.privacy.owner.enrolment import candidates, usable_datasets
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.tasks.builder import OrderError
-from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import read_order
 from bflnode.storage.blob_store import BlobStore
 from tests.node.command_line import read, run
@@ -159,7 +159,7 @@ def test_table_with_another_data_key_is_refused_and_reported(site):
 
 def task_schema(folder, settings):
     (folder / "task.toml").write_text(f'name = "t"\nreward = 1\nschema = "dictionary.toml"\n{settings}')
-    return Schema.from_bytes(draft(read_order(folder / "task.toml"), folder, has_sums=True).schema)
+    return Schema.from_bytes(build_draft(read_order(folder / "task.toml"), folder).schema)
 
 
 def test_drafted_dictionary_gives_each_task_its_schema(tmp_path):

@@ -36,6 +36,7 @@ from bflnode.node.privacy.outputs.pending_personalisation import PendingPersonal
 from bflnode.node.privacy.outputs.personal_models import keep_personal_model
 from bflnode.node.privacy.owner import importing
 from bflnode.node.privacy.owner.enrolment import Consent, approve
+from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Event
@@ -129,11 +130,11 @@ def test_an_old_export_in_any_spelling_and_by_any_path_leaves_the_person_out(own
     }.items():
         answer = owner.add(name, path, encoding, *options)
         assert (answer["withdrawn_rows"], "left 1 row of 1 person who" in str(answer["warnings"])) == (1, True)
-    owner.store.add("python", shard_of(path, encoding, "id"))
+    store_dataset(owner.store, Context(), "python", shard_of(path, encoding, "id"))
     assert "left 1 row" in caplog.text
     for name in ("first", "other"):
         with pytest.raises(PolicyError, match="give --unit"):
-            owner.store.add(name, shard_of(path, encoding))
+            store_dataset(owner.store, Context(), name, shard_of(path, encoding))
     assert set(sizes(owner.store).values()) == {79}
 
 
@@ -293,13 +294,13 @@ def test_a_restored_home_releases_from_a_table_only_after_the_owner_confirms_the
     owner.home.data_key_file.unlink()
     write_seed(owner.home.data_key_file, bytes(32))
     with pytest.raises(HomeError, match="another data key"):
-        owner.store.add("table", shard_of(path, DICTIONARY, "code"))
+        store_dataset(owner.store, Context(), "table", shard_of(path, DICTIONARY, "code"))
 
 
 def test_a_dataset_from_python_inherits_restrictions(owner):
     path = owner.file(people())
     owner.add("strict", path, schema("age", "pulse"), *owner.strict, *UNIT)
-    owner.store.add("python", shard_of(path, schema("age", "weight"), "code"))
+    store_dataset(owner.store, Context(), "python", shard_of(path, schema("age", "weight"), "code"))
     assert owner.restrictions("python") == owner.restrictions("strict")
 
 
@@ -308,7 +309,9 @@ def world_of(folder, rows, is_table=False, sites=4, **policy):
     world = World(folder, sites, **policy)
     columns = {name: {} for name in ("age", "pulse", "ill")}
     encoding = Schema.from_document({"version": SCHEMA.version, "columns": columns}) if is_table else SCHEMA
-    world.sites[0].gate.store.add("shard", shard_of(patients(folder, "site0", rows), encoding, "patient"))
+    store_dataset(
+        world.sites[0].gate.store, Context(), "shard", shard_of(patients(folder, "site0", rows), encoding, "patient")
+    )
     return world
 
 
@@ -405,7 +408,7 @@ def test_an_older_datasets_mapping_is_named_and_its_pinned_version_survives_anot
     rows[7]["ward"] = "moved to Lyon"
     (owner.folder / "table.toml").write_text('value.ward."moved to Lyon" = "a"')
     shard = shard_of(owner.file(rows), schema("age", "ward"), "code")
-    store.add("old", without_counts(shard))
+    store_dataset(store, Context(), "old", without_counts(shard))
     version = store.version("old")
     for pinned in ("another version", version):
         store.save("old", shard, store.policy("old"), pinned=[pinned])
@@ -413,7 +416,7 @@ def test_an_older_datasets_mapping_is_named_and_its_pinned_version_survives_anot
 
     said = attempt(owner, "north7", "--yes").stdout
     assert "NOT REACHED: the stored column mapping of dataset old may quote them in value.ward" in said
-    store.add("old", shard)
+    store_dataset(store, Context(), "old", shard)
     assert b"Lyon" not in store.load("old").answers
 
 
@@ -422,7 +425,7 @@ def test_an_older_dataset_is_restored_with_the_version_that_a_pending_personalis
     rows[7]["ward"] = "moved to Lyon"
     (owner.folder / "table.toml").write_text('value.ward."moved to Lyon" = "a"')
     file, encoding = owner.file(rows), schema("age", "ward")
-    store.add("old", without_counts(shard_of(file, encoding, "code")))
+    store_dataset(store, Context(), "old", without_counts(shard_of(file, encoding, "code")))
     attempt(owner, "north7", "--yes")
     version = store.version("old")
     pending = PendingPersonalisation(1, 0, "old", version, True, 0, None, "", 0, False, "")
@@ -440,7 +443,7 @@ def test_an_older_dataset_is_restored_with_the_version_that_a_pending_personalis
 
 def test_an_older_text_dataset_keeps_its_pinned_version(owner, monkeypatch):
     store, shard = owner.store, shard_of(owner.file(people()), schema("age"), "code")
-    store.add("old", shard)
+    store_dataset(store, Context(), "old", shard)
     version = store.version("old")
     for pinned in ("another version", version):
         monkeypatch.setattr(importing, "_pinned_versions", lambda *_, pinned=pinned: {pinned})

@@ -18,8 +18,6 @@ from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.lightclient.proof_file import AnalysisClaim, decode_proof, encode_proof
 from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.fl.models.architectures import architecture
-from bflnode.fl.sums.analyses.curves.kaplan_meier import MAX_LEVELS
-from bflnode.node.reports.analysis_plots import CURVE_STYLES, forest_plot
 from bflnode.storage.blob_store import BlobStore
 from bflnode.studies import connect
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
@@ -160,15 +158,10 @@ def test_the_dashboard_has_a_forest_plot_and_survival_curves(cox):
     home, found = cox
     with visitor(home) as browser:
         page = browser.get("/tasks/order").text
-    forest = forest_plot(found)
-    age, drug = forest.rows[:2]
 
-    assert drug.low < drug.estimate.x < drug.high < forest.null < age.low
-    assert forest.ticks[forest.null] == "1"
     assert ("arm = drug vs control" in page, page.count("<polygon")) == (True, len(found["curves"]))
     assert [escape(note) in page for note in found["notes"]] == [True, True]
     assert any(note.startswith("Survival curves end early") for note in found["notes"])
-    assert len(set(CURVE_STYLES)) == MAX_LEVELS
 
 
 def test_a_description_offers_scales_and_its_column_names_stay_text(tmp_path):

@@ -32,7 +32,7 @@ def test_a_new_task_expects_only_the_present_members(tmp_path: Path, is_replaced
     file.write_text('name = "next"\narchitecture = "mlp/1x8x8/2"\nreward = 1\nsecure_aggregation = true\n')
 
     with click.Context(click.Command("publish")):
-        order = draft_for_chain(read_order(file), tmp_path, home_of(tmp_path / "own", harness), True, {})
+        order = draft_for_chain(read_order(file), tmp_path, home_of(tmp_path / "own", harness), {})
     with inspector(tmp_path, harness) as asked:
         candidates = asked.publishing(harness.task.specification.architecture)["candidates"]
 

@@ -18,7 +18,6 @@ from bflnode.node.commands.console.members import Labels
 from bflnode.node.commands.ledger.round_text import render_round
 from bflnode.node.config.account_names import add_names
 from bflnode.node.queries.inspector import Inspector, Sources
-from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.rounds import round_view
 from bflnode.node.queries.task_remarks import lone_cluster_sentence, lone_positions
 from bflnode.node.queries.tasks import status_reason
@@ -322,17 +321,6 @@ def test_rounds_of_edition_7_say_that_they_lack_the_draw(tmp_path):
 
     assert "do not record their order and weights" in shown(home, "round 1")
     assert f"do not record their weights order node{harness.line[0]}, node{harness.line[1]}," in shown(home, "round 2")
-
-
-def test_the_answer_of_an_older_node_is_shown_without_a_claim(queued, capsys):
-    with open_reader(queued[1]) as reader:
-        answer = reader.round("1")
-    del answer["view"]
-    render_round(answer, Labels({}), is_full=False)
-    text = capsys.readouterr().out
-
-    assert "reports neither the election nor the check" in text
-    assert "match" not in text
 
 
 def alone(**setup):

@@ -4,7 +4,6 @@ import html
 import json
 import re
 from functools import cache
-from operator import itemgetter
 from pathlib import Path
 
 import pytest
@@ -14,7 +13,6 @@ from bflnode.node.commands.console.analysis_text import show_analysis
 from bflnode.node.pages.site import Pages
 from bflnode.node.reports.analysis_files import result_files
 from bflnode.node.reports.cautions import notes_of
-from bflnode.node.reports.older_notes import RELEASED_WORDING
 from bflnode.node.reports.sections import report_sections
 from bflnode.studies import Results
 from tests.node.pages.test_analysis_files import Picture, rows
@@ -170,21 +168,22 @@ def test_the_type_of_a_note_decides_whatever_its_code_and_wording():
     assert rows(result_files(found)["estimates.csv"])[0]["warning"] == "Mind this."
 
 
-def test_the_notes_of_the_release_are_classified_like_the_typed_ones():
-    def kinds(found):
-        drawn = {curve["column"] or "" for curve in found["curves"]}
-        return [
-            (one["code"], set(one["subjects"]) & drawn if one["code"] == "curve-gaps" else one["subjects"])
-            for one in notes_of(found)
-            if one["severity"] == "caution" or one["code"] in RELEASED_WORDING
-        ]
+@pytest.mark.parametrize("case", RELEASED_NOTES)
+def test_a_stored_report_without_typed_notes_keeps_their_texts(case):
+    for found, texts in zip(parts(result(case)), RELEASED_NOTES[case], strict=True):
+        stored = {key: value for key, value in found.items() if key != "typed_notes"} | {"notes": texts}
+        known_faults = [one for one in notes_of(found) if one["code"].startswith("version-2")]
 
-    codes = set()
-    for case, released in RELEASED_NOTES.items():
-        for found, texts in zip(parts(result(case)), released, strict=True):
-            old = {key: value for key, value in found.items() if key != "typed_notes"} | {"notes": texts}
-            added = [("specification", [])] * (case == "private without rows")
-            assert sorted(kinds(old) + added, key=itemgetter(0)) == sorted(kinds(found), key=itemgetter(0)), case
-            assert ("clustered by" in str(notes_of(old))) == ("clustered by" in str(found["notes"])), case
-            codes |= {code for code, _ in kinds(old)}
-    assert codes == {*RELEASED_WORDING, *(code for code in NOTE_KINDS if code.startswith("version-2"))}
+        assert [one["text"] for one in notes_of(stored)] == [*texts, *(one["text"] for one in known_faults)]
+
+
+def test_a_report_that_0_3_0_stored_prints_its_notes_and_the_warning_about_its_curves(capsys):
+    keys = "analysis status failure message target event time site_effects sites rows_used rows_dropped events"
+    lists = "coefficients references metrics variables curves calibration"
+    stored = {key: value for key, value in result("curves of version 1").items() if key in f"{keys} {lists}".split()}
+    stored["curves"] = [{key: curve[key] for key in ("column", "level", "points")} for curve in stored["curves"]]
+
+    show_analysis(stored | {"notes": ["Mind this."]})
+
+    printed = capsys.readouterr().out
+    assert ("Mind this." in printed, "They can be far too low" in printed) == (True, True)

@@ -11,10 +11,11 @@ from bflnode.node import wait_notices
 from bflnode.node.api.wait_types import job_text
 from bflnode.node.commands.operations.progress import PlainView
 from bflnode.node.commands.training import _task_wait
-from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, PhaseLines, long_step
+from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, PhaseLines
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.studies.delivery import Delivery
 from bflnode.node.studies.training import TrainingTask
+from bflnode.node.wait_notices import long_step
 from bflnode.node.workers import trainer
 from bflnode.node.workers.worker_protocol import SiteScoreJob, TrainJob
 from bflnode.studies import connect

@@ -11,7 +11,7 @@ from bflnode.node.commands.console import sending
 from bflnode.node.commands.console.options import CommandError
 from bflnode.node.config.home import make_home
 from bflnode.node.rpc.server import NOT_FOUND
-from bflnode.node.state.unconfirmed import attempts_at, is_unconfirmed
+from bflnode.node.state.unconfirmed import attempts_at, has_body, unconfirmed_payments
 from tests.consensus.economy.contract_harness import ORDER, TERMS
 
 CHAIN, TRANSFER = "00" * 32, Transfer(bytes(32), 5)
@@ -103,7 +103,7 @@ def test_a_command_that_failed_before_signing_leaves_no_unconfirmed_payment(node
     other = Transfer(bytes(32), 6)
     with attempts_at(node.home, CHAIN, other):
         pass
-    assert [is_unconfirmed(node.home, CHAIN, body) for body in (TRANSFER, other)] == [True, False]
+    assert [has_body(TRANSFER, one) for one in unconfirmed_payments(node.home, CHAIN)] == [True]
 
 
 def test_a_task_whose_validation_set_is_sealed_anew_is_resumed(node, monkeypatch):
@@ -118,5 +118,6 @@ def test_a_task_whose_validation_set_is_sealed_anew_is_resumed(node, monkeypatch
             sending.send(node, node.home, first, own, wait=True)
     sent = node.waiting[-1]
 
-    assert [is_unconfirmed(node.home, CHAIN, body) for body in (again, other)] == [True, False]
+    [unconfirmed] = unconfirmed_payments(node.home, CHAIN)
+    assert [has_body(body, unconfirmed) for body in (again, other)] == [True, False]
     assert sending.send(node, node.home, again, own, wait=True)["id"] == sent

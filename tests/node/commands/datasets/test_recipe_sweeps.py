@@ -9,7 +9,7 @@ from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_proces
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.config.home import HomeError
 from bflnode.node.privacy.owner.overview import pending_tasks
-from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.recipe_task import described_model
 from bflnode.node.tasks.task_file import read_order
 from bflnode.storage.blob_store import BlobStore
@@ -22,7 +22,7 @@ from .test_recipe import _own_home, store  # noqa: F401 - fixtures
 
 def drafted(folder, lines, first='recipe = "own"'):
     (folder / "task.toml").write_text(f'name = "sweep"\nreward = 1\n{first}\n{lines}')
-    return draft(read_order(folder / "task.toml"), folder, has_manifests=True)
+    return build_draft(read_order(folder / "task.toml"), folder)
 
 
 @pytest.mark.slow

@@ -7,11 +7,9 @@ import pytest
 from bflnode.consensus.chain.transaction import Action, ActionKind, TaskPublish
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.node.api.errors import INVALID_PARAMS, RpcError
 from bflnode.node.audit import account_history
 from bflnode.node.commands.ledger import transaction_list
 from bflnode.node.queries import transactions
-from bflnode.node.queries.reader import HomeReader
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.deciding import decision, grant
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, ordered
@@ -113,11 +111,3 @@ def test_a_tasks_name_stays_text(home, harness, monkeypatch):
 
 def test_options_of_the_list_are_refused_with_an_id(home):
     assert "are for `bflnode tx list`" in complaint(run("tx", "5f0c", "--count", 3, "--home", home.root), 2)
-
-
-def test_an_earlier_node_is_named_as_the_cause(home, monkeypatch):
-    def refuse(*_, **__):
-        raise RpcError(INVALID_PARAMS, "there is no parameter 'payments'")
-
-    monkeypatch.setattr(HomeReader, "account_transactions", refuse)
-    assert "update and restart it" in complaint(run("tx", "list", "--home", home.root), 1)

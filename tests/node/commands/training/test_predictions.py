@@ -107,8 +107,8 @@ def test_evaluation_prediction_and_export_use_one_predictor(tmp_path):
     assert predicted("new.npz", "--model", "model.safetensors") == close_to(predicted("new.npz"))
     assert "already exists" in refusal("export")
     read("model", "get", "--described", "-o", "m.safetensors")
-    released = model_files.as_program((tmp_path / "m.safetensors").read_bytes(), "torch", data)
-    assert run_torch(released, images)[0] == pytest.approx(predicted("new.npz", "--no-memory"), abs=1e-6)
+    program = model_files.export_program((tmp_path / "m.safetensors").read_bytes(), "torch", prior=data)
+    assert run_torch(program, images)[0] == pytest.approx(predicted("new.npz", "--no-memory"), abs=1e-6)
 
     save_shard(home.shard, Shard(data.take(np.arange(6)), data))
     assert "never predicts 1 of 2 classes" in run("model", "predict", "new.npz").stderr

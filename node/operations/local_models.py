@@ -15,7 +15,7 @@ from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api.client import fetch_model
 from bflnode.node.api.errors import NOT_FOUND, InspectionError, RpcError, UnreachableError
 from bflnode.node.api.learning_types import Model, Task
-from bflnode.node.api.pending.older_nodes import inferred_items, query_work
+from bflnode.node.api.pending.inferred_work import inferred_items, query_work
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
 from bflnode.node.api.pending.work import BASELINE, PERSONALISATION, ROUNDS, Kind, PendingWork, work_item
 from bflnode.node.api.site_model_text import (

@@ -146,7 +146,7 @@ class Reader(Questions, Protocol):
                 owner = self.task(owner["id"])
 
     def _await_personalisation(self, task: str, deadline: float, report: Notify) -> None:
-        from bflnode.node.api.pending.older_nodes import query_work
+        from bflnode.node.api.pending.inferred_work import query_work
         from bflnode.node.api.pending.wait import wait_for_work
 
         sources = {"the node": partial(query_work, self)}

@@ -128,7 +128,7 @@ class PublishedTask(ABC):
             elif isinstance(found := outcome(reader, task), str):
                 line = found
             else:
-                for phrase, absent in absence_groups(task.get("attendance")).items():
+                for phrase, absent in absence_groups(task["attendance"]).items():
                     self._report(f"Warning: the result lacks the data{self._named(absent)}, which {phrase}.")
                 return found
             if not reader.is_running:
@@ -157,7 +157,7 @@ class PublishedTask(ABC):
         if task["status"] == "registration":
             joined = {one["account"] for one in task["participants"] if not one["is_leaving"]}
             sites = task["cohort"] or [one["account"] for one in reader.decisions()["members"]]
-            if "attendance" in task and task["attendance"]["start"]:
+            if task["attendance"]["start"]:
                 sites = task["attendance"]["awaited"]
             others = self._named([account for account in sites if account not in joined])
             command = f"bflnode task approve {self.number}{self._approval_flags(task)}"

@@ -17,7 +17,7 @@ from bflnode.node.api._private_findings import private_finding_texts
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import JournalEntry, Task, TaskLine
 from bflnode.node.api.named_metrics import format_metric
-from bflnode.node.api.pending.older_nodes import lacks_baseline, last_entry
+from bflnode.node.api.pending.inferred_work import lacks_baseline, last_entry
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
 from bflnode.node.api.pending.work import FEDERATED_WORK
 from bflnode.node.api.selection_types import BEST

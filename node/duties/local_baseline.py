@@ -120,10 +120,6 @@ class Controls:
         """Why baselines are postponed, or the last round was not measured, for the owner only; otherwise empty."""
         return "; ".join(filter(None, (*self._retries.problems, self._problem)))
 
-    @problem.setter
-    def problem(self, text: str) -> None:
-        self._problem = text
-
     def is_busy(self, task: Hash) -> bool:
         """Whether a round of the task is waiting or being measured."""
         return task in self.schedule

@@ -2,7 +2,6 @@
 
     model           training -> gate
     compressed      training, which encodes the update -> zero check -> gate
-                    before edition 8: training -> compression with error feedback -> zero check -> gate
     vector          site's sums -> noise -> gate
     masked vector   site's sums -> masking (charge, hold, later add noise and masks) -> gate
 

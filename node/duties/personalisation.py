@@ -81,7 +81,6 @@ class Personaliser(Work):
     def __init__(self, tools: Tools) -> None:
         super().__init__(tools)
         self._retries = Retries()
-        self._problem = ""  # programs for 0.8.0 may assign `problem`
         self._store = self._gate.store
         self._locks: dict[Hash, trio.Lock] = defaultdict(trio.Lock)
         self._woken = trio.Event()
@@ -95,11 +94,7 @@ class Personaliser(Work):
     @property
     def problem(self) -> str:
         """Why rounds are postponed, for the owner only; otherwise empty."""
-        return "; ".join(filter(None, (*self._retries.problems, self._problem)))
-
-    @problem.setter
-    def problem(self, text: str) -> None:
-        self._problem = text
+        return "; ".join(self._retries.problems)
 
     async def note(self, task: TaskView, slot: Slot, plan: Plan, job: TrainJob, result: TrainResult) -> None:
         """Make a finished training job's round pending. If that is refused, delete all that the job has written.

@@ -24,7 +24,6 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import duration, listed
 from bflnode.node.p2p.transport.hosts import is_loopback
-from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.publish import Draft
 
@@ -131,8 +130,7 @@ def _draft(agreement: Agreement, members: tuple[SignedMember, ...]) -> Draft:
     seed = int.from_bytes(beacon_of(members)[:7], "big")
     venue = replace(network.venue, validators=len(network.validating))
     sealed = validation.sealed if validation else None
-    task = founding_task(network, agreement.folder, participants, seed, venue=venue, sealed=sealed)
-    return with_analysis_version(task)
+    return founding_task(network, agreement.folder, participants, seed, venue=venue, sealed=sealed)
 
 
 def _genesis(
@@ -187,9 +185,10 @@ def _check(agreement: Agreement, members: Sequence[Member]) -> None:
         files = "network file or initial model" if agreement.network.initial else "network file"
         files += " or probe set" if agreement.network.probe else ""
         files += " or encoder" if agreement.network.encoder else ""
+        version = ". If the schema has no `version`, first add `version = 2` under [schema]"
         raise FoundingError(
             f"{listed(others)} agreed to another {files} than this one: send all founders the same files, and "
-            "have those run `bflnode init --network` again"
+            f"have those run `bflnode init --network` again{version if agreement.network.columns else ''}"
         )
     founders = agreement.network.founders
     strangers = [member.name for member in members if member.name not in founders]

@@ -12,7 +12,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.terms import manifest_id, task_files
@@ -186,12 +185,12 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
         DatasetStore(Home(wanted.root)).check_folder(folder)
     warnings: tuple[str, ...] = ()
     try:
-        shard, task, names = _own_data(wanted, genesis, source, tasks, progress)
+        shard, task, names = _own_data(wanted, source, tasks, progress)
     except HomeError:
         if founding is None or not _may_use_task_schema(wanted, founding):
             raise
         source = _source(wanted, replace(founding, dictionary=None))
-        shard, task, names = _own_data(wanted, genesis, source, tasks, progress)
+        shard, task, names = _own_data(wanted, source, tasks, progress)
         warnings = (_ONLY_FIRST_TASK.format(dictionary=shlex.quote(str(Home(wanted.root).dictionary_file))),)
     blobs = () if wanted.blobs is None else tuple(_needed_blobs(genesis, wanted.blobs))
 
@@ -346,17 +345,16 @@ def _source(wanted: NewHome, founding: FoundingFile | None) -> Source:
 
 
 def _own_data(
-    wanted: NewHome, genesis: Genesis, source: Source, tasks: tuple[Learnt, ...], progress: Progress
+    wanted: NewHome, source: Source, tasks: tuple[Learnt, ...], progress: Progress
 ) -> tuple[Shard | None, str | None, tuple[str, ...]]:
     """Read the own data, as `read_own_data` does, and check the test set."""
-    hint = FOR_LATER_TASKS if rules_of(genesis.edition).has_contracts else ""
     beside_genesis = wanted.genesis.parent / "test.npz"  # in the folder of a testnet
     in_its_home = wanted.genesis.parent.parent / "data" / "test.npz"
     tests = [beside_genesis, in_its_home]
     if wanted.test_set is not None:
         tests.insert(0, wanted.test_set)
-        fitting_task(read_shard(wanted.test_set), tasks, str(wanted.test_set), hint)
-    return read_own_data(source, tasks, tests, hint, progress)
+        fitting_task(read_shard(wanted.test_set), tasks, str(wanted.test_set), FOR_LATER_TASKS)
+    return read_own_data(source, tasks, tests, FOR_LATER_TASKS, progress)
 
 
 def _founders_network_key(wanted: NewHome, founding: FoundingFile | None, key: AccountKey | None) -> bytes | None:

@@ -32,7 +32,7 @@ from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.sums.newton import DEFAULT_ROUNDS
 from bflnode.fl.support.text_file import read_text
 from bflnode.fl.tables.schemas.columns import SchemaError
-from bflnode.fl.tables.schemas.schema import MAX_BYTES
+from bflnode.fl.tables.schemas.schema import LATEST_VERSION, MAX_BYTES
 from bflnode.fl.tables.schemas.schema_text import read_schema, toml_value
 from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.config.account_names import name_fault, namesakes
@@ -275,7 +275,9 @@ def read_agreement(path: Path, kind: type[NetworkFile] = NetworkFile) -> Agreeme
         TomlFileError: it can't be read, or something in it is unknown, missing or out of range.
         OrderError: it asks for what can't be learnt.
     """
-    content = with_schema_content(read_bytes(path, "network"), path, "network")
+    is_kept_copy = path == Home(path.parent.parent).network_file
+    version = 1 if is_kept_copy else LATEST_VERSION  # only a copy from when 1 was the default does not state it
+    content = with_schema_content(read_bytes(path, "network"), path, "network", default_version=version)
     network = parse_toml(kind, content, path, "network")
     task, said = provisional_task(network, path.parent), parse_table(content, path, "network")
     initial_model = task.body.specification.initial_model.hex() if network.initial else ""
@@ -285,8 +287,9 @@ def read_agreement(path: Path, kind: type[NetworkFile] = NetworkFile) -> Agreeme
         said["probe"] = task.body.specification.probe_set.hex()
     said |= {key: task.body.terms.manifest.hex() for key in ("encoder", "recipe") if getattr(network, key)}
     warn_of_unused(network)
-    is_kept_copy = path == Home(path.parent.parent).network_file  # its initial model was checked by `init`
-    for warning in () if is_kept_copy else task.warnings:
+    if network.columns is not None and network.columns.version == 1:
+        del said["schema"]["version"]  # as in the schema's canonical bytes, and in the member files that signed it
+    for warning in () if is_kept_copy else task.warnings:  # `init` has checked a kept copy's initial model
         _log.warning("%s", warning)
     return Agreement(network, path.parent, initial_model, task, tagged_hash("network-file", _canonical(said)))
 

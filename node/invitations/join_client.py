@@ -21,7 +21,6 @@ from bflnode.node.p2p.network import (
     PeerId,
     RemoteRefusal,
     TransportError,
-    UnsupportedProtocolError,
     open_network,
 )
 from bflnode.node.p2p.transport.tunnel import usable_proxy
@@ -122,8 +121,6 @@ class JoinClient:
                     )
                 raise HomeError(f"the inviting node refuses the invitation, because {fault}: {remedy}") from refusal
             except TransportError as error:
-                if protocol == DIAL_BACK and isinstance(error, UnsupportedProtocolError):
-                    raise HomeError("the inviting node needs version 0.6 or later for that") from error
                 failure = failure or str(error)
                 if peer is not None:
                     await network.disconnect(peer)  # or the next attempt would use the same connection

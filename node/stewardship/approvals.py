@@ -60,8 +60,7 @@ from bflnode.node.privacy.owner.enrolment import (
 )
 from bflnode.node.privacy.owner.overview import offer
 from bflnode.node.privacy.owner.query import task_query
-from bflnode.node.privacy.owner.risk_list import EXACT, Risk, task_risks
-from bflnode.node.privacy.owner.risk_list import absence_warnings as absence_warnings
+from bflnode.node.privacy.owner.risk_list import EXACT, Risk, absence_warnings, task_risks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.privacy_ledger import Entry, Event, bound_dataset

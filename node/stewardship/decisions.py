@@ -32,12 +32,8 @@ POLL_S = 0.2
 
 
 def consortium(reader: Questions) -> Decisions:
-    """The members and decisions. A running node of version 0.3.0 does not report votes: there, stake votes."""
-    chain = reader.decisions()
-    chain.setdefault("is_bonding_closed", chain["is_retired"])
-    for member in chain["members"]:
-        member.setdefault("votes", member["stake"])
-    return chain
+    """The members and decisions."""
+    return reader.decisions()
 
 
 def is_awaited(member: Member) -> bool:
@@ -50,7 +46,7 @@ def consortium_after_arrival(reader: Questions, home: Home) -> Decisions:
     own, deadline_s = account_text(home.load_account()), time.monotonic() + OWN_VOTE_S
     with long_step(print_to_stderr, "waiting for this node to catch up and accept its vote"):
         while True:
-            chain = consortium(reader)
+            chain = reader.decisions()
             if not any(one["account"] == own and is_awaited(one) for one in chain["members"]):
                 return chain
             is_running = reader.status()["running"]
@@ -150,7 +146,7 @@ def _includes_join_request(home: Home, file: DecisionFile) -> bool:
 
 def _early_vote_warnings(reader: Questions, file: DecisionFile) -> Iterator[str]:
     """Before edition 7, the key of an abandoned join request gets a vote that nobody can cast."""
-    if rules_of(reader.edition()["edition"]).votes_on_arrival or not consortium(reader)["has_member_votes"]:
+    if rules_of(reader.edition()["edition"]).votes_on_arrival or not reader.decisions()["has_member_votes"]:
         return
     peers = {peer["account"] for peer in reader.net_info()["peers"]} if reader.status()["running"] else set()
     for action in filter(gives_vote, file.decision.actions):
@@ -165,7 +161,7 @@ def _early_vote_warnings(reader: Questions, file: DecisionFile) -> Iterator[str]
 
 def add_pending(reader: Questions, home: Home, file: DecisionFile) -> DecisionFile:
     """Make a valid decision pending at this member, and return it with all approvals that are here."""
-    chain = consortium(reader)
+    chain = reader.decisions()
     if file.chain_id.hex() != chain["chain_id"]:
         chains = f"chain {short(file.chain_id.hex())}, not {short(chain['chain_id'])}"
         raise HomeError(f"the decision is for {chains}: check the file")

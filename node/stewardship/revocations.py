@@ -61,8 +61,8 @@ def revoke_request(home: Home, sent: SentDecision) -> list[str]:
     store.revoke(sent, signature)
     return [
         f"{subject} is revoked: while this node runs, it tells the other members' nodes, which then refuse it",
-        "if it gets enough approvals, a validator that has not heard yet, or is older than 0.7.0, can still put it "
-        "into a block: tell the members that `bflnode members` shows as unreachable or older not to approve it",
+        "if it gets enough approvals, a validator that has not heard yet can still put it into a block: tell the "
+        "members that `bflnode members` shows as unreachable not to approve it",
         "`bflnode health` warns if that happens. Then run `bflnode decision draft --remove NAME --send`; for a "
         "replaced key, `bflnode invite NAME --replace`",
     ]

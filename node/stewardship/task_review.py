@@ -15,12 +15,12 @@ from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS, OTHER_SITE
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner._binding import choose_dataset
 from bflnode.node.privacy.owner.enrolment import Consent, approval_entry, candidates, usable_datasets
-from bflnode.node.privacy.owner.risk_list import EXACT, Risk
+from bflnode.node.privacy.owner.risk_list import EXACT, Risk, absence_warnings
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Entry
 
 from ._approval_plan import DASHBOARD, ApprovalPlan, ApprovalRequest, declared_choices, plan_approval
-from .approvals import Choices, PreparedApproval, absence_warnings, prepare_approval
+from .approvals import Choices, PreparedApproval, prepare_approval
 
 REFUSALS = (PolicyError, DatasetError, UnknownArchitecture)
 

@@ -30,7 +30,7 @@ BYTES_PER_MS_PER_MBIT = 100
 """Payload of a link of 1 Mbit/s: 80 % of its rate."""
 
 VOTE_SHARE = 0.6
-"""Share of the AVAILABLE phase after which validators up to 0.5.0 vote, even while updates arrive."""
+"""Share of the AVAILABLE phase for which validators are sure to wait for missing updates; see `duties.waiting`."""
 
 
 class TaskPolicy:

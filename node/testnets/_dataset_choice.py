@@ -7,12 +7,12 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.node.api._dataset_choice import choice_text
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
-from bflnode.node.operations.waiting import Notify
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner._binding import candidates_with_all_consents, choose_dataset
 from bflnode.node.state._dataset_choices import save_advance_choice
+from bflnode.node.wait_notices import Notify
 
 
 def recipe_dataset(home: Home, task: TaskPublish, dataset: str) -> str:

@@ -30,7 +30,7 @@ from bflnode.storage.home_lock import HomeLock
 from .checks import SHOWN_DIGITS, Check, StoppedNode
 
 RESULT_CHECK = "result"
-"""The id of a check that a report has only if it fails, so that a sound testnet keeps its released checks."""
+"""The id of a check that a report has only if it fails."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from bflnode.node.config.settings import change_settings, initialise_settings, l
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.founding.first_member import MEMBER_TOKENS, VALIDATOR_STAKE
 from bflnode.node.founding.home_setup import HomeSetup, set_up_home
-from bflnode.node.operations.waiting import WAIT_S, Notify
+from bflnode.node.operations.waiting import WAIT_S
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.repeated_rows import mark_repeats_across
 from bflnode.node.privacy.owner.importing import store_dataset
@@ -30,6 +30,7 @@ from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.stewardship._approval_plan import PROGRAM, ApprovalRequest, plan_approval
 from bflnode.node.stewardship.approvals import Choices, load_gate
 from bflnode.node.tasks.recipe_task import recipe_errors
+from bflnode.node.wait_notices import Notify
 
 from ._dataset_choice import settle_dataset
 from .folder import Testnet, TestnetOptions, free_ports, nothing_half_made, save_testnet, warn_of_memory

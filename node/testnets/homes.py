@@ -66,7 +66,6 @@ from bflnode.node.founding.admission import sign_credential, write_credential
 from bflnode.node.founding.home_setup import HomeSetup, set_up_home
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.sealing import seal
-from bflnode.node.operations.waiting import Notify
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.privacy.owner.setup import consent_to_sums, give_named_consents
 from bflnode.node.task_profile import profile_of
@@ -99,6 +98,7 @@ from bflnode.node.tasks.recipe_task import (
 )
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import TESTNET, Venue
+from bflnode.node.wait_notices import Notify
 from bflnode.storage.blob_store import BlobStore
 
 from ._reachable import check_address, invite_locally, local_host, node_address, open_to_guests
@@ -505,7 +505,6 @@ def _completed(settings: TaskSettings, options: TestnetOptions, whole: Shard) ->
         population.default_architecture(options.dataset, whole),
         initial=initial_network(settings.initial, Path()),
         is_private=bool(settings.epsilon),
-        has_convnet=True,
     )
     name = complete_architecture(name, default)
     most = max(MOST_PARTICIPANTS, options.nodes + SPARE_SHARDS)

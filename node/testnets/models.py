@@ -24,13 +24,13 @@ from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_models import model_of
-from bflnode.node.operations.waiting import Notify
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.declared import Declared, declared_settings
 from bflnode.node.tasks.notes import task_notes
 from bflnode.node.tasks.publish import with_absolute_paths
 from bflnode.node.tasks.recipe_task import RecipeSite, RecipeStart, recipe_errors, start_recipe
 from bflnode.node.tasks.task_file import TaskSettings
+from bflnode.node.wait_notices import Notify
 from bflnode.storage.blob_store import BlobStore
 
 from .folder import TestnetOptions

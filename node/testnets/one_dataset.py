@@ -31,9 +31,9 @@ from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place
 from bflnode.node.data.ingest import Source
 from bflnode.node.founding.network_file import TrialFile, read_agreement
 from bflnode.node.founding.sites import NETWORK_FILE, Site, Wish, agreed_by, draft_options, plain_name, stated_settings
-from bflnode.node.operations.waiting import Notify
 from bflnode.node.tasks.inputs import drafted_intensity
 from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings
+from bflnode.node.wait_notices import Notify
 
 from ._reachable import awaiting_guest
 from .folder import SampleCounts, Testnet, TestnetOptions, require_unused, save_testnet

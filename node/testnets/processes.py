@@ -23,8 +23,7 @@ from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import ElsewhereError, RpcError, UnreachableError
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.keys.private_files import close_to_others, warn_of_open_disks
-from bflnode.node.log_reading import LOG_TAIL_LINES as LOG_TAIL_LINES
-from bflnode.node.log_reading import log_tail as log_tail
+from bflnode.node.log_reading import log_tail
 from bflnode.node.queries.reader import RunningNode, find_node, find_running, open_reader
 from bflnode.node.workers._sockets import launcher_socket
 from bflnode.node.workers.launcher_client import LauncherClient, start_launcher

@@ -9,11 +9,12 @@ from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.log_reading import LOG_TAIL_LINES
 from bflnode.node.queries.reader import open_reader
 from bflnode.storage.home_lock import running_pid
 
 from .folder import Testnet
-from .processes import LOG_TAIL_LINES, NodeStatus, TestnetError
+from .processes import NodeStatus, TestnetError
 
 _log = logging.getLogger(__name__)
 

@@ -23,6 +23,7 @@ from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
 from bflnode.node.api.pending.work import ALL_WORK, PendingWork
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.testnet_notes import with_notes
+from bflnode.node.log_reading import LOG_TAIL_LINES, log_tail
 from bflnode.node.operations.local_models import HomeWork
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.queries.reader import open_reader
@@ -288,7 +289,7 @@ def _watch(testnet: Testnet, view: View, restarts: Restarts, tasks: int = 1) -> 
             require_enough_sites(statuses, needed)
         if time.monotonic() > last_block + STALL_DEADLINE_S:
             what, first = f"no block after {height} for {STALL_DEADLINE_S:.0f} s", testnet.homes[0]
-            raise TestnetError(f"{what}: see the logs, such as {first.log_file}", processes.log_tail(first))
+            raise TestnetError(f"{what}: see the logs, such as {first.log_file}", log_tail(first))
         if all(_has_ended(found, tasks) for found in statuses):
             return
         time.sleep(max(WATCH_INTERVAL_S, min(MAX_WATCH_INTERVAL_S, WATCH_SHARE * (time.monotonic() - started_s))))
@@ -325,6 +326,6 @@ def _report(testnet: Testnet, client: LauncherClient) -> dict[str, Any]:
         report: dict[str, Any] = json.loads(target.read_text(encoding="utf-8"))
     except (FileNotFoundError, ValueError) as error:
         lines = log.read_text(encoding="utf-8", errors="replace").splitlines() if log.exists() else []
-        raise TestnetError(f"the report could not be created: see {log}", lines[-processes.LOG_TAIL_LINES :]) from error
+        raise TestnetError(f"the report could not be created: see {log}", lines[-LOG_TAIL_LINES:]) from error
     target.replace(testnet.directory / REPORT_FILE)
     return with_notes(report, testnet.directory)

@@ -44,7 +44,6 @@ from bflnode.node.founding.sites import (
 )
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.operations.training_review import equal_clusters_warning
-from bflnode.node.operations.waiting import Notify
 from bflnode.node.privacy.outputs.repeated_rows import mark_repeats_across
 from bflnode.node.privacy.owner.setup import give_named_consents
 from bflnode.node.tasks._default_model import default_model_note
@@ -58,6 +57,7 @@ from bflnode.node.tasks.recipe_task import described_model, takes_imported_data
 from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import TRIAL
+from bflnode.node.wait_notices import Notify
 
 from ._other_warnings import other_warnings_combined
 from ._reachable import open_to_guests, without_admission_key

@@ -3,6 +3,8 @@
 import json
 import re
 import tarfile
+from collections.abc import Sequence
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +16,7 @@ from bflnode.node.testnets import homes
 from bflnode.node.testnets.folder import free_ports
 from tests.e2e.network import Network
 from tests.node.command_line import read, run
+from tests.waiting import eventually
 
 FROZEN = Path(__file__).with_name("frozen")
 """A folder for each version of the formats; docs/how-to/upgrading.md says which commits they are of."""
@@ -53,9 +56,28 @@ def without_baselines(network: Network, *, keep: str = "") -> Network:
     return network
 
 
+def start_without_upgrade(network: Network, *names: str) -> None:
+    """Start the named nodes, or all, one by one: `testnet up` for a whole network would upgrade its chain."""
+    for name in names or network.testnet.nodes:
+        network.up(name)
+
+
 def upgrade(network: homes.Testnet, directory: Path) -> Result:
     """Have all nodes of a network approve an upgrade of their chain, and apply it."""
     files = [directory / f"{home.root.name}.json" for home in network.homes]
     for home, file in zip(network.homes, files, strict=True):
         read("chain", "upgrade", "approve", "--last-block", 100_000, "-o", file, "--home", home.root)
     return run("chain", "upgrade", "apply", *files, "--home", network.homes[0].root, "--json")
+
+
+def stop_tasks(folder: Path, members: Sequence[str], tasks: Sequence[str]) -> None:
+    """Have the members of a running network end tasks by a decision, and wait until all of them know."""
+    homes, file = [("--home", folder / name) for name in members], folder / "stop.json"
+    read("decision", "draft", *(word for task in tasks for word in ("--stop-task", task)), "-o", file, *homes[0])
+    for name, home in zip(members, homes, strict=True):
+        eventually("it has the upgrade", lambda home=home: not read("chain", "upgrade", "status", *home)["corrections"])
+        read("decision", "approve", file, "-o", folder / f"{name}.stop", "--yes", *home)
+    read("decision", "apply", *(folder / f"{name}.stop" for name in members), *homes[0])
+    for home, task in product(homes, tasks):
+        shown = ("task", "show", task, *home)
+        eventually(f"{task} has ended", lambda shown=shown: read(*shown)["status"] == "cancelled")

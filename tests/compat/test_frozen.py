@@ -1,9 +1,9 @@
-"""What a released version has stored opens whole, verifies and goes on: chains and files that `freeze.py` made.
+"""What a released version has stored opens whole and verifies: chains and files that `freeze.py` made.
 
 A change that fails here breaks what people have. Where a rule was wrong, it is corrected from an edition on.
+`test_outdated_tasks` has the tasks that no node continues.
 """
 
-import shutil
 from pathlib import Path
 
 import pytest
@@ -12,12 +12,12 @@ from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.node.config.home import Home
 from bflnode.node.state.stored_chain import open_store
-from tests.compat.archives import FROZEN, awake, recorded, unpack, upgrade, without_baselines
+from tests.compat.archives import FROZEN, awake, recorded, unpack, without_baselines
 from tests.compat.played import ACTORS, Played
 from tests.compat.test_frozen_studies import assert_same_values
 from tests.consensus.setups import make_setup
 from tests.e2e.network import Network, checks, eventually
-from tests.node.command_line import read, run
+from tests.node.command_line import complaint, read, run
 
 MOST_BLOCKS = 20
 """Of a learning round in which everybody does what it owes."""
@@ -47,7 +47,7 @@ def of_kinds(*kinds: str, continues: bool = False) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("frozen", [case(name) for name in names], indirect=True, scope="module")
 
 
-def go_on(network: Network, *, rounds: int, upgrades: bool = False) -> None:
+def go_on(network: Network, *, rounds: int) -> None:
     """Let all nodes learn until so many rounds are settled and paid, and check everything from the genesis on."""
 
     def is_paid(home: Home) -> bool:
@@ -55,9 +55,6 @@ def go_on(network: Network, *, rounds: int, upgrades: bool = False) -> None:
 
     network.up()
     try:
-        if upgrades:
-            applied = upgrade(network.testnet, network.directory)
-            assert applied.exit_code == 0, applied.output
         network.wait_until_done(rounds=rounds)
         eventually("all models are paid", lambda: all(map(is_paid, network.testnet.homes)))
     finally:
@@ -145,7 +142,7 @@ def test_journal_archive_and_proofs_are_read(frozen: Path, tmp_path: Path) -> No
 
 @of_kinds("demo")
 @pytest.mark.slow
-def test_the_demo_goes_on_with_a_newcomer_that_starts_from_its_snapshot(frozen: Path) -> None:
+def test_a_newcomer_starts_from_the_demos_snapshot_and_follows_its_upgrade(frozen: Path) -> None:
     network = without_baselines(awake(frozen))
     (snapshot,) = read("snapshot", "list", "--home", network.directory / "node0")
     assert run("testnet", "add", network.directory).exit_code == 0
@@ -153,42 +150,33 @@ def test_the_demo_goes_on_with_a_newcomer_that_starts_from_its_snapshot(frozen: 
     with newcomer.configuration_file.open("a") as file:
         file.write(f'\n[sync]\nstate_sync = "{snapshot["height"]}:{snapshot["block"]}"\n')
 
-    go_on(network, rounds=5)
+    network.up()
+    try:
+        upgraded = ("chain", "upgrade", "status", "--home", newcomer.root)
+        eventually("the newcomer has the upgrade", lambda: read(*upgraded)["edition"] == LATEST_EDITION)
+    finally:
+        network.down()
 
     assert read("chain", "verify", "--home", newcomer.root)["base"] == snapshot["height"]
 
 
-@of_kinds("defaults", continues=True)
 @pytest.mark.slow
-def test_a_task_with_the_released_defaults_goes_on_across_an_upgrade(frozen: Path, short_path: Path) -> None:
-    is_older = Home(frozen / "node0").load_genesis().edition < LATEST_EDITION
-
-    go_on(awake(shutil.copytree(frozen, short_path / "net")), rounds=5, upgrades=is_older)
-
-
-@of_kinds("valued", continues=True)
-@pytest.mark.slow
-def test_a_contract_goes_on_until_its_models_are_valued(frozen: Path) -> None:
-    go_on(without_baselines(awake(frozen)), rounds=5)
-
-
-@of_kinds("choices")
-@pytest.mark.slow
-def test_tasks_go_on_once_a_newcomer_makes_them_complete(frozen: Path) -> None:
-    network = without_baselines(awake(frozen))
-    assert run("testnet", "add", network.directory).exit_code == 0
-
-    go_on(network, rounds=10)
+def test_a_task_with_the_defaults_of_edition_12_goes_on(short_path: Path) -> None:
+    go_on(awake(unpack("12/defaults", short_path)), rounds=5)
 
 
 @of_kinds("experiment", "sampled")
 @pytest.mark.slow
-def test_an_experiment_is_reported_goes_on_and_is_reported_again(frozen: Path) -> None:
+def test_an_unfinished_experiment_is_reported_and_goes_on_only_under_its_own_rules(frozen: Path) -> None:
     results = frozen / "results"
     before = read("experiment", "report", results, "--no-plots")
 
-    assert run("experiment", "resume", results).exit_code == 0
+    resumed = run("experiment", "resume", results)
 
     after = read("experiment", "report", results, "--no-plots")
-    assert before != after
-    assert read("experiment", "list", results)["state"] == "done"
+    if frozen.name.startswith("12-"):
+        assert (resumed.exit_code, read("experiment", "list", results)["state"]) == (0, "done")
+        assert before != after
+    else:
+        assert "edition" in complaint(resumed, 1)
+        assert before == after

@@ -18,7 +18,7 @@ from tests.node.command_line import read, run
 from tests.ready_python import ready_python
 
 from .answers import answer_changes, describe_outputs
-from .archives import awake, recorded, unpack, upgrade
+from .archives import awake, recorded, start_without_upgrade, stop_tasks, unpack, upgrade
 from .consortium import ANALYSES, ARCHIVED, DONE, SITES, TRIAL_ROWS, UNFINISHED, output
 from .test_frozen_studies import assert_same_values
 
@@ -86,18 +86,6 @@ def assert_reexecuted(verified: Any, tasks: int) -> None:
     assert verified["is_valid"], verified["fault"]
     assert all(task["reexecuted"] == task["settled"] for task in verified["reexecution"])
     assert sum(task["settled"] > 0 for task in verified["reexecution"]) == tasks
-
-
-def assert_repeats_finished_tasks(folder: Path, home: Path) -> None:
-    """The tasks that were stopped in the middle give the results of their twins, which the release ran alone."""
-    with connect(home) as node:
-        assert_same_values(estimates(recorded(folder, "rpc")["plan"]), estimates(node.analysis("again")), 1e-5)
-        assert [one["sites"] for one in node.task("yogi")["selection"]["rounds"]][-1] == len(SITES)
-    trees = [
-        read("model", "predict", folder / "sites" / "north-wards.csv", "--task", task, "--home", home)["predictions"]
-        for task in ("forest", "grove")
-    ]
-    assert_same_values(*trees, tolerance=1e-4)
 
 
 def run_program(folder: Path) -> Any:
@@ -191,18 +179,17 @@ def test_a_program_of_version_0_4_runs_unchanged_on_the_stopped_homes(tmp_path: 
 
 
 @pytest.mark.slow
-def test_the_network_finishes_its_tasks_across_an_upgrade_and_that_program_publishes_more(short_path: Path) -> None:
+def test_the_network_upgrades_and_that_program_publishes_more(short_path: Path) -> None:
     folder = restore(short_path)
-    network, homes = awake(folder), [folder / site for site in SITES]
+    network = awake(folder)
 
     try:
-        for validator in SITES[:3]:
-            network.up(validator)
+        start_without_upgrade(network, *SITES[:3])
         applied = upgrade(network.testnet, folder)
         assert applied.exit_code == 0, applied.output
         trust_head(folder / "west", folder / "north")
         network.up("west")
-        wait_for_tasks(homes, UNFINISHED)
+        stop_tasks(folder, SITES, UNFINISHED)
         found = run_program(folder)
         address = read("page", "--home", folder / "west")["address"]
         for file in (min(folder.glob(f"paper/*.{suffix}")) for suffix in ("csv", "svg")):
@@ -212,7 +199,6 @@ def test_the_network_finishes_its_tasks_across_an_upgrade_and_that_program_publi
 
     assert found["published"] == pytest.approx(found["ratios"], rel=1e-5)
     assert read("chain", "upgrade", "status", "--home", folder / "west")["edition"] == LATEST_EDITION
-    assert_repeats_finished_tasks(folder, folder / "west")
     verified = read("chain", "verify", "--reexecute", "--home", folder / "south")
     assert_reexecuted(verified, len(ARCHIVED + DONE + UNFINISHED) + 2)
 

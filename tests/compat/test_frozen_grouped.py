@@ -1,6 +1,6 @@
 """A testnet of 0.7.0 with two groups, a label report and an own loop opens whole and predicts as before.
 
-`grouped` describes it, and `test_running_tasks` finishes its running tasks.
+`grouped` describes it, and `test_outdated_tasks` ends its running tasks.
 """
 
 import numpy as np

@@ -13,8 +13,6 @@ import torch
 
 from bflnode import load_model
 from bflnode.consensus.chain.edition import LATEST_EDITION
-from bflnode.consensus.chain.task import TaskStatus
-from bflnode.consensus.store.tables import TASKS
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.invitations.invitation import Invitation
@@ -22,12 +20,12 @@ from bflnode.studies import connect
 from tests.node.command_line import read
 from tests.node.invitations.test_joining import approve, codes, command, join, until_decided
 from tests.node.networks import eventually
-from tests.node.nodes import running, until
+from tests.node.nodes import running
 from tests.ready_python import RECIPE_IMPORTS, ready_python
 
 from .answers import answer_changes, describe_outputs
 from .archives import awake, recorded, unpack, without_baselines
-from .invited import COMMANDS, COMMANDS_WITH_RECIPE, RUNNING_ROUNDS, SITES, output
+from .invited import COMMANDS, COMMANDS_WITH_RECIPE, SITES, output
 from .test_frozen_consortium import assert_reexecuted
 from .test_frozen_studies import assert_same_values
 from .verdicts import with_right_verdicts
@@ -89,9 +87,7 @@ def test_an_exported_personalised_model_predicts_as_before(task, invited):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("number", FORMATS)
-async def test_the_decision_the_invitation_and_the_own_model_complete_across_an_upgrade(
-    number, short_path, monkeypatch
-):
+async def test_the_decision_and_the_invitation_complete_across_an_upgrade(number, short_path, monkeypatch):
     folder = without_baselines(awake(restore(short_path, number))).directory
     set_clock_back(folder, monkeypatch)
     homes = [Home(folder / site) for site in SITES]
@@ -101,26 +97,23 @@ async def test_the_decision_the_invitation_and_the_own_model_complete_across_an_
     monkeypatch.setattr(Invitation, "to_text", lambda _: text)  # the checksum must stay that of the real proof
     monkeypatch.setattr(Invitation, "proof", issued.proof)  # it covers the address, which `awake` has changed
     [grant] = recorded(folder, "north")["decision list"]["pending"]
-    task = bytes.fromhex(recorded(folder, "north")["task show running"]["id"])
 
     async with running(homes) as nodes:
         north, _, east = nodes
         assert await approve(east, grant["code"]) == "included"
-        if number < LATEST_EDITION:
-            files = [folder / f"{site}.upgrade" for site in SITES]
-            for node, file in zip(nodes, files, strict=True):
-                await command(node, "chain", "upgrade", "approve", "--last-block", 100_000, "-o", file)
-            await command(north, "chain", "upgrade", "apply", *files)
+        files = [folder / f"{site}.upgrade" for site in SITES]
+        for node, file in zip(nodes, files, strict=True):
+            await command(node, "chain", "upgrade", "approve", "--last-block", 100_000, "-o", file)
+        await command(north, "chain", "upgrade", "apply", *files)
         newcomer = await join(str(folder / "west"), invitation.to_text())
         for node in nodes:
             await eventually(lambda node=node: "west" in codes(node.home))
             await approve(node, codes(node.home)["west"])
         async with running([newcomer]) as (west,):
             await until_decided(west, 4)
-        await until(north, lambda: TASKS.get(north.chain.tree, task).status is TaskStatus.DONE)
 
     shown = {name: output(folder, "north", f"task show {name}")["participants"] for name in ("running", "refused")}
-    assert ([one["included"] for one in shown["running"]], shown["refused"]) == ([RUNNING_ROUNDS] * 3, [])
+    assert ([one["included"] for one in shown["running"]], shown["refused"]) == ([2] * 3, []), "both are outdated"
     assert output(folder, "west", "chain upgrade status")["edition"] == LATEST_EDITION
     assert_reexecuted(output(folder, "north", "chain verify --reexecute"), 3)
 

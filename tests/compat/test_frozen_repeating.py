@@ -1,16 +1,19 @@
-"""A repeating testnet of 0.6.0 to 0.8.0 opens whole, verifies and keeps repeating (see `repeating`)."""
+"""A repeating testnet of 0.6.0 to 0.8.0 opens whole, verifies, and is upgraded but stays idle (see `repeating`)."""
+
+import re
+import shlex
 
 import pytest
 
-from bflnode.client import connect
 from bflnode.consensus.chain.edition import LATEST_EDITION
+from tests.fork_server import fork_launcher
 from tests.node.command_line import read
-from tests.waiting import eventually
 
 from .answers import answer_changes, describe_outputs
-from .archives import awake, recorded, unpack, upgrade, without_baselines
+from .archives import awake, recorded, unpack, without_baselines
 from .invited import output
 from .repeating import COMMANDS, ROUNDS, TASKS
+from .test_frozen_consortium import wait_for_tasks
 from .test_frozen_invited import set_clock_back
 from .test_frozen_studies import assert_same_values
 from .verdicts import with_right_verdicts
@@ -53,24 +56,22 @@ def test_the_chain_verifies_by_executing_everything_again(repeating):
 
 
 @pytest.mark.slow
-def test_the_task_repeats_after_the_update_and_after_an_upgrade(edition, repeating):
-    network, home = without_baselines(awake(repeating)), ("--home", repeating / "node0")
+def test_up_upgrades_the_chain_once_and_its_advice_trains_a_task_with_todays_terms(edition, repeating):
+    network, home = without_baselines(awake(repeating)), ("--home", repeating)
+    fork_launcher(network.testnet.run)
 
-    network.up()
     try:
-        with connect(repeating / "node0") as node:
-            eventually("the next task has begun", lambda: len(node.tasks()) > TASKS)
-            if edition < LATEST_EDITION:
-                applied = upgrade(network.testnet, repeating)
-                assert applied.exit_code == 0, applied.output
-                eventually("it is upgraded", lambda: node.edition()["edition"] == LATEST_EDITION)
-            last = len(node.tasks())
-            eventually("a task that began afterwards is done", lambda: len(node.tasks()) > last + 1)
+        first, second = (" ".join(network.cli("testnet", "up", str(repeating)).split()) for _ in range(2))
+        [advice] = re.findall(r"`bflnode (task publish .*?)`", first)
+        published = read(*shlex.split(advice), "--set", "seed=1", "--yes")
+        wait_for_tasks([repeating / "node0"], (published["id"],))
     finally:
         network.down()
 
+    assert f"Upgraded the chain from edition {edition} to {LATEST_EDITION}" in first
+    assert ("Upgraded" in second, "its series stays idle" in second) == (False, True)
     found = read("chain", "verify", "--reexecute", *home)
     assert found["is_valid"], found["fault"]
-    assert [task["settled"] for task in found["reexecution"]][: last + 1] == [ROUNDS] * (last + 1)
-    before, now = recorded(repeating, "node0")["task show 2"], read("task", "show", TASKS - 1, *home)
-    assert_same_values({key: before[key] for key in ("id", "specification", "terms")}, now)
+    assert [task["settled"] for task in found["reexecution"]] == [ROUNDS, ROUNDS, 1, ROUNDS]
+    terms = read("task", "show", TASKS, *home)["terms"]
+    assert (terms["training_version"], terms["bounds_updates"]) == (3, True)

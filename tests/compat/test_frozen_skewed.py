@@ -1,6 +1,6 @@
 """A testnet of 0.6.0 with label skew and an opposed site opens whole, verifies and predicts as before (see `skewed`).
 
-`test_running_tasks` finishes its running tasks.
+`test_outdated_tasks` ends its running tasks.
 """
 
 import numpy as np

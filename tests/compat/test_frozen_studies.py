@@ -1,4 +1,4 @@
-"""A network of version 0.3.0 keeps its results, payouts, budgets and pins, continues, and upgrades (see `studies`)."""
+"""A network of version 0.3.0 keeps its results, payouts, budgets and pins, and upgrades (see `studies`)."""
 
 import re
 from collections.abc import Iterator
@@ -13,7 +13,7 @@ from tests.e2e.network import eventually
 from tests.node.command_line import complaint, read, run
 
 from .answers import answer_changes, describe_outputs
-from .archives import awake, recorded, unpack, upgrade
+from .archives import awake, recorded, stop_tasks, unpack
 from .studies import ANALYSES, SITES, UNFINISHED
 
 pytestmark = pytest.mark.slow
@@ -142,7 +142,7 @@ def test_analyses_and_manifests_keep_their_keys_over_rpc(studies: Path) -> None:
     assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
 
 
-def test_the_network_finishes_its_tasks_across_an_upgrade_keeps_its_pins_and_verifies(short_path: Path) -> None:
+def test_the_network_upgrades_keeps_its_pins_and_verifies(short_path: Path) -> None:
     folder = unpack("4/studies", short_path)
     network, sites = awake(folder), folder / "sites"
     north, south, east = (("--home", folder / site) for site in SITES)
@@ -157,9 +157,7 @@ def test_the_network_finishes_its_tasks_across_an_upgrade_keeps_its_pins_and_ver
 
     network.up()
     try:
-        applied = upgrade(network.testnet, folder)
-        assert applied.exit_code == 0, applied.output
-        wait_for(*UNFINISHED)
+        stop_tasks(folder, SITES, UNFINISHED)
         read("task", "publish", sites / "next.toml", "--yes", *south)
         read("data", "add", "fewer", *fewer, *east)
         eventually("east can approve", lambda: "next" in run("task", "pending", *east).stdout)
@@ -173,14 +171,13 @@ def test_the_network_finishes_its_tasks_across_an_upgrade_keeps_its_pins_and_ver
 
     with connect(folder / "north") as node:
         assert node.edition()["edition"] == LATEST_EDITION
-        assert_same_values(estimates(recorded(folder, "rpc")["analysis hazards"]), estimates(node.analysis("again")))
         assert_same_values(
             {key: recorded(folder, "rpc")["analysis curves"][key] for key in ("status", "rows_used", "events")},
             node.analysis("next"),
         )
     for site in SITES:
-        agreed = recorded(folder, site)["status"]["privacy"]["agreed_epsilon"]
-        assert read("status", "--home", folder / site)["privacy"]["epsilon"] == pytest.approx(agreed)
+        spent = recorded(folder, site)["status"]["privacy"]["epsilon"]
+        assert read("status", "--home", folder / site)["privacy"]["epsilon"] == pytest.approx(spent)
     verified = read("chain", "verify", "--reexecute", *north)
     assert verified["is_valid"], verified["fault"]
     assert len(verified["reexecution"]) == len(recorded(folder, "north")["task list"]) + 1

@@ -1,26 +1,21 @@
-"""A site with this version joins by the invitation of a running node of version 0.5.0 or later."""
+"""A site with this version joins by the invitation of a running node of the last release."""
 
 from pathlib import Path
 
 import pytest
 
 from bflnode.node.testnets.folder import free_ports
-from tests.compat.released import FORMAT_6, RELEASES, has
-from tests.compat.shared_releases import preloaded_release, release_case
+from tests.compat.released import RELEASES, has
+from tests.compat.shared_releases import preloaded_release
 from tests.node.command_line import read, run
 from tests.waiting import eventually
 
 
 @pytest.mark.slow
 @pytest.mark.skipif(not has(RELEASES[-1]), reason="needs the repository's history")
-@pytest.mark.parametrize(
-    ("commit", "dials_back"), [release_case(one, one, one != FORMAT_6) for one in RELEASES[RELEASES.index(FORMAT_6) :]]
-)
-def test_a_site_joins_whether_or_not_its_inviter_can_dial_it_back(
-    commit: str, dials_back: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_site_joins_and_is_dialled_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("BFLNODE_TRAINING__ENABLED", "false")
-    old, ports = preloaded_release(commit), free_ports(0, 2)
+    old, ports = preloaded_release(RELEASES[-1]), free_ports(0, 2)
     north, south = (("--home", tmp_path / name) for name in ("north", "south"))
     options = ("--address", "127.0.0.1", "--rpc-port", 0, "--yes")
     try:
@@ -28,7 +23,7 @@ def test_a_site_joins_whether_or_not_its_inviter_can_dial_it_back(
         invitation = old.cli("invite", "south", "--validator", *north).strip()
         joined = run("start", "--join", invitation, "--background", "--port", ports[1], *options, *south)
         assert joined.exit_code == 0, joined.output
-        assert ("was not tested: the inviting node needs version 0.6 or later" not in joined.stderr) == dials_back
+        assert "was not tested" not in joined.stderr
 
         [request] = read("decision", "list", *north)["pending"]
         old.cli("decision", "approve", request["code"], "--yes", *north)

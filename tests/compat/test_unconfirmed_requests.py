@@ -7,7 +7,7 @@ from bflnode.studies import connect
 from tests.node.command_line import read
 from tests.node.paying import cancel_all, paying_home, published, with_default
 
-from .released import FORMAT_7, RELEASES, has
+from .released import FORMAT_12, RELEASES, has
 from .shared_releases import preloaded_release, release_case
 
 pytestmark = pytest.mark.slow
@@ -35,13 +35,13 @@ CliRunner().invoke(bflnode, command)
 
 @pytest.fixture(scope="module")
 def home(tmp_path_factory):
-    with paying_home(tmp_path_factory.mktemp("p"), edition=7, tokens=100) as home:
+    with paying_home(tmp_path_factory.mktemp("p"), tokens=100) as home:
         yield home
 
 
 @pytest.mark.parametrize(
     ("commit", "seed"),
-    [release_case(one, one, seed) for seed, one in enumerate(RELEASES[RELEASES.index(FORMAT_7) :], 6)],
+    [release_case(one, one, seed) for seed, one in enumerate(RELEASES[RELEASES.index(FORMAT_12) :], 6)],
 )
 def test_each_request_is_paid_once_although_members_and_defaults_have_changed(
     home, commit, seed, tmp_path, monkeypatch

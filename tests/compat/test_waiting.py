@@ -1,4 +1,4 @@
-"""A client gets a deferred baseline, which only a waiting caller can start, if either it or the node is of 0.8.0."""
+"""A client gets a deferred baseline, which only a waiting caller can start, if either it or the node is of 0.12.0."""
 
 import subprocess
 
@@ -9,15 +9,15 @@ from bflnode.node.duties import baseline_schedule
 from bflnode.node.testnets import processes
 from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE
 from bflnode.studies import connect
-from tests.compat.released import FORMAT_9, has
-from tests.compat.shared_releases import preloaded_release, runs_release
+from tests.compat.released import VERSION_0_12, has
+from tests.compat.shared_releases import preloaded_release
 from tests.e2e.network import DEADLINE_S, eventually
 from tests.node.duties.test_baseline_schedule import as_owner
 from tests.node.nodes import running
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_9), reason="the repository's history isn't here")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(VERSION_0_12), reason="the repository's history isn't here")]
 
-LIMITS = {"MAX_CONCURRENT_BYTES": 0, "MIN_POLL_GAP_S": 0.4, "WAITING_POLLS": 4}
+LIMITS = {"MAX_CONCURRENT_BYTES": 0}
 
 BUSY_NODE = f"""
 import runpy
@@ -38,7 +38,7 @@ print(connect(sys.argv[1]).training(0).wait().accuracy().records[0]["local_only"
 
 @pytest.fixture
 def old():
-    return preloaded_release(FORMAT_9)
+    return preloaded_release(VERSION_0_12)
 
 
 @pytest.fixture
@@ -47,7 +47,6 @@ def home(old, short_path):
     return Home(short_path / "net" / "node0")
 
 
-@runs_release(FORMAT_9)
 async def test_an_old_client_gets_its_baseline_from_a_new_node(old, home, tmp_path, monkeypatch):
     for name, value in LIMITS.items():
         monkeypatch.setattr(baseline_schedule, name, value)
@@ -57,7 +56,6 @@ async def test_an_old_client_gets_its_baseline_from_a_new_node(old, home, tmp_pa
         assert float(await as_owner(node, lambda: old.python(program, home.root))) > 0.3
 
 
-@runs_release(FORMAT_9)
 def test_a_new_client_gets_its_baseline_from_an_old_node(old, home, tmp_path, launch):
     (program := tmp_path / "busy_node.py").write_text(BUSY_NODE)
     said, launcher = [], launch(home.root.parent, old).wait()

@@ -58,11 +58,15 @@ def found_and_upgrade() -> None:
         ask(name, "join genesis.json --yes --approval manual")
     awake(Path.cwd())
     start("north", "south")
-    wait_for_task("first", "north", "south")
     assert "need edition 4" in refusal("north", "decision draft --retire-admission -o early.json")
     for name in ("north", "south"):
         ask(name, f"chain upgrade approve -o {name}.upgrade")
     ask("north", "chain upgrade apply north.upgrade south.upgrade")
+    decide("--stop-task first", "north", "south")  # it is outdated
+    ask("north", "task publish 0 --name renewed --set seed=1 --yes --approve")
+    catch_up("south", "north")
+    ask("south", "task approve renewed")
+    wait_for_task("renewed", "north", "south")
 
 
 def grow_beyond_the_genesis_limit() -> str:
@@ -80,7 +84,7 @@ def grow_beyond_the_genesis_limit() -> str:
     change_settings(home("west"), {"sync": {"state_sync": trusted}})
     let_in("west")
     assert [one["share"] for one in ask("west", "validator list")] == [0.25] * 4
-    assert [one["trust"] for one in ask("west", "decision list")["decisions"]] == [None, trusted]
+    assert [one["trust"] for one in ask("west", "decision list")["decisions"]] == [None, None, trusted]
     return anchor
 
 

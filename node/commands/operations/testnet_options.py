@@ -91,7 +91,7 @@ class _DataSource(OwnPath):
 
 
 class _ClusterRange(click.IntRange):
-    """Keeps the flag's released range, but shows the lower limit that the settings model enforces."""
+    """Accepts one cluster per node, but shows the lower limit that the settings model enforces."""
 
     def _describe_range(self) -> str:
         return f"{self.min}<=x<={MAX_CLUSTERS}"
@@ -109,7 +109,7 @@ def _option(flags: str, name: str, kind: Any, text: str, **extra: Any) -> click.
 
 
 def _setting(key: str, text: str, alias: str = "", **bounds: int) -> click.Option:
-    """An option for a task setting; `bounds` replace the model's where the flag was released with others."""
+    """An option for a task setting; `bounds` replace the model's where the flag has others."""
     schema = setting_schemas()[key] | bounds
     if schema["type"] == "boolean":
         flag = flag_spelling(key)

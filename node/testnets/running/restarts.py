@@ -4,6 +4,7 @@ import time
 from collections import Counter
 
 from bflnode.node.formatting import listed
+from bflnode.node.log_reading import log_tail
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import Testnet
 from bflnode.node.testnets.processes import TestnetError
@@ -52,4 +53,4 @@ class Restarts:
 
     def _failure(self, what: str, name: str) -> TestnetError:
         home = self._testnet.home(name)
-        return TestnetError(f"{what}: see the logs, such as {home.log_file}", processes.log_tail(home))
+        return TestnetError(f"{what}: see the logs, such as {home.log_file}", log_tail(home))

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from bflnode.fl.dp.accounting import FIXED_DELTA_EDITION
 from bflnode.node.config.toml_file import parse_table
-from bflnode.node.tasks.outdated import OLDEST_TRAINED_EDITION
+from bflnode.node.state.outdated_tasks import OLDEST_TRAINED_EDITION
 
 from .file import Experiment, MethodEntry
 

@@ -65,7 +65,7 @@ from .outdated import outdated_methods, record_default_delta, repeat_advice
 from .pool import Pool, make_pool
 from .results import combine_tables
 from .round import RoundRecord, Simulation, training_config
-from .store import ExperimentFolder
+from .store import USED_SCHEMA, ExperimentFolder
 from .task import warn_of_missing_schema, warn_of_other_solver
 
 if TYPE_CHECKING:
@@ -139,6 +139,7 @@ def _run_all(
     on_reading: ReadingProgress,
     resources: ExitStack,
 ) -> None:
+    folder = _with_stored_schema_version(folder)
     experiment = folder.experiment
     outdated = outdated_methods(folder)
     todo = [plan for plan in folder.plans if not _has_ended(folder, plan) and plan.entry.title not in outdated]
@@ -188,6 +189,15 @@ def _run_all(
                 clock.end_run(experiment.rounds - _round_of(folder, plan))
     _warn_of_results(folder)
     _check_outdated(folder, outdated)
+
+
+def _with_stored_schema_version(folder: ExperimentFolder) -> ExperimentFolder:
+    """The folder, with the version that its runs have read the schema in `[task]` with."""
+    task = folder.experiment.task
+    if task is None or not isinstance(task.get("schema"), Mapping) or folder.first_version_schema() is None:
+        return folder
+    task = task | {"schema": {"version": 1, **task["schema"]}}
+    return replace(folder, experiment=folder.experiment.model_copy(update={"task": task}))
 
 
 def _check_outdated(folder: ExperimentFolder, outdated: Mapping[str, str]) -> None:
@@ -259,9 +269,9 @@ def _read_cohorts(
     if experiment.has_sites:
         folder.save_metadata(sites=list(named))
     if shards[0].schema:
-        write_durably(folder.path / "used-schema.toml", schema_text(Schema.from_bytes(shards[0].schema)).encode())
+        write_durably(folder.path / USED_SCHEMA, schema_text(Schema.from_bytes(shards[0].schema)).encode())
     if shards[0].schema and experiment.task is not None:
-        warn_of_missing_schema(experiment.task_settings, folder.path / "used-schema.toml")
+        warn_of_missing_schema(experiment.task_settings, folder.path / USED_SCHEMA)
     population = partial(population_of_sites, shards) if experiment.has_sites else partial(make_population, shards[0])
     if any(shard.train.targets is not None for shard in shards):
         raise DatasetError(NUMERIC_TARGET)
@@ -446,14 +456,17 @@ def read_data(folder: ExperimentFolder, progress: ReadingProgress = silent) -> S
         input_shape=shape,
         progress=progress,
         intensity=intensity,
-        table=_table_options(path, data.target) if data.kind == "table" and path else TableOptions(),
+        table=_table_options(folder, path) if data.kind == "table" and path else TableOptions(),
     )
 
 
-def _table_options(path: Path, target: str) -> TableOptions:
+def _table_options(folder: ExperimentFolder, path: Path) -> TableOptions:
     from bflnode.node.founding.sites import Wish, given_schema
 
+    target = folder.experiment.data.target
     schema = given_schema(path, Wish(target=target))
+    if schema is not None and folder.first_version_schema() is not None:
+        schema = schema.with_default_version(1)
     return TableOptions(schema=schema, target=target if schema is None else "", schema_file=schema_file_beside(path))
 
 
@@ -471,6 +484,8 @@ def _sites_by_name(folder: ExperimentFolder, progress: ReadingProgress) -> Mappi
 
     data, model = folder.experiment.data, folder.experiment.architecture
     settings = {key: value for key, value in (folder.experiment.task or {}).items() if key in ("schema", "classes")}
+    if (schema := folder.first_version_schema()) is not None:
+        settings.setdefault("schema", {"version": 1, **schema.to_document()})
     if folder.experiment.encoder:
         settings["encoder"] = resolve_encoder(folder.experiment.encoder, folder.source).name
         settings |= {"text": data.text, "target": data.target} if data.text else {}

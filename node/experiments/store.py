@@ -34,6 +34,9 @@ import msgpack
 from pydantic import Field, TypeAdapter, ValidationError
 
 from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.storage.durable import sync_files, write_durably, write_for_now
 from bflnode.storage.errors import InUseError
@@ -44,6 +47,8 @@ from .file import FIRST_EXPERIMENT_EDITION, Experiment, ExperimentError, RunPlan
 from .outdated import FIXED_DELTA_FORMAT, outdated_methods
 
 FORMAT = 1
+
+USED_SCHEMA = "used-schema.toml"
 
 _CLIENT_COLUMNS = (
     *("method", "alpha", "seed", "round", "client", "hostile", "samples", "cluster"),
@@ -377,6 +382,17 @@ class ExperimentFolder:
     def metadata(self) -> dict[str, Any]:
         """What `experiment.json` says."""
         return _metadata(self.path)
+
+    def first_version_schema(self) -> Schema | None:
+        """The schema that runs have begun with, if it has version 1: a file without `version` then keeps that one."""
+        file = self.path / USED_SCHEMA
+        if not (file.exists() and any(self.path.glob("runs/*/state.json"))):
+            return None
+        try:
+            schema = read_schema(file).with_default_version(1)
+        except DatasetError as error:
+            raise ExperimentError(f"{error}: restore that file, or run the experiment in a new folder") from error
+        return schema if schema.version == 1 else None
 
     def pin(self, part: str, digest: str) -> None:
         """Record the hash of an input, such as `data` or `recipe`; raises `ExperimentError` if rounds used another."""

@@ -1,6 +1,7 @@
 """Experiments on CSV files, and their refusal to resume on changed data."""
 
 import re
+import tomllib
 
 import numpy as np
 import pandas as pd
@@ -8,11 +9,12 @@ import pytest
 
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard
 from bflnode.fl.support.progress import silent
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.experiments.data_digest import data_digest
 from bflnode.node.experiments.file import ExperimentError, read_experiment
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.run import Workers, read_sites, run_experiment
-from bflnode.node.experiments.store import make_folder, open_folder
+from bflnode.node.experiments.store import ExperimentFolder, make_folder, open_folder
 
 FILE = """
 name = "table"
@@ -241,3 +243,21 @@ def test_a_mistyped_site_is_named(tmp_path):
 
     with pytest.raises(DatasetError, match="the site 'aa' has 1 training and 0 test samples"):
         read_sites(folder, silent)
+
+
+@pytest.mark.parametrize("text", [PARTITIONED, SITES, f'{SITES}[task]\nschema = "schema.toml"\nsolver = "gradient"\n'])
+def test_a_begun_experiment_keeps_version_1_of_a_schema_that_states_none(tmp_path, monkeypatch, text):
+    def stop(_):
+        raise KeyboardInterrupt
+
+    (tmp_path / "schema.toml").write_text(SCHEMA)
+    folder = begun(tmp_path, text.replace('target = "size"\n', "") if "[task]" in text else text)
+    with (tmp_path / "rows.csv").open("a") as file:
+        file.write("\na,>2,0,large\nb,>2,0,large")  # a missing value only in version 1
+    stored = Schema.from_document(tomllib.loads(SCHEMA)["schema"]).with_default_version(1)
+    with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
+        patched.setattr(ExperimentFolder, "first_version_schema", lambda _: stored)
+        run_experiment(folder, Workers(), stop)
+
+    assert accuracies(folder)
+    assert open_folder(folder.path).first_version_schema().version == 1

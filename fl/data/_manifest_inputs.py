@@ -1,4 +1,4 @@
-"""Manifests as edition 10 has them, without the parts that come with an input record."""
+"""Manifests without the parts that come with an input record, as datasets and tasks are compared with them."""
 
 from dataclasses import replace
 

@@ -16,10 +16,7 @@ from numpy.typing import NDArray
 from bflnode.fl.data.manifest import ANY_VERSION
 from bflnode.fl.data.samples import printable
 
-from ._pixels import MAX_IMAGE_PIXELS as MAX_IMAGE_PIXELS
-from ._pixels import MODES as MODES
-from ._pixels import PARSER_FAILURES as PARSER_FAILURES
-from ._pixels import in_shape, on_ground, shrunk, with_bytes
+from ._pixels import MAX_IMAGE_PIXELS, PARSER_FAILURES, in_shape, on_ground, shrunk, with_bytes
 from .formats import DICOM_SUFFIXES, EXPORT_SLICES, UnsupportedImage, is_dicom
 from .intensity import Intensity, Remark
 

@@ -16,7 +16,8 @@ from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.support.archives import ARCHIVE_FAILURES, Member, tar_members, zip_members
 from bflnode.fl.support.progress import SYSTEM_NAMES, Progress, silent
 
-from .file import IMAGE_SUFFIXES, PARSER_FAILURES
+from ._pixels import PARSER_FAILURES
+from .file import IMAGE_SUFFIXES
 from .formats import REMEDIES, SIGNATURE_SIZE, full_suffix, is_dicom, refuse_unsupported
 
 MAX_IMAGE_FILE_SIZE = 64 * 2**20

@@ -16,7 +16,7 @@ from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.models.architectures import MAX_SIDE
 from bflnode.fl.support.progress import Progress, silent
 
-from .file import MAX_IMAGE_PIXELS
+from ._pixels import MAX_IMAGE_PIXELS
 from .intensity import Intensity
 from .labels import NO_LABELS, LabelOptions
 from .listing import ImageListing, list_images, list_unlabelled

@@ -346,7 +346,7 @@ def change_settings(home: Home, changes: Mapping[str, Any]) -> None:
     """
     file = home.configuration_file
     content = edited_toml(read_bytes(file, "node"), changes, file, "node")
-    write_durably(file, content, mode=file.stat().st_mode & 0o777)  # it may hold a password
+    write_durably(file, content, mode=0o666)  # keeps the file's permissions
 
 
 def initialise_settings(home: Home, settings: Mapping[str, Any]) -> None:

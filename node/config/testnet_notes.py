@@ -60,7 +60,7 @@ def delete_notes(folder: Path) -> None:
                 sync_folder(folder)
             else:
                 text = json.dumps(without_notes(parse_json(path.read_bytes())), indent=2) + "\n"
-                write_durably(path, text.encode(), mode=path.stat().st_mode & 0o777)
+                write_durably(path, text.encode())
 
 
 def _has_warnings(notes: Sequence[str]) -> bool:

@@ -35,7 +35,7 @@ from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.api.errors import InspectionError, missing_manifest
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import without_password
-from bflnode.node.task_profile import Personalisation, defines_inputs
+from bflnode.node.task_profile import defines_inputs
 
 from ._model_code import CodeChoice, chosen_code
 from ._model_size import read_model_file
@@ -49,9 +49,6 @@ if TYPE_CHECKING:
     from bflnode.fl.serving.site_model import SiteModel
 
 _log = logging.getLogger(__name__)
-
-WITHOUT_CLASS_RATES = (Personalisation.LABEL_PRIOR, Personalisation.BLEND)
-"""With these, the class rates enter a model only at a site."""
 
 RECIPE_USE = (
     "read the tensors with `safetensors.torch.load_file`, and give them to the recipe's model by `load_state_dict` or "
@@ -120,7 +117,7 @@ def _model_class(
         if runs_without_torch(network, preprocessing, description._record if description else None):
             if failure is not None:
                 _log.warning("the model is loaded without %s", unmet_dependency(failure))
-            return cast("type[LoadedModel]", TableModel)  # a union would break the type checks of released programs
+            return cast("type[LoadedModel]", TableModel)  # users' programs are type-checked against `LoadedModel`
     if failure is not None:
         raise ImportError(f"{subject} needs {unmet_dependency(failure)}", name="torch") from failure
     _require_torch(subject)
@@ -175,8 +172,8 @@ def _with_metadata(
 
 
 def omits_class_rates(found: Mapping[str, Any]) -> bool:
-    """`TaskProfile.omits_class_rates`, also for the answer of a node before version 0.7."""
-    return bool(found.get("omits_class_rates", found.get("personalisation") in WITHOUT_CLASS_RATES))
+    """`TaskProfile.omits_class_rates`, from a node's answer to `model`."""
+    return bool(found["omits_class_rates"])
 
 
 def assumes_equal_rates(found: Mapping[str, Any]) -> bool:
@@ -324,7 +321,7 @@ def description_of(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescr
 
 
 def _task_description(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescription:
-    model, version = task_model_of(found), found.get("input_version", FIRST_VERSION)
+    model, version = task_model_of(found), found["input_version"]
     rates = ClassRates.equal(model.classes) if assumes_equal_rates(found) else None
     if found.get("manifest"):
         schema, module = _schema_text(found), model.manifest.module

@@ -14,14 +14,14 @@ if TYPE_CHECKING:
 
 
 def identity_json(model: "Model") -> dict[str, object]:
-    """The identifying keys of a model; the round is None if a node before version 0.3 answered."""
-    return {key: model.get(key) for key in ("task", "task_name", "round", "id")}
+    """The identifying keys of a model."""
+    return {"task": model["task"], "task_name": model["task_name"], "round": model["round"], "id": model["id"]}
 
 
 def identity_text(model: "Model") -> str:
     """One line that is safe in a terminal and in a spreadsheet cell."""
     task = f"{json.dumps(model['task_name'])} ({model['task'][:12]})"
-    return f"task {task}, round {model.get('round', 'unknown')}, model {model['id']}"
+    return f"task {task}, round {model['round']}, model {model['id']}"
 
 
 def origin_text(model: "Model") -> str:
@@ -40,6 +40,6 @@ def identity_headers(model: "Model") -> tuple[tuple[str, str], ...]:
     return (
         ("bflnode-task", model["task"]),
         ("bflnode-task-name", quote(model["task_name"], safe="")),
-        ("bflnode-round", str(model.get("round", "unknown"))),
+        ("bflnode-round", str(model["round"])),
         ("bflnode-model", model["id"]),
     )

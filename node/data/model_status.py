@@ -25,7 +25,7 @@ def privacy_text(found: Mapping[str, Any], *, is_personal: bool = False) -> str:
         is_personal: whether the weights were fitted to the site's data.
     """
     applied = found.get("applied") or {}
-    if not found.get("is_private"):
+    if not found["is_private"]:
         return "no (the task trained without it)"
     if is_personal or applied.get("kind") == LOCAL_ONLY:
         return "no (fitted to one site's data without noise)"
@@ -33,13 +33,13 @@ def privacy_text(found: Mapping[str, Any], *, is_personal: bool = False) -> str:
         return "no (it has the data's exact class rates; `--class-rates equal` omits them)"
     if found.get("is_initial"):
         return "no (these are the task's initial weights)"
-    epsilon = f"epsilon {found['epsilon']:g} " if "epsilon" in found else ""
-    return f"yes ({epsilon}for this task's training; not for a schema, column mapping or initial weights)"
+    epsilon = f"epsilon {found['epsilon']:g}"
+    return f"yes ({epsilon} for this task's training; not for a schema, column mapping or initial weights)"
 
 
 def unfinished_text(found: Mapping[str, Any]) -> str:
     """Such as "round 2 of 8" for a model of a running or cancelled task; otherwise empty."""
-    if found.get("is_finished", True):
+    if found["is_finished"]:
         return ""
     number = (found.get("applied") or {}).get("round") or found["round"]
     return f"round {number} of {found['planned_rounds']}" if number < found["planned_rounds"] else ""

@@ -82,3 +82,15 @@ def test_an_interrupted_write_leaves_the_old_file_and_nothing_else(tmp_path):
     with pytest.raises(KeyboardInterrupt):
         interrupted()
     assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"model": b"old"}
+
+
+@pytest.mark.parametrize(
+    ("before", "limit", "after"), [(0o600, 0o666, 0o600), (0o664, 0o666, 0o664), (0o644, 0o600, 0o600)]
+)
+def test_a_replaced_file_keeps_its_mode_within_the_limit(tmp_path: Path, before: int, limit: int, after: int) -> None:
+    path = tmp_path / "predictions.csv"
+    path.touch()
+    path.chmod(before)
+    with atomic_file(path, mode=limit) as file:
+        assert stat.S_IMODE(Path(file.name).stat().st_mode) == after
+    assert stat.S_IMODE(path.stat().st_mode) == after

@@ -1,4 +1,5 @@
 import io
+import os
 import tarfile
 import unicodedata
 import zipfile
@@ -434,3 +435,20 @@ def test_what_systems_put_among_images_is_no_class(
     files = {"a/0.png": picture(0), **dict.fromkeys(others, picture(1))}
     assert load_image_folder(write(tmp_path / "data", files)).train.inputs[:, 0, 0, 0].tolist() == [0]
     assert not caplog.records
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "cp850"])
+@pytest.mark.parametrize("write", [write_zip, write_tar])
+def test_names_in_an_archive_must_be_utf_8(
+    tmp_path: Path, write: Callable[..., Path], encoding: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Debian's `zip` writes UTF-8 without the flag that says so."""
+    classes = ("Gänseblümchen", "Löwenzahn")
+    names = [os.fsdecode(f"{name}/{number}.png".encode(encoding)) for name in classes for number in range(3)]
+    monkeypatch.setattr(zipfile.ZipInfo, "_encodeFilenameFlags", lambda one: (os.fsencode(one.filename), one.flag_bits))
+    path = write(tmp_path / "flowers", {name: picture(number) for number, name in enumerate(names)})
+    if encoding == "utf-8":
+        assert load("imagefolder", path).train.class_names == classes
+    else:
+        with pytest.raises(DatasetError, match="has names that are not text in UTF-8: pack it again"):
+            load("imagefolder", path)

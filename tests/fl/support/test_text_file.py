@@ -1,5 +1,6 @@
 """A text is the same whatever program saved it."""
 
+import io
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,7 @@ from bflnode.fl.support.text_file import (
     MAX_KEY_PARTS,
     TextFileError,
     decode,
+    open_text,
     parse_json,
     parse_toml_text,
     read_text,
@@ -63,3 +65,23 @@ def test_deep_nesting_is_a_value_error_whether_or_not_the_parser_could_follow_it
     ):
         with pytest.raises(TextFileError, match="nested too deep"):
             parse(text)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("text", ["id,name\n1,Zoë\n", "имя,возраст\nИван,7\n", "一般,上\n1,2\n3,4\n"])
+@pytest.mark.parametrize("named", [None, "cp1252"])
+def test_a_mark_or_utf_16_wins_over_a_named_encoding(encoding: str, text: str, named: str | None) -> None:
+    with open_text(io.BytesIO(text.encode(encoding)), named) as file:
+        assert file.read() == text
+
+
+@pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
+def test_the_line_of_a_late_invalid_byte_is_named(line_end: str) -> None:
+    content = ("Zoë" + line_end).encode() * 50_000 + "Zoë".encode("cp1252")
+    with pytest.raises(TextFileError, match=r"UTF-8 \(see line 50001\)"), open_text(io.BytesIO(content)) as file:
+        list(file)
+
+
+def test_a_truncated_text_in_utf_16_is_refused() -> None:
+    with pytest.raises(TextFileError, match=r"is not text in UTF-16 \(see line 2\)"):
+        decode("a\nbc".encode("utf-16")[:-1])

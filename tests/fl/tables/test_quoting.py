@@ -8,7 +8,7 @@ import pytest
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.checks.parsing import close_votes
 from bflnode.fl.tables.readers.reading import read_table
-from bflnode.fl.tables.schemas.mapping import Answers, parse_answers
+from bflnode.fl.tables.schemas.mapping import parse_answers
 from bflnode.fl.tables.values.table import Reading
 from tests.fl.tables.saved import saved
 
@@ -43,13 +43,13 @@ def test_file_that_is_a_table_only_without_quoting_is_read_as_written(tmp_path: 
 
     assert table.column("text").verbatim() == texts
     assert table.notes == ("Read quotes as ordinary characters: 3 lines have one that encloses no cell.",)
-    assert not list(close_votes(table, Answers()))
+    assert not list(close_votes(table))
 
 
 def test_one_row_cannot_decide_how_quotes_in_other_rows_are_read(tmp_path: Path) -> None:
     table = read_table(unquoted(tmp_path, "\t", {5: '"why" is it', 7: '"whole"'})[0])
 
-    assert [(one.answers, one.is_serious) for one in close_votes(table, Answers())] == [(('quoting = "none"',), True)]
+    assert [(one.answers, one.is_serious) for one in close_votes(table)] == [(('quoting = "none"',), True)]
 
 
 def test_stray_quote_among_commas_is_refused_with_the_setting(tmp_path: Path) -> None:

@@ -8,14 +8,12 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.commands.datasets import _unlisted_values
 from bflnode.node.commands.training import tasks
 from bflnode.node.config.home import Home
-from bflnode.node.founding import first_member
 from tests.fl.tables.tables import csv_of
 from tests.node.command_line import complaint, read, run
 from tests.node.testnets.auto.trials import created
@@ -95,22 +93,18 @@ def test_a_terminal_can_swap_the_codes_keep_them_or_refuse_the_file(monkeypatch,
         assert ('value.y.yes = "yes"' in Path("south.toml").read_text()) == is_reversed
 
 
-@pytest.mark.parametrize("edition", [11, 12])
-def test_the_rare_hint_is_published_only_from_edition_12_and_the_dataset_fits_either_way(edition, monkeypatch):
-    monkeypatch.setattr(first_member, "LATEST_EDITION", edition)
+def test_the_rare_hint_is_published_and_the_dataset_fits_the_task(monkeypatch):
     drafts, draft = [], tasks.draft_for_chain
     monkeypatch.setattr(tasks, "draft_for_chain", lambda *given: drafts.append(draft(*given)) or drafts[-1])
     found("north")
     read("data", "schema", write("own.csv", patients(400)), "--outcome", "y", "-o", "y.toml")
-    added = read("data", "add", "shard", "own.csv", "--schema", "y.toml", "--home", "north")
+    read("data", "add", "shard", "own.csv", "--schema", "y.toml", "--home", "north")
     Path("task.toml").write_text('name = "risk"\nschema = "y.toml"\nparticipants = 3\nreward = 1\n')
 
     read("task", "publish", "task.toml", "--dry-run", "--home", "north")
 
-    is_kept = rules_of(edition).handles_bad_exports
-    assert Schema.from_bytes(drafts[0].schema) == replace(read_schema(Path("y.toml")), rare="yes" * is_kept)
+    assert Schema.from_bytes(drafts[0].schema) == replace(read_schema(Path("y.toml")), rare="yes")
     assert load_shard(Home(Path("north")).shard).schema == drafts[0].schema
-    assert ["`rare` is left out" in str(one) for one in (added["warnings"], drafts[0].warnings)] == [not is_kept] * 2
 
 
 @pytest.mark.parametrize("outcome", [(), ("--outcome", "y")])

@@ -12,7 +12,7 @@ from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, save_shard
-from bflnode.node.data.datasets import DataSets, data_commitment, registration, schema_blob
+from bflnode.node.data.datasets import DataSets, data_commitment, schema_blob
 
 DIGITS = tuple(map(str, range(10)))
 SALT = tagged_hash("salt")
@@ -97,28 +97,13 @@ def test_training_takes_the_data_that_was_registered_although_another_now_comes_
     sets: DataSets, tmp_path: Path
 ) -> None:
     second = save(tmp_path / "sets" / "b.npz")
-    commitment = registration(second, SALT, 10, SALT).data_commitment
+    commitment = data_commitment(second, SALT)
     first = save(tmp_path / "sets" / "a.npz", labels=(0, 2, 3))
     assert sets.registered(commitment, SALT, SPECIFICATION) == second
     second.unlink()
     with pytest.raises(DatasetError, match="changed or removed"):
         sets.registered(commitment, SALT, SPECIFICATION)
     assert sets.registered(None, SALT, SPECIFICATION) == first
-
-
-def test_a_registration_counts_every_class_of_the_task(tmp_path: Path) -> None:
-    path = save(tmp_path / "few.npz", names=DIGITS[:4])
-    body = registration(path, SALT, 10, SALT)
-    assert (body.samples, body.histogram) == (3, (1, 2, 0, 0, 0, 0, 0, 0, 0, 0))
-    assert body.data_commitment == data_commitment(path, SALT)
-
-
-def test_a_registration_for_a_private_task_says_nothing_of_labels(tmp_path: Path) -> None:
-    path = save(tmp_path / "few.npz", labels=(1, 1, 1, 1, 1))
-    for classes in (2, 3):
-        body = registration(path, SALT, classes, SALT, is_private=True)
-        assert body.histogram == {2: (2, 3), 3: (1, 2, 2)}[classes]
-        assert body.samples == 5
 
 
 def test_data_that_changes_is_read_anew(sets: DataSets, tmp_path: Path) -> None:

@@ -46,4 +46,7 @@ def test_a_task_that_stopped_early_is_finished():
 
 @pytest.mark.parametrize(("rates", "answer"), [("equal", "yes"), ("given", "yes"), ("site", "no"), ("pooled", "no")])
 def test_exact_class_rates_end_the_guarantee(rates, answer):
-    assert privacy_text({"is_private": True, "applied": {"kind": "global", "class_rates": rates}}).split()[0] == answer
+    assert (
+        privacy_text({"is_private": True, "epsilon": 2, "applied": {"kind": "global", "class_rates": rates}}).split()[0]
+        == answer
+    )

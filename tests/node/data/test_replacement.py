@@ -203,3 +203,43 @@ def test_a_lost_class_order_is_reported(found, tmp_path):
     read(*add("pets", "--classes", "dog,cat", name="pets"))
     assert read(*add("pets", name="pets"))["warnings"][0].startswith("the classes were dog, cat, and are now cat, dog")
     assert "the classes were" not in run(*add("pets", "--classes", "dog,cat", name="pets")).stderr
+
+
+def in_encoding(name, encoding):
+    """The 90 rows of June, with an umlaut in each identifier."""
+    Path(name).write_text(Path(export(name, 90)).read_text().replace("\nP", "\nMÜ"), encoding)
+    return name
+
+
+@pytest.fixture
+def from_code_page(found):
+    home = found('encoding = "cp1252"\n' + SWAP)
+    read(*add(in_encoding("june.csv", "cp1252")))
+    return home
+
+
+def test_withdrawn_people_stay_out_of_later_exports_in_any_encoding(from_code_page):
+    read("data", "withdraw", "MÜ1", "MÜ2", "MÜ4", "--yes")
+    read(*add(in_encoding("june.csv", "utf-8-sig")))  # its mapping file still names cp1252
+    assert stored(from_code_page) == (87, 57)
+
+    message = complaint(run(*add(in_encoding("march.csv", "cp1252"))), 1)
+    assert "is not text in UTF-8 (see line 2): save it as UTF-8" in message
+    follow(message)
+    read(*add(in_encoding("march.csv", "utf-8")))
+    assert stored(from_code_page) == (87, 57)
+
+    write("march.toml", Path("march.toml").read_text() + 'encoding = "cp1252"\n')
+    read(*add(in_encoding("march.csv", "cp1252")))
+    assert stored(from_code_page) == (87, 57)
+
+    assert read(*add(in_encoding("december.csv", "utf-8")))["warnings"][0] == APPLIED
+    assert stored(from_code_page) == (87, 57)
+
+
+def test_identifiers_on_standard_input_are_decoded_like_a_file(from_code_page):
+    withdraw = ("data", "withdraw", "--file", "-", "--yes")
+    message = complaint(run(*withdraw, typed="MÜ1\n".encode("cp1252")), 1)
+    assert "standard input is not text in UTF-8 (see line 1): save it again" in message
+    assert run(*withdraw, typed="MÜ1\r\nMÜ2\r\n".encode("utf-16")).exit_code == 0
+    assert stored(from_code_page) == (88, 58)

@@ -1,7 +1,5 @@
 """Other codings whose values are all valid under the schema."""
 
-from dataclasses import replace
-
 import numpy as np
 import pytest
 
@@ -54,12 +52,6 @@ def test_schema_drafted_for_all_sites_only_warns(caplog, name):
     south = table_of(**SOUTH | {name: RECODED[name]})
     assert checked(south, common_schema([NORTH, south], "y")).fits
     assert f"{name} may have other codes than at the largest site" in caplog.text
-
-
-def test_hints_need_new_nodes_even_in_a_version_1_schema():
-    assert SCHEMA.format_4_keys == ("codes", "rises_with", "version")
-    assert replace(SCHEMA, version=1).format_4_keys == ("codes", "rises_with")
-    assert not replace(common_schema([NORTH, NORTH], "y"), version=1).format_4_keys
 
 
 def test_label_skew_and_small_sites_are_not_stopped():

@@ -22,7 +22,7 @@ NUMBER, DATE = {}, {"unit": "date"}
 
 def schema_of(**columns: object) -> Schema:
     classes = {"healthy": [0], "ill": {"at_least": 1}}
-    return Schema.from_document({"target": "y", "clip": 1e30, "classes": classes, "columns": columns})
+    return Schema.from_document({"version": 1, "target": "y", "clip": 1e30, "classes": classes, "columns": columns})
 
 
 def write(path: Path, rows: list[list[str]], answers: str = "", encoding: str = "utf-8") -> Path:
@@ -100,6 +100,7 @@ def compare_neighbours(path: Path, seed: int) -> int:
         age = NumberColumn(name="age", source="years(day, 2030-01-01)", transform="asinh")
         schema = replace(schema, version=2, columns=(*schema.columns, age))
     encoding = draw.choice(["utf-8", "cp1252", "cp1250"])
+    answers += f'encoding = "{encoding}"\n'
 
     def encode(records: list[list[str]]) -> list[tuple] | None:
         try:
@@ -165,7 +166,8 @@ def test_notation_that_depends_on_one_row_is_asked(
 def test_one_row_cannot_change_the_encoding(tmp_path: Path) -> None:
     path = one_column(tmp_path, ["très"] * 3)
     path.write_bytes(path.read_bytes() + ("1," + "grün " * 20).encode("cp1252"))
-    assert suggested(path, schema_of(x={"levels": ["très", "other"]})) == ['encoding = "utf-8"']
+    with pytest.raises(DatasetError, match=r"is not text in UTF-8 \(see line 5\)"):
+        suggested(path, schema_of(x={"levels": ["très", "other"]}))
 
 
 def test_one_row_cannot_change_the_separator(tmp_path: Path) -> None:

@@ -30,7 +30,7 @@ COMPRESSORS = {"csv.gz": gzip.compress, "CSV.BZ2": bz2.compress, "tsv.xz": lzma.
 @pytest.mark.parametrize("suffix", COMPRESSORS)
 def test_compressed_table_is_read_unless_truncated(tmp_path: Path, suffix: str) -> None:
     path = tmp_path / f"st.mary.{suffix}"
-    path.write_bytes(COMPRESSORS[suffix](saved(STYLES["german"].rows(), ";").encode("cp1252")))
+    path.write_bytes(COMPRESSORS[suffix](saved(STYLES["german"].rows(), ";").encode("utf-16")))
     assert (is_table(path), table_name(path), values_of(read_table(path))) == (True, "st.mary", expected())
 
     path.write_bytes(path.read_bytes()[:-5])

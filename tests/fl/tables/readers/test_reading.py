@@ -14,7 +14,8 @@ from pyarrow import parquet
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.readers import gathering
-from bflnode.fl.tables.readers.reading import NOTHING_SAID, read_table
+from bflnode.fl.tables.readers.in_memory import MemoryTable
+from bflnode.fl.tables.readers.reading import NOTHING_SAID, read_source, read_table
 from bflnode.fl.tables.values.table import Kind, Reading, Table
 from tests.fl.tables.saved import ARRANGEMENTS, DAY, ENCODINGS, NAMES, RECORDS, STYLES, expected, saved, values_of
 
@@ -43,11 +44,11 @@ def test_table_is_the_same_however_it_was_saved(read: Read, encoding: str, style
     if encoding == "cp1252":
         text = text.replace("\u202f", "\u00a0")
 
-    table = read(text.encode(encoding))
+    table = read(text.encode(encoding), Reading(encoding="cp1252" if encoding == "cp1252" else None))
 
     assert tuple(column.name for column in table.columns) == NAMES
     assert values_of(table) == expected()
-    assert [doubt.question for doubt in table.doubts if "UTF-8" not in doubt.question] == []
+    assert table.doubts == ()
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r"])
@@ -234,7 +235,7 @@ REFUSED = {
     "JSON": ('[\n {"a": 1, "b": 2}]', "is JSON, not a table: save it as .csv or .xlsx"),
     "a strange code page": (
         "a,b\n1,x\n2,患者の名前と年齢\n3,東京都の病院\n".encode("cp932"),
-        "row 3 isn't text in UTF-8, nor in a known code page: save the file as 'CSV UTF-8', or name its encoding",
+        "is not text in UTF-8 (see line 3): save it as UTF-8 (in Excel, 'CSV UTF-8'). Or name its encoding in",
     ),
     "an archive": (
         b"PK\x03\x04nothing",
@@ -258,8 +259,10 @@ def test_unreadable_file_is_refused_with_its_cause_and_place(tmp_path: Path, cas
 @pytest.mark.parametrize(
     ("reading", "message"),
     [
-        (Reading(encoding="utf-9"), "'utf-9' is not a known encoding: try utf-8 or cp1252"),
-        (Reading(encoding="ascii"), "row 1 isn't text in ascii: save the file as 'CSV UTF-8', or name its encoding"),
+        (Reading(encoding="utf-9"), "cannot be read in the unknown encoding 'utf-9': try utf-8 or cp1252"),
+        (Reading(encoding="hex"), "cannot be read in the unknown encoding 'hex'"),
+        (Reading(encoding="utf-16"), "is not text in utf-16 (see line 1)"),
+        (Reading(encoding="ascii"), "ascii (see line 1): save it as UTF-8 (in Excel, 'CSV UTF-8') and delete the line"),
         (Reading(separator="--"), "'--' cannot separate cells: name one character"),
         (Reading(header=9), "has no column names in row 9: check `header`"),
         (Reading(missing={"b": ()}), "has no column 'b': it has a, ö"),
@@ -405,3 +408,31 @@ def test_answer_can_be_pasted(read: Read, case: str) -> None:
     table = read(saved([["id", "x"], *(["a", cell] for cell in OPEN[case][0])]))
 
     assert set(tomllib.loads(table.doubts[0].remedy)) <= {"missing", "decimal", "day_first"}
+
+
+@pytest.mark.parametrize(("encoding", "town"), [("cp1250", "Brno-město"), ("cp1252", "Köln"), ("cp1254", "Muğla")])
+@pytest.mark.parametrize("rows", [2, 200_000], ids=["small", "large enough for Arrow"])
+def test_a_code_page_is_never_guessed_and_is_read_once_named(read: Read, encoding: str, town: str, rows: int) -> None:
+    content = ("town,age\n" + "Praha,70\n" * rows + f"{town},31\n").encode(encoding)
+    remedies = r"save it as UTF-8 .* Or name its encoding .*a\.toml: .* `encoding = "
+    with pytest.raises(DatasetError, match=rf"is not text in UTF-8 \(see line {rows + 2}\): {remedies}"):
+        read(content)
+    assert read(content, Reading(encoding=encoding)).column("town").verbatim()[-1] == town
+
+
+def test_the_part_with_another_encoding_is_named(tmp_path: Path) -> None:
+    for number, encoding in enumerate(("utf-16", "cp1252")):
+        (tmp_path / f"part-{number}.csv").write_text("town,age\nKöln,31\n", encoding)
+    with pytest.raises(DatasetError, match=r"has a part 'part-1\.csv' that is not text in UTF-8 \(see line 2\)"):
+        read_table(tmp_path)
+
+
+def test_bytes_in_memory_must_be_utf_8_in_the_columns_that_are_used() -> None:
+    words = ["выбыл", "болен"]
+    columns = {encoding: [word.encode(encoding) for word in words] for encoding in ("utf-8", "cp1251")}
+    source = MemoryTable(list(columns.items()))
+    table = read_source(source, Reading(known_names=("utf-8",)))
+    assert table.column("utf-8").verbatim() == words
+    assert len(set(table.column("cp1251").verbatim())) == 2
+    with pytest.raises(DatasetError, match="column 'cp1251' has bytes that are not text in UTF-8: decode them first"):
+        read_source(source, Reading(known_names=("CP1251",)))

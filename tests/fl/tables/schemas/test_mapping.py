@@ -1,3 +1,5 @@
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -59,15 +61,20 @@ def test_a_contradicting_line_is_refused_and_nothing_written(tmp_path: Path) -> 
     ("line", "message"),
     [
         ("factr.chol = 2", "factr: unknown key; valid keys are encoding"),
-        ("factor.chol = 0", "factor: a factor of 0 makes all values equal"),
-        ('factor.chol = "2"', "factor: '2' should be a number"),
-        ("factor = 2", "factor: 2 lacks the column: write KEY.COLUMN"),
-        ("factor.chol = nan", "should be a number"),
-        ("column.chol = 5", "column: 5 should be text in quotes"),
-        ("header = -1", "header: -1 should be the number of the header row"),
-        ('day_first = "yes"', "day_first: 'yes' should be true or false"),
-        ("missing.age = 999", "missing: 999 should be a list"),
-        ("value.sex.m = []", "value: [] should be a value"),
+        ("factor.chol = 0", "factor.chol: a factor of 0 makes all values equal"),
+        ('factor.chol = "2"', "factor.chol: give a number, it is '2'"),
+        ("factor.chol = true", "factor.chol: give a number, it is true"),
+        ("offset.chol = 1e100", "offset.chol: give less than 1e+100"),
+        ("factor = 2", "factor: the key is incomplete: write factor.COLUMN = ..."),
+        ('value.sex = "m"', "value.sex: the key is incomplete: write value.sex.CELL = ..."),
+        ("factor.chol = nan", "factor.chol: give a finite number, it is nan"),
+        ("column.chol = 5", "column.chol: give text in quotes, it is 5"),
+        ("header = -1", "header: give at least 0, it is -1"),
+        ('day_first = "yes"', "day_first: give true or false, it is 'yes'"),
+        ('time_zone.seen = "CET"', "time_zone.seen: give 'UTC' or 'local', it is 'CET'"),
+        ("missing.age = 999", "missing.age: give a list in brackets, it is 999"),
+        ("missing.age = [[999]]", "missing.age: give one text in quotes, or one number"),
+        ("value.sex.m = []", "value.sex.m: give one text in quotes, or one number"),
         ("[schema]", "schema: unknown key; valid keys are"),
     ],
 )
@@ -76,3 +83,11 @@ def test_faults_are_named_with_their_key(line: str, message: str) -> None:
         parse_answers(line.encode(), FILE)
     assert str(refusal.value).startswith("site.toml: ")
     assert message in str(refusal.value)
+
+
+def test_a_table_without_a_mapping_does_not_import_pydantic() -> None:
+    program = (
+        "import sys, bflnode.fl.tables.loading as loading; loading.parse_answers(b'# nothing', None); "
+        "sys.exit('pydantic' in sys.modules)"
+    )
+    subprocess.run([sys.executable, "-c", program], check=True)

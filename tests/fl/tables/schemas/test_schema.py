@@ -6,12 +6,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from bflnode.fl.tables.loading import load_rows
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaError, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema, schema_text
 
 TEXT = """
 [schema]
+version = 1
 target = "num"
 
 [schema.classes]
@@ -43,6 +45,23 @@ def test_text_says_the_schema() -> None:
     assert Schema.from_document(document()) == HEART
     assert HEART.class_names == ("healthy", "ill")
     assert HEART.feature_names == ("age", "chol", "chol missing", "cp 1", "cp 2", "cp other")
+
+
+def test_a_typed_schema_without_a_version_has_version_2_and_stored_bytes_have_version_1() -> None:
+    typed = Schema.from_document(document(TEXT.replace("version = 1", "")))
+    assert (typed.version, typed.states_version) == (2, False)
+    assert typed.to_bytes() == b'{"version":2,' + HEART.to_bytes()[1:]
+    assert not Schema.from_document(typed.to_document()).states_version
+    assert Schema.from_document(document(schema_text(typed))).states_version
+    assert typed.with_default_version(1) == Schema.from_bytes(HEART.to_bytes()) == HEART.with_default_version(2)
+    assert Schema.from_document(HEART.to_document()) == Schema.from_document(document(schema_text(HEART))) == HEART
+
+
+def test_a_censored_value_counts_as_its_limit_under_a_schema_without_a_version(tmp_path: Path) -> None:
+    (tmp_path / "schema.toml").write_text("[schema.columns]\negfr = { centre = 70, scale = 10 }\n")
+    (tmp_path / "rows.csv").write_text("egfr\n>90\n90\n60\n")
+    rows = load_rows(tmp_path / "rows.csv", read_schema(tmp_path / "schema.toml"))
+    assert rows.inputs.ravel().tolist() == [2, 2, -1]
 
 
 def test_canonical_bytes_stay_as_they_are() -> None:
@@ -147,7 +166,7 @@ def test_other_files_are_refused(content: bytes, message: str, tmp_path: Path) -
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
-        ("target =", "version = 3\ntarget =", "upgrade bflnode"),
+        ("version = 1", "version = 3", "upgrade bflnode"),
         ("low = 0", 'transform = "log"', "has the transform 'log'"),
         ("low = 0", 'source = "born"', "has the source 'born'"),
     ],

@@ -14,7 +14,6 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.tensors.weights import parse, read_table
 from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE
@@ -63,6 +62,23 @@ harness.block(*map(harness.reveal, range(3)))
 print(copy["times"], harness.round.deadline_ms - harness.round.clock_ms)
 """
 """Prints the times in a copy of a task, and how long its round waits for the last of four clients."""
+
+UNSUPPORTED = """
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.specification import unsupported_choice
+from bflnode.consensus.chain.terms import unsupported_term
+from bflnode.node.tasks.assembly import assemble
+from bflnode.node.tasks.builder import TaskInputs
+from bflnode.node.tasks.task_file import parse_settings
+from bflnode.node.tasks.venues import PUBLISHED
+
+rules = rules_of(LATEST_EDITION - 1)
+for choice in {"rule": "blend", "similarity": "updates"}, {"pay": "samples"}, {"times": {"grace": 9}}:
+    settings = parse_settings({"name": "t", "reward": 1, "architecture": "mlp/1x8x8/10", **choice})
+    specification, terms = assemble(settings, TaskInputs(settings.architecture, 10, 1000, bytes(range(32))), PUBLISHED)
+    print(unsupported_choice(specification, rules) or unsupported_term(terms, rules))
+"""
+"""Prints the field for which the previous edition's ledger rejects each example."""
 
 
 def edited_files(page: str) -> dict[str, str]:
@@ -206,9 +222,4 @@ def test_the_new_setting_is_copied_with_its_task_and_takes_effect(changed: Chang
 
 @pytest.mark.slow
 def test_a_released_edition_refuses_the_examples(changed: Changed) -> None:
-    edition = str(LATEST_EDITION - 1)
-    init = "testnet", "init", "--edition", edition, "--output"
-
-    assert f"rule: is not supported by edition {edition}" in changed.run(*init, "one", "--rule", "blend", code=1)
-    assert f"edition {edition} does not support pay" in changed.run(*init, "two", "--pay", "samples", code=1)
-    assert "does not support times.grace" in changed.run(*init, "three", "--set", "times.grace=9", code=1)
+    assert changed.python("-c", UNSUPPORTED).split() == ["rule", "pay", "grace_ms"]

@@ -47,7 +47,6 @@ def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSet
     }
     settings = settings.model_copy(update=own)
     check_settings(settings)
-    settings = settings.with_automatic_compression()
     settings = with_default_compression(settings, model.size_bytes)
     return with_default_steps(settings)
 

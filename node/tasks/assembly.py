@@ -66,7 +66,6 @@ def resolve_settings(settings: TaskSettings, venue: Venue, spell: Spelling = tom
     check_model_settings(settings, spell)
     settings = resolve_method(settings, spell)
     check_for_venue(settings, venue, spell)
-    settings = settings.with_automatic_compression()
     if settings.columns is not None and settings.model_kind == "linear":
         settings = with_table_training(settings)
     return with_used_columns(with_own_loss_defaults(with_default_steps(settings)))
@@ -131,7 +130,7 @@ def with_default_compression(settings: TaskSettings, model_bytes: int) -> TaskSe
     """Give a large model 8-bit updates. A recipe's own loop stays exact, so that it gives its framework's results."""
     is_trained_here = settings.trains_locally and not (settings.has_own_loop or settings.evaluate)
     is_possible = settings.probe_mode == "public" and not settings.needs_all_updates
-    if not (settings.may_compress and is_trained_here and is_possible and model_bytes > LARGE_MODEL_BYTES):
+    if settings.is_given("compression") or not (is_trained_here and is_possible and model_bytes > LARGE_MODEL_BYTES):
         return settings
     return settings.model_copy(update={"compression": "int8"}).with_default("compression")
 

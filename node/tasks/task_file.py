@@ -486,7 +486,6 @@ class TaskSettings(Section):
     """The dotted keys that `_with_defaults` filled in, which pydantic counts as set."""
 
     _has_random_intercepts: bool = PrivateAttr(False)
-    _may_compress: bool = PrivateAttr(False)
 
     _module: ModuleSpec | None = PrivateAttr(None)
     _is_described: bool = PrivateAttr(False)
@@ -535,27 +534,6 @@ class TaskSettings(Section):
         copy = self.model_copy()
         copy._defaulted |= {key}
         return copy
-
-    def with_adaptive_clusters(self, *, is_supported: bool) -> Self:
-        """The same settings; without support, with the default as a fixed number of clusters."""
-        from .builder import aggregation_fields
-
-        return self if is_supported else self.model_copy(update={"clusters": aggregation_fields(self)["clusters"]})
-
-    def with_group_models(self) -> Self:
-        """The same settings."""
-        return self
-
-    def with_automatic_compression(self) -> Self:
-        """The same settings for a chain on which large models do, or do not, default to compressed updates."""
-        copy = self.model_copy()
-        copy._may_compress = True
-        return copy
-
-    @property
-    def may_compress(self) -> bool:
-        """Whether neither the user nor the chain's edition fixes the compression."""
-        return self._may_compress and not self.is_given("compression")
 
     @property
     def min_cohort(self) -> int:

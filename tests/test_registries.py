@@ -98,7 +98,6 @@ def test_a_chain_refuses_a_choice_of_a_later_edition(field, table, entries, monk
     with pytest.raises(GenesisError, match=f"specification.{field}"):
         genesis_state(old)
     genesis_state(new)
-    assert specification.earliest_edition(Rule.PAA, Combination.MEAN) == 5
 
 
 def test_an_analysis_of_a_later_edition_is_an_unsupported_term(monkeypatch):

@@ -46,7 +46,6 @@ def draft_task(
     folder: Path,
     *,
     site: RecipeSite | None = None,
-    is_dry_run: bool = False,  # noqa: ARG001
     may_repeat: bool = False,
     progress: Progress = silent,
     notify: Notify = ignore,
@@ -59,7 +58,6 @@ def draft_task(
         settings: the task's.
         folder: the base of their relative paths.
         site: the interpreter, data and settings with which a recipe builds its model.
-        is_dry_run: has no effect.
         may_repeat: draft even for an outdated chain, because the request may be answered by a task that exists.
             The review then names that obstacle, and publishing is refused.
         progress: of reading samples.

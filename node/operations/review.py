@@ -15,8 +15,8 @@ from bflnode.fl.formulas.plan import Plan as AnalysisPlan
 from bflnode.fl.formulas.text import plan_lines
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.api.attendance_types import SiteCounts, start_text
-from bflnode.node.api.learning_types import OPEN, Publishing, Task
+from bflnode.node.api.attendance_types import start_text
+from bflnode.node.api.learning_types import OPEN, Task
 from bflnode.node.api.task_names import name_in_use_warning
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
@@ -238,11 +238,6 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
         yield f"The analysis starts once {sites} sites have {step}."
         if (members := len(_member_accounts(reader))) > sites and not terms.sites:
             yield f"Warning: the network has {members} members. If more than {sites} have data, raise participants."
-
-
-def site_counts(reader: Reader, network: Publishing) -> SiteCounts:  # noqa: ARG001
-    """The network's size."""
-    return network["counts"]
 
 
 def _member_accounts(reader: Reader) -> list[str]:

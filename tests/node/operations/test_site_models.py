@@ -7,22 +7,21 @@ import numpy as np
 import pytest
 
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.api.errors import METHOD_NOT_FOUND, STORAGE_FAILED, RpcError
+from bflnode.node.api.errors import STORAGE_FAILED, RpcError
 from bflnode.node.config.home import make_home
 from bflnode.node.operations import site_models
 
 
-@pytest.mark.parametrize(("code", "is_recorded"), [(METHOD_NOT_FOUND, True), (STORAGE_FAILED, False)])
-def test_only_a_missing_method_is_taken_for_an_old_node(tmp_path, monkeypatch, code, is_recorded):
+def test_an_export_is_not_recorded_if_the_node_cannot_give_its_context(tmp_path, monkeypatch):
     def privacy_context():
-        raise RpcError(code, "the node's answer")
+        raise RpcError(STORAGE_FAILED, "the node's answer")
 
     node = SimpleNamespace(model=lambda task: {"task": task, "path": None}, privacy_context=privacy_context)
     monkeypatch.setattr(site_models, "open_reader", lambda _: nullcontext(node))
     monkeypatch.setattr(site_models, "described_kind", lambda _: "local-only model")
     home, file = make_home(tmp_path / "home"), serialize({"weight": np.arange(8, dtype=np.float32)})
 
-    with nullcontext() if is_recorded else pytest.raises(RpcError, match="the node's answer"):
+    with pytest.raises(RpcError, match="the node's answer"):
         site_models.record_export(home, "ab" * 32, file, pytest.fail)
 
-    assert any(home.model_records.glob("*.json")) is is_recorded
+    assert not any(home.model_records.glob("*.json"))

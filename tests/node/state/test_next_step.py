@@ -157,7 +157,7 @@ def test_a_label_finding_comes_before_any_other_step(finish, alone):
 def test_a_wide_table_gets_the_depth_that_fits(finish, draft):
     columns = {f"x{number}": {"centre": 0, "scale": 1} for number in range(60)}
     wide = {"schema": {"target": "y", "classes": {f"c{n}": [n] for n in range(20)}, "columns": columns}}
-    step = step_of(BEHIND_ON_A_TABLE, finish(wide, table_curve()))
+    step = step_of(BEHIND_ON_A_TABLE, finish(wide | {"architecture": "gam", "rounds": 7}, table_curve()))
 
     assert draft(wide | step["settings"]).body.specification.architecture.endswith(f"x{step['settings']['depth']}")
     with pytest.raises(Exception, match="histograms take"):

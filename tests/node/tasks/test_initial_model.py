@@ -188,7 +188,7 @@ def test_publishing_takes_a_task_and_recognises_its_plain_file(tmp_path, monkeyp
     for initial in ("order", "plain", "result"):
         file = order_file(tmp_path, architecture=MODEL.id, classes=CLASSES[::-1], initial=initial)
         with click.Context(click.Command("publish")):
-            made = draft_for_chain(read_order(file), tmp_path, home, True, {})
+            made = draft_for_chain(read_order(file), tmp_path, home, {})
         np.testing.assert_allclose(logits(MODEL.id, made.files[0]), logits(MODEL.id, weights)[:, ::-1])
     assert "in another order" in read("task", "publish", file, "--dry-run", "--home", home.root)["notes"][0]
     file = order_file(tmp_path, architecture=MODEL.id, initial="none")

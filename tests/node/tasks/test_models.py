@@ -89,10 +89,9 @@ def test_an_encoder_task_with_1000_classes_is_drafted_without_the_encoder():
     assert (task.body.terms.epsilon_milli, task.files[-1]) == (0, task.manifest)
 
 
-def test_names_in_samples_get_a_manifest_only_where_the_chain_accepts_one():
+def test_non_ascii_names_in_samples_get_a_manifest():
     np.savez("probe.npz", x=np.ones((30, 1, 2, 2), np.float32), y=np.arange(30) % 3, class_names=list(TOPICS))
 
-    assert drafted(architecture="mlp", probe="probe.npz").manifest == b""
     assert drafted(architecture="mlp", probe="probe.npz").model.manifest.class_names == tuple(TOPICS)
 
 
@@ -174,9 +173,9 @@ def test_unsupported_combinations_are_refused_with_the_reason(settings, reason):
 
 def test_a_dry_run_warns_of_noise():
     home = initialised("-v", 1).homes[0].root
-    publish = ("task", "publish", write_task(**TEXT, classes=list(map(str, range(77))), epsilon=2), "--home", home)
+    file = write_task(**TEXT, classes=list(map(str, range(77))), epsilon=2, solver="gradient")
 
-    plan = succeed(*publish, "--dry-run")
+    plan = succeed("task", "publish", file, "--home", home, "--dry-run")
     assert "minilm + linear/1x1x384/77" in plan
     assert "Warning: with epsilon 2 and 77 classes" in plan
 

@@ -1,10 +1,12 @@
 """A plan gets from a task file, a network file or `--set` into the task and its files."""
 
+from dataclasses import replace
+
 import pytest
 import tomli_w
 
 from bflnode.consensus.chain.edition import rules_of
-from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.chain.sum_terms import STAGED_VERSION, Method
 from bflnode.consensus.chain.terms import plan_id, task_files, unsupported_term
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.formulas.plan import Plan
@@ -37,7 +39,7 @@ def test_a_task_file_publishes_its_plan_and_only_the_columns_that_it_uses(tmp_pa
     specification, terms = order.body.specification, order.body.terms
     files = {manifest_of([content]).id: content for content in order.files}
     assert files[task_files(specification, terms)["plan"]] == order.plan
-    assert (terms.sums.method, specification.rounds) == (Method.DESCRIBE, 25)
+    assert (terms.sums.method, specification.rounds - terms.sums.stages) == (Method.DESCRIBE, 25)
     assert [one.name for one in sum_task(specification, terms, files.get).analyses()] == ["describe", "odds"]
     assert [column.name for column in Schema.from_bytes(files[terms.schema]).columns] == ["a", "x", "z"]
 
@@ -46,12 +48,14 @@ def test_a_task_file_publishes_its_plan_and_only_the_columns_that_it_uses(tmp_pa
     ("given", "planned"), [("random", "random"), ("none", "none"), (False, "none"), (True, "fixed")]
 )
 def test_site_effects_reach_the_plan(tmp_path, given, planned):
-    assert Plan.from_bytes(drafted(tmp_path, **ONE, site_effects=given).plan).analyses[0].site_effects == planned
+    order = drafted(tmp_path, **ONE, site_effects=given, participants=10)
+    assert Plan.from_bytes(order.plan).analyses[0].site_effects == planned
 
 
 def test_a_chain_before_edition_5_refuses_a_plan(tmp_path):
-    order = drafted(tmp_path, **ONE)
-    assert [unsupported_term(order.body.terms, rules_of(edition)) for edition in (4, 5)] == ["sums.plan", ""]
+    terms = drafted(tmp_path, **ONE).body.terms
+    terms = replace(terms, sums=replace(terms.sums, version=STAGED_VERSION))
+    assert [unsupported_term(terms, rules_of(edition)) for edition in (4, 5)] == ["sums.plan", ""]
 
 
 def test_complete_rows_is_given_once_for_all_analyses(tmp_path):

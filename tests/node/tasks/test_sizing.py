@@ -155,7 +155,7 @@ def test_a_given_training_time_is_kept():
     ],
 )
 def test_disk_use_counts_the_rounds_that_pruning_keeps(terms, keep_rounds, rounds, models):
-    assert footprint(specification(MB), terms, 4, keep_rounds) == Footprint(4 * MB, models * MB, rounds)
+    assert footprint(specification(MB, clusters=2), terms, 4, keep_rounds) == Footprint(4 * MB, models * MB, rounds)
 
 
 @pytest.mark.parametrize(
@@ -171,7 +171,7 @@ def test_compression_is_refused_for_sums(tmp_path, given, reason):
 
 
 def test_the_chain_and_validators_check_the_terms_of_compression(tmp_path):
-    order = build_draft(settings(compression="int8"), tmp_path)
+    order = build_draft(settings(compression="int8", clusters=1, min_steps=0), tmp_path)
     task, terms = order.body.specification, order.body.terms
     assert [unsupported_term(terms, rules_of(edition)) for edition in (3, 4)] == ["compression", ""]
     for wrong in (replace(terms, compressed_bytes=0), replace(terms, compression=Compression.NONE)):

@@ -5,7 +5,7 @@ This folder cannot be named `bflnode`: from the checkout's root, Python would lo
 
 from typing import TYPE_CHECKING
 
-from . import _libp2p_import
+from . import _libp2p_import, stored_paths
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 __all__ = ["__version__", "load_model"]
 
 _libp2p_import.install()
+stored_paths.install()
 
 if TYPE_CHECKING:
     __version__: str

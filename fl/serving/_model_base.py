@@ -3,6 +3,7 @@
 import logging
 from abc import abstractmethod
 from collections.abc import Iterator
+from dataclasses import MISSING, fields, is_dataclass
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +12,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data._input_record import InputRecord
 from bflnode.fl.data.class_rates import ClassRates
-from bflnode.fl.data.manifest import Preprocessing
+from bflnode.fl.data.manifest import NO_PREPROCESSING, Preprocessing
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.encoders import Encoder
 from bflnode.fl.models.forest import importances
@@ -35,18 +36,21 @@ from .unlabelled import Unlabelled, read_unlabelled, takes_text
 from .unlabelled_text import encode_text_column
 
 _log = logging.getLogger("bflnode.fl.serving.loaded_model")
-"""The released name, by which programs may filter a model's warnings."""
+"""The same logger for the warnings of every kind of model."""
 
 
 class ModelBase:
-    """The base of `LoadedModel`, which documents the attributes, and of `TableModel`."""
+    """The base of `LoadedModel`, which documents the attributes, and of `TableModel`.
+
+    A stored pickle lacks the attributes that were added after it was written, so each new one needs a default here.
+    """
 
     input_shape: tuple[int, int, int]
     class_names: tuple[str, ...]
     id: str
     schema: Schema | None
-    preprocessing: Preprocessing
-    _encoder: Encoder | None
+    preprocessing: Preprocessing = NO_PREPROCESSING
+    _encoder: Encoder | None = None
     origin = ""
     differential_privacy = ""
     unfinished = ""
@@ -60,6 +64,10 @@ class ModelBase:
     _file_warning = ""
     _warnings_given: frozenset[str] = frozenset()
     _last_input_warnings: tuple[str, ...] = ()
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        getattr(super(), "__setstate__", vars(self).update)(state)
+        _add_missing_fields(tuple(state.values()))
 
     @abstractmethod
     def outputs(self, inputs: Any, *, prepared: bool = False) -> Outputs:
@@ -212,6 +220,19 @@ class ModelBase:
 
     def _advice(self) -> str:
         return input_advice(self.input_shape, self.schema, self.preprocessing)
+
+
+def _add_missing_fields(value: object) -> None:
+    """Give unpickled dataclasses, such as a schema and its columns, the defaults of the fields added since."""
+    if isinstance(value, tuple):
+        for item in value:
+            _add_missing_fields(item)
+    elif is_dataclass(value) and type(value).__module__.startswith("bflnode."):
+        for field in fields(value):
+            if hasattr(value, field.name):
+                _add_missing_fields(getattr(value, field.name))
+            elif field.default is not MISSING:
+                object.__setattr__(value, field.name, field.default)
 
 
 def consumer_of(model: ModelBase) -> Consumer:

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
+from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 from types import CodeType, FunctionType
@@ -21,6 +22,9 @@ from typing import Any
 from .source_names import Use, bound_names
 
 Scope = dict[str, Any]
+
+PUBLIC_MODULES = ("bflnode", *(f"bflnode.{name}" for name in ("models", "datasets", "methods", "client", "studies")))
+"""Their names are stable, so a stored recipe imports from them. The first ones need the fewest packages."""
 
 _CACHED_SOURCES = 512
 """More than the cells and files of a long notebook."""
@@ -177,15 +181,27 @@ def _is_beside_wheels(package: str, file: Path) -> bool:
 
 
 def library_path(value: object) -> tuple[str, str] | None:
-    """The shortest module path and the name of a library's class or function."""
+    """The shortest module path and the name of a library's class or function; for bflnode's, the public ones."""
     if not callable(value) or isinstance(value, dict):
         return None
     module, name = getattr(value, "__module__", None) or "", getattr(value, "__name__", "")
+    if module.startswith("bflnode.") and (public := _public_path(value)):
+        return public
     parts = module.split(".") if is_installed(module) else []
     for path in (".".join(parts[: count + 1]) for count in range(len(parts))):
         if name and getattr(sys.modules.get(path), name, None) is value:
             return path, name
     return next((("types", one) for one in types.__all__ if getattr(types, one) is value), None)
+
+
+def _public_path(value: object) -> tuple[str, str] | None:
+    """Every module is imported, so that the path does not depend on what the caller has imported."""
+    for module in map(import_module, PUBLIC_MODULES):
+        for name in module.__all__:
+            is_candidate = name in vars(module) or name == getattr(value, "__name__", "")  # others would import torch
+            if is_candidate and getattr(module, name) is value:
+                return module.__name__, name
+    return None
 
 
 def imported_from(name: str, value: object, scope: Scope) -> tuple[str, str] | None:

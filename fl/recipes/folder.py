@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 
-from bflnode.fl.support.text_file import TextFileError, parse_toml_text
+from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text
 
 from .installation import RecipeError
 
@@ -87,7 +87,7 @@ def recipe_digest(folder: Path, copy_to: Path | None = None) -> str:
 def recipe_name(folder: Path) -> str:
     """The project's name in pyproject.toml, or else the folder's, reduced to the characters that a manifest allows."""
     try:
-        name = str(parse_toml_text((folder / "pyproject.toml").read_text("utf-8"))["project"]["name"])
+        name = str(parse_toml_text(decode((folder / "pyproject.toml").read_bytes()))["project"]["name"])
     except TextFileError as error:
         raise RecipeError(f"{folder / 'pyproject.toml'} {error}") from error
     except (OSError, ValueError, KeyError, TypeError):

@@ -12,6 +12,7 @@ from types import ModuleType
 
 from ._carried_code import read_files
 from ._pickling import Source
+from ._source_text import source_text
 from .folder import recipe_digest
 from .installation import RecipeError
 from .runner._start_method import forking_by_default
@@ -20,7 +21,7 @@ from .runner._start_method import forking_by_default
 def defined_names(folder: Path) -> frozenset[str]:
     """The top-level names of recipe.py, without running it; empty if it is unreadable or has `import *`."""
     try:
-        source = (folder / "recipe.py").read_text(encoding="utf-8-sig")
+        source = source_text("recipe.py", (folder / "recipe.py").read_bytes()).removeprefix("\ufeff")
         symbols = symtable.symtable(source, "recipe.py", "exec").get_symbols()
     except (OSError, SyntaxError, ValueError):
         return frozenset()

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bflnode.fl.data.recipe_settings import MAX_SETTINGS, NAME, Value, Values, is_value
-from bflnode.fl.support.text_file import parse_toml_text
+from bflnode.fl.support.text_file import decode, parse_toml_text
 
 from .installation import RecipeError
 
@@ -63,7 +63,7 @@ def declared_settings(folder: Path) -> dict[str, Setting]:
     try:
         if path.stat().st_size > MAX_FILE_BYTES:
             raise ValueError(f"has more than {MAX_FILE_BYTES >> 10} KiB: shorten it")
-        document = parse_toml_text(path.read_text("utf-8-sig"))
+        document = parse_toml_text(decode(path.read_bytes()))
         tables = document.pop("settings", {})
         if document or not isinstance(tables, dict) or len(tables) > MAX_SETTINGS:
             raise ValueError(f"may only have up to {MAX_SETTINGS} tables such as [settings.lr]")

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.recipes import RecipeConfig, RecipeError
+from bflnode.fl.recipes._source_text import source_text
 from bflnode.fl.recipes.declaration import logged_warnings
 from bflnode.fl.recipes.learner import recipe_learner
 from bflnode.fl.recipes.own_loop import LoopTrial, try_loop
@@ -48,7 +49,7 @@ def check_loop(home: Home, draft: Draft, site: RecipeSite, given: Collection[str
         require_usable(trial, draft.settings, given, report)
         return
     report("Warning: `train` was not tried, because it has no samples here: name a dataset that it may read in `data`.")
-    source = Path(draft.settings.recipe, "recipe.py").read_text(encoding="utf-8")
+    source = source_text("recipe.py", Path(draft.settings.recipe, "recipe.py").read_bytes())
     _require_used(given, re.findall(r"\.(\w+)", source))
 
 

@@ -15,6 +15,7 @@ from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.default_home import DEFAULT_HOME
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.recipes import shared_trials
+from bflnode.node.operations.schema_version import with_home_version
 from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
@@ -276,6 +277,7 @@ class Node:
                 schema = Schema.from_document(dictionary.get("schema", dictionary))
             else:
                 schema = read_schema(expanded(dictionary))
+            schema = with_home_version(self.home, schema)
         return Study(self, name, schema, settings)
 
     def task(self, reference: str | int) -> AnalysisTask:

@@ -2,6 +2,7 @@
 
 import importlib
 import importlib.util
+import json
 import os
 import shlex
 import shutil
@@ -24,7 +25,8 @@ class Intercepted(BaseException):
 def app_settings() -> tuple[dict[str, str], dict[str, Any]]:
     """The component references and the run config, whose nested keys are joined by dots."""
     path = Path("pyproject.toml")
-    document = tomllib.loads(path.read_text("utf-8")) if path.is_file() else {}
+    content = path.read_bytes() if path.is_file() else b""
+    document = tomllib.loads(content.decode(json.detect_encoding(content)))  # `text_file` is not importable here
     app = document.get("tool", {}).get("flwr", {}).get("app", {})
     return app.get("components", {}), _flattened(app.get("config", {}))
 

@@ -23,7 +23,6 @@ from bflnode.consensus.chain.terms import (
     plan_id,
     terms_in_force,
 )
-from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS
@@ -45,7 +44,6 @@ from bflnode.node.operations.task_defaults import DEFAULT_REWARD
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state._disagreement import comparison_obstacle
 from bflnode.node.task_profile import TaskProfile, task_profile
-from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.assembly import assemble, resolve_settings
 from bflnode.node.tasks.builder import OrderError, Spelling, TaskInputs
 from bflnode.node.tasks.evaluation import model_settings
@@ -291,10 +289,7 @@ class EarlierTask:
         )
         specification, built = assemble(settings, inputs, replace(PUBLISHED, validators=self.validators))
         assert built is not None, "a published task keeps default terms"
-        schema = self.files.get(terms.schema, b"")
-        draft = Draft(TaskPublish(specification, built), (*self.files.values(),), None, plan=plan, schema=schema)
-        body = with_analysis_version(draft).body
-        return body.specification, terms_in_force(body.terms, rules_of(LATEST_EDITION)) or body.terms
+        return specification, terms_in_force(built, rules_of(LATEST_EDITION)) or built
 
     def _differing(self, specification: TaskSpecification, terms: Terms) -> list[str]:
         """A choice that the earlier task's edition did not have gets today's default."""

@@ -234,7 +234,9 @@ class Request:
         if site is not None and self._is_temporary:  # drafting reports a long wait by itself
             site = replace(site, notify=lambda _: None)
         with translated(SettingsError):
-            order = draft_task(self.home, settings, Path(), site=site, notify=self.report, dataset=dataset)
+            order = draft_task(
+                self.home, settings, Path(), site=site, may_repeat=True, notify=self.report, dataset=dataset
+            )
         if self.is_named:
             return order
         digest = hashlib.sha256(self._identity(order).encode()).hexdigest()

@@ -13,7 +13,7 @@ from bflnode.fl.recipes.trial_steps import trial_device
 from bflnode.fl.train.own_trial import batch_loss, live_device, site_batch_loss
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.operations.waiting import long_step
+from bflnode.node.wait_notices import long_step
 
 from .errors import SettingsError, recipe_cause
 

@@ -14,11 +14,11 @@ from bflnode.node.config.account_names import known_names, named_account
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import printable, task_title
 from bflnode.node.operations.publishing import cancel_task
-from bflnode.node.operations.waiting import RECONNECT_S, PhaseLines, Reconnection
+from bflnode.node.operations.waiting import PhaseLines, Reconnection
 from bflnode.node.privacy.disclosure.objections import own_objections
 from bflnode.node.privacy.disclosure.on_chain import chain_notice
 from bflnode.node.queries.reader import Reader, open_reader
-from bflnode.node.wait_notices import FIRST_LINE_S
+from bflnode.node.wait_notices import FIRST_LINE_S, RECONNECT_S
 
 from .errors import AnalysisFailed, PublicationError, StudyError, translated
 from .results import Results, require_success

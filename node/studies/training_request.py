@@ -21,6 +21,7 @@ from bflnode.node.config.home import Home, expanded
 from bflnode.node.data._class_order import is_reordered
 from bflnode.node.data._plain_manifest import plain_manifest
 from bflnode.node.data.datasets import NEEDS_OWN_MODEL, shown, summary
+from bflnode.node.formatting import listed, task_title
 from bflnode.node.founding.network_file import fitting_model
 from bflnode.node.operations.task_defaults import DEFAULT_REWARD, with_default_schema
 from bflnode.node.operations.waiting import ignore
@@ -40,7 +41,8 @@ from .own_code import CODE_KEYS, own_code
 from .own_loop import check_loop
 from .publication import HASH_DIGITS, Request
 from .repeats.call import Call
-from .repeats.matching import Repetition, name_identity
+from .repeats.earlier_recipes import drafted_recipe, equivalent_recipe
+from .repeats.matching import DEFAULT_LABEL, name_identity
 from .task import Report
 
 SAMPLE_KEYS = ("probe", "validation")
@@ -57,27 +59,21 @@ SHORTHANDS = tuple(Training.model_fields)
 class TrainingRequest(Request):
     """A request to train. Other arguments or code make a new task, and so does repeating a cancelled one."""
 
-    call: Call | None = None
-    """The caller's part of the settings; by default all of them."""
-
     _REPEATING = "To train again"
 
-    def find_or_send(self) -> Task:
-        """The chain's record of the task that this call has returned before, or else of a new one."""
-        return self.task_and_code()[0]
-
     def task_and_code(self) -> tuple[Task, Path | None]:
-        """That record, and the folder of the task's recipe if the call gives one."""
+        """The task that this call has returned before, or else a new one; and its recipe, if the call gives one."""
         order, code = self._draft(), self.settings.get("recipe")
-        omitted = _INPUT_KEYS if self.is_named else {*_INPUT_KEYS, "name"}
-        call = self.call or Call({key: value for key, value in self.settings.items() if key not in omitted})
-        repetition = Repetition(self.home, call, order)
+        repetition = self._repetition(order)
         with translated(PublicationError), open_reader(self.home) as reader:
             if (found := repetition.earlier_task(reader)) is None:
+                _require_new(repetition.unlogged_namesakes(reader))
                 found = self._send(reader, order)
             else:
                 self._report_reuse(reader, found, order)
         folder = expanded(code).absolute() if code else None
+        if folder and found["architecture"] != order.body.specification.architecture:
+            return found, drafted_recipe(self.home, found["architecture"])
         return found, folder if folder and folder.is_dir() else None
 
     def _send(self, reader: Reader, order: Draft) -> Task:
@@ -85,6 +81,11 @@ class TrainingRequest(Request):
         if self.call is not None and self.call.code is not None and self.call.code.has_own_loop:
             given = self.call.settings.get("training", {})
             check_loop(self.home, order, self.recipe_site or RecipeSite(), given, self.report)
+        if cancelled := self._repetition(order).cancelled_task(reader):
+            self.report(
+                f"This call's task {task_title(cancelled['number'], cancelled['name'])} was cancelled, so it needs a "
+                f"new task, which pays for all its rounds again. `bflnode task show {cancelled['number']}` says why."
+            )
         return Request._send(self, reader, order)
 
     def _identity(self, order: Draft) -> str:
@@ -95,6 +96,17 @@ class TrainingRequest(Request):
 
     def _difference(self, found: Task, order: Draft) -> str:
         return self._repetition(order).settings_warning(found)
+
+
+def _require_new(namesakes: Sequence[Task]) -> None:
+    """Refuse a call that may have paid for one of these tasks already."""
+    if namesakes:
+        titles = listed([task_title(task["number"], task["name"]) for task in namesakes])
+        raise PublicationError(
+            f"this call may have paid for task {titles} already, but the home has no record of that call: version "
+            f"0.7.0 or earlier has made it, or the home was restored. Nothing was published. `training("
+            f"{namesakes[0]['number']})` opens that task; to train again, give a new `name=`"
+        )
 
 
 def training_call(
@@ -112,7 +124,7 @@ def training_call(
 
 
 def sample_names(home: Home, table: Mapping[str, Any], scratch: Path) -> dict[str, str]:
-    """For each sample file in `scratch`, the path under which every release identifies it in a call; it has no file."""
+    """For each sample file in `scratch`, a path that is the same in each call, and that has no file."""
     paths = {key: Path(table[key]) for key in SAMPLE_KEYS if isinstance(table.get(key), str)}
     return {key: str(home.drafts / one.relative_to(scratch)) for key, one in paths.items() if scratch in one.parents}
 
@@ -237,11 +249,13 @@ def _default_model(home: Home, table: Mapping[str, Any], fitting: str) -> str:
         if start and not initial:
             with suppress(InspectionError, RpcError):  # drafting reports a wrong reference
                 initial = reader.task(reference=start)["architecture"].partition("/")[0]
-    return default_model(fitting, initial=initial, is_private=bool(table.get("epsilon")), has_convnet=True)
+    return default_model(fitting, initial=initial, is_private=bool(table.get("epsilon")))
 
 
 def _write_recipe(home: Home, name: str, text: str) -> Path:
     """Each version has its own folder, since the sites may still need an earlier task's."""
+    if earlier := equivalent_recipe(home, _task_name(name), text):
+        return earlier
     content = text.encode()
     version = hashlib.sha256(content).hexdigest()[:HASH_DIGITS]
     folder = home.drafts / version / _task_name(name)
@@ -278,4 +292,4 @@ def _write_arrays(folder: Path, key: str, pair: Sequence[Any]) -> Path:
 
 
 def _task_name(name: str) -> str:
-    return re.sub(r"[^\w-]+", "-", name, flags=re.ASCII).strip("-")[:40] or "model"
+    return re.sub(r"[^\w-]+", "-", name, flags=re.ASCII).strip("-")[:40] or DEFAULT_LABEL

@@ -1,4 +1,4 @@
-"""The arguments of a request for a task before any default, and the records of calls that version 0.7.0 kept."""
+"""The arguments of a request for a task before any default."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

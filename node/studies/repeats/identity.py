@@ -118,7 +118,7 @@ class LoggedRequest:
 
 
 class RequestLog:
-    """A home's requests since version 0.8.0, as one line of JSON each."""
+    """A home's requests, as one line of JSON each."""
 
     def __init__(self, home: Home) -> None:
         self._path = home.drafts / "requests.jsonl"

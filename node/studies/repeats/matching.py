@@ -1,11 +1,11 @@
 """Decides whether a request repeats the one that published an earlier task, or that left an unconfirmed attempt.
 
-The `RequestLog` decides. A recipe may read a
-checkpoint that no argument names, so other initial or frozen weights make a new request, unless an update may have
-caused them.
+The `RequestLog` decides. A recipe may read a checkpoint that no argument names, so other initial or frozen weights make
+a new request, unless an update may have caused them.
 """
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 from importlib.metadata import version
@@ -16,6 +16,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.consensus.chain.transaction import TaskPublish, Transaction
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.manifest import TaskManifest
+from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.fl.tensors.sketch import is_same_fingerprint
 from bflnode.node.api.learning_types import Task
 from bflnode.node.config.home import Home
@@ -30,6 +31,11 @@ from .call import Call
 from .identity import LoggedRequest, RequestLog
 from .task_values import differing_keys
 
+DEFAULT_LABEL = "model"
+"""Begins the derived name of a task whose call names no model, unless the dataset chooses one."""
+
+_DERIVED_NAME = re.compile(r"(?P<label>.+)-[0-9a-f]{8}")
+
 _QUERY_FIELDS = ("method", "plan", "columns", "has_site_effects", "report_times_milli")
 """The fields of `SumTerms` that the analyses determine, whatever the chain's edition and members."""
 
@@ -41,7 +47,7 @@ def analysis_query(terms: Mapping[str, Any]) -> str:
 
 
 def name_identity(settings: Mapping[str, Any], specification: TaskSpecification, manifest: bytes, schema: bytes) -> str:
-    """The text whose hash completes the name of an unnamed task. It must stay as it is since version 0.5.0."""
+    """The text whose hash completes the name of an unnamed task."""
     files = [specification.initial_model.hex(), specification.probe_set.hex(), manifest, schema]
     return json.dumps([settings, files], sort_keys=True, default=str)
 
@@ -63,6 +69,7 @@ class Repetition:
         self._signed: set[str] = set()
         entries = self._log.entries() if call.identity else []
         self._logged_tasks = {one.task for one in entries if one.is_new}
+        self._known_tasks = {one.task for one in entries}
         self._earlier = [one for one in entries if one.identity == call.identity]
 
     def earlier_task(self, reader: Reader) -> Task | None:
@@ -87,6 +94,27 @@ class Repetition:
                 equal = task
         return equal or rebuilt
 
+    def unlogged_namesakes(self, reader: Reader) -> list[Task]:
+        """The account's uncancelled training tasks that this call may have published without logging it, newest first.
+
+        Versions up to 0.7.0 kept no log, and a backup lacks the later entries. Nobody's call has published a founding
+        task, or its repetitions.
+        """
+        account = reader.account()["account"]
+        tasks = [
+            reader.task(reference=line["id"])
+            for line in reversed(reader.tasks())
+            if line["requester"] == account and line["has_model"] and line["id"] not in self._known_tasks
+            if self._may_have_named(line["name"])
+        ]
+        founding = {task["name"] for task in tasks if task["is_founding"]}
+        return [task for task in tasks if task["name"] not in founding and not is_cancelled(task)]
+
+    def cancelled_task(self, reader: Reader) -> Task | None:
+        """The newest task that the log has for this call, if that task was cancelled."""
+        logged = [line["id"] for line in reader.tasks() if self.is_logged(line["id"])]
+        return task if logged and is_cancelled(task := reader.task(reference=logged[-1])) else None
+
     def is_logged(self, task: str) -> bool:
         """Whether the log has this request with the task of this id. A dataset that only one of them had is ignored."""
         datasets = {one.dataset for one in self._earlier if one.task == task}
@@ -99,10 +127,7 @@ class Repetition:
         task = transaction.id.hex()
         if self._has_changed_base(task, body.terms):
             return False
-        if task not in self._logged_tasks:
-            is_same = publishes_draft(self._draft, transaction)
-        else:
-            is_same = self.is_logged(task)
+        is_same = self.is_logged(task) if task in self._logged_tasks else publishes_draft(self._draft, transaction)
         if is_same:
             return self._has_weights(task, body.specification) or self._is_first_in_version
         return publishes_draft(self._draft, transaction) and not self._call.gives("validation")
@@ -143,6 +168,16 @@ class Repetition:
         """Spares reading the tasks of other calls."""
         return self.is_logged(task) or name == self._draft.body.specification.name
 
+    def _may_have_named(self, name: str) -> bool:
+        """Whether a task has the call's name, or its label. The default model, and so its label, may have changed."""
+        own = self._draft.body.specification.name
+        if self._call.is_named or not (derived := _DERIVED_NAME.fullmatch(name)):
+            return name == own
+        has_default_model = not (self._settings.needs_code_approval or self._call.gives("architecture"))
+        if has_default_model and derived["label"] in (*ALL_NAMES, DEFAULT_LABEL):
+            return True
+        return derived["label"] == own.rpartition("-")[0]
+
     def _has_weights(self, task: str, specification: TaskSpecification) -> bool:
         """Whether a recipe, which may read a checkpoint, builds the same weights as for that task before."""
         if not self._settings.needs_code_approval or specification.initial_model.hex() == self._entry.weights:
@@ -152,19 +187,14 @@ class Repetition:
     def _has_changed_base(self, task: str, terms: Terms) -> bool:
         """Whether this version published the task for the call, and the recipe now builds other frozen tensors."""
         is_own = any(one.task == task and one.is_new and one.version == self._entry.version for one in self._earlier)
-        return is_own and self._has_other_base(terms)
-
-    def _has_other_base(self, terms: Terms) -> bool:
-        """Whether a task and the draft both record frozen tensors, and these differ."""
-        content = self._file(terms.manifest) if self._settings.needs_code_approval else b""
+        content = self._manifest(terms.manifest) if is_own and self._settings.needs_code_approval else b""
         manifests = (TaskManifest.from_bytes(content), self._draft.model.manifest) if content else ()
         bases = [module.frozen for one in manifests if (module := one.module or one.loop) and module.frozen]
         return len(bases) == 2 and not is_same_fingerprint(bases[0], bases[1])
 
-    def _file(self, blob: BlobId) -> bytes:
-        """An earlier task's manifest or schema; empty if it has none, or if neither the draft nor the home has it."""
-        own = self._draft.body.terms
-        known = {own.manifest: self._draft.manifest, own.schema: self._draft.schema, NO_BLOB: b""}
+    def _manifest(self, blob: BlobId) -> bytes:
+        """An earlier task's manifest; empty if it has none, or if neither the draft nor the home has it."""
+        known = {self._draft.body.terms.manifest: self._draft.manifest, NO_BLOB: b""}
         try:
             return known[blob] if blob in known else BlobStore(self._home.blobs, is_shared=True).get(blob)
         except MissingError:
@@ -179,7 +209,6 @@ class Repetition:
         """Whether other arguments have given the same task. A sealed validation set cannot be compared."""
         if task["name"] != self._draft.body.specification.name:
             return False
-        if not self._call.is_named:  # its name has the hash of the settings and files
-            return not (task["id"] in self._logged_tasks and self._call.gives("validation"))
-        is_recorded = task["id"] in self._logged_tasks
-        return has_settings_of(task, self._draft.body) and not (is_recorded and self._call.gives("validation"))
+        if self._call.gives("validation") and (self._call.is_named or task["id"] in self._logged_tasks):
+            return False
+        return not self._call.is_named or has_settings_of(task, self._draft.body)  # a derived name has their hash

@@ -1,18 +1,10 @@
-"""A training task's settings as the chain stores them, and the values that versions 0.5.0 and 0.6.0 gave by default.
-
-Those versions did not record their calls. A value that is not their default shows that the caller had chosen it. The
-numbers here are history: they must not follow today's defaults.
-"""
+"""A training task's settings as the chain stores them, for comparing a task with a draft."""
 
 from operator import attrgetter
 from types import SimpleNamespace
 
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.terms import (
-    LocalTraining,
-    Screen,
-    Terms,
-)
+from bflnode.consensus.chain.terms import LocalTraining, Screen, Terms
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.node.task_profile import task_profile
 from bflnode.node.tasks.task_file import STORED_SETTINGS
@@ -22,7 +14,6 @@ NETWORK_KEYS = frozenset(
     | {"times.registration", "times.training", "times.aggregation", "times.valuation"}
 )
 """Settings whose defaults follow the network's members, so that a task does not show whether they were chosen."""
-
 
 _ADAPTIVE = "adaptive"
 

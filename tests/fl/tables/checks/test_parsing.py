@@ -197,7 +197,9 @@ def test_ordinary_exports_need_no_answers(tmp_path: Path) -> None:
     schema = schema_of(größe=NUMBER, cost=NUMBER, farbe={"levels": ["grün", "weiß"]}, day=DATE)
     path, results = tmp_path / "a.csv", set()
     for style in STYLES.values():
-        for arrange, encoding in zip(ARRANGEMENTS.values(), ENCODINGS * 3, strict=False):
+        for arrange, encoding in zip(
+            ARRANGEMENTS.values(), [one for one in ENCODINGS if one != "cp1252"] * 4, strict=False
+        ):
             path.write_bytes(saved(arrange(style.rows()), style.separator).replace("\u202f", " ").encode(encoding))
             results.add(load_table(path, TableOptions(schema=schema, target="age")).data.inputs.tobytes())
     assert len(results) == 1

@@ -75,7 +75,6 @@ class Baseline:
         boosting: None unless it had the lower validation loss.
         note: why boosting was not tried, or saw only a sample of the rows; otherwise empty.
         weights: the better model's canonical weights; see `baseline_network`.
-        is_nonlinear: a released argument that nothing sets or reads.
         losses: the better model's loss on each validation row; None if there was no choice to validate.
     """
 
@@ -83,7 +82,6 @@ class Baseline:
     boosting: ModelFunction | None = None
     note: str = ""
     weights: bytes = field(default=b"", repr=False)
-    is_nonlinear: bool = False
     losses: NDArray[np.float64] | None = field(default=None, repr=False, compare=False)
 
     @property

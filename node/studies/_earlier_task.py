@@ -12,7 +12,7 @@ from typing import Any
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.optimiser_terms import NANO, PICO, OptimiserTerms
-from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.specification import Similarity, TaskSpecification
 from bflnode.consensus.chain.terms import (
     BFLN_TERMS,
     NO_BLOB,
@@ -50,6 +50,7 @@ from bflnode.node.tasks.evaluation import model_settings
 from bflnode.node.tasks.plans import plan_of
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.recipe_task import with_recipe
+from bflnode.node.tasks.superseded_defaults import superseded_defaults
 from bflnode.node.tasks.task_file import MILLI, PERCENT, nest, parse_settings, setting_schemas
 from bflnode.node.tasks.venues import PUBLISHED
 from bflnode.node.testnets._trial_task import FILE_KEYS
@@ -151,6 +152,10 @@ class EarlierTask:
         if others:
             note += f", except {listed(others)}, which follow{'s' * (len(others) == 1)} from this network and request"
         note += ". The schema is new" * is_new_schema
+        old, new = _values(self.specification, self.terms), _values(specification, terms)
+        superseded = superseded_defaults(self.specification, self.terms).difference(assigned)
+        if corrected := sorted(key for key in superseded if old[key] != new[key]):
+            note += f". For {listed(corrected)} it had an earlier version's default, which today's replaces"
         may_cancel = not (comparison_obstacle(specification, terms) or settings_obstacle(specification, terms))
         if may_cancel and self.auto_cancel is None and not self.is_founding and "auto_cancel" not in assigned:
             option = self.spell("auto_cancel", "false")
@@ -292,11 +297,13 @@ class EarlierTask:
         return specification, terms_in_force(built, rules_of(LATEST_EDITION)) or built
 
     def _differing(self, specification: TaskSpecification, terms: Terms) -> list[str]:
-        """A choice that the earlier task's edition did not have gets today's default."""
+        """A choice that the earlier task's edition did not have, or a default since corrected, gets today's default."""
         old, new = _values(self.specification, self.terms), _values(specification, terms)
         is_open = {"local_training": self.terms.local_training is LocalTraining.UNSET}
         is_open["screen"] = self.terms.screen is Screen.UNSET
         is_open["times.valuation"] = self.terms.pay is not Pay.SHAPLEY  # a testnet shortens it, though nothing reads it
+        is_open["psi"] = self.specification.similarity is not Similarity.PROTOTYPES  # a testnet tolerates it
+        is_open |= dict.fromkeys(superseded_defaults(self.specification, self.terms), True)
         return [key for key in old if old[key] != new[key] and not is_open.get(key)]
 
     def _stated(self, key: str) -> dict[str, Any]:

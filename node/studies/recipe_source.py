@@ -80,11 +80,6 @@ class WrittenRecipe:
     objects: list[object] = dataclasses.field(compare=False)
 
 
-def recipe_text(functions: Mapping[str, Callable[..., Any]], classes: object = None) -> str:
-    """The text of a recipe.py with these functions by name, such as `build_model`; raises `SettingsError`."""
-    return write_recipe(functions, {} if classes is None else {"CLASSES": class_list(classes)}).text
-
-
 def class_list(classes: object) -> list[str]:
     """The value of `CLASSES`; raises `SettingsError`."""
     if not isinstance(classes, list | tuple):

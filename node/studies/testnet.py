@@ -44,7 +44,7 @@ DEFAULT_ALPHA = folder.TestnetOptions().alpha
 
 
 class _DefaultSeed(int):
-    """The released default 0, which can be told from an explicit 0."""
+    """The default 0, which can be told from an explicit 0."""
 
 
 _DEFAULT_SEED = _DefaultSeed()

@@ -74,7 +74,7 @@ def final_table(
     Args:
         sites: the final scores.
         pooled: each site's score of `model()`, if that has the pooled class rates or none instead of the site's.
-        last: each site's last journal entry. Its figures stay in the records, where released programs read them.
+        last: each site's last journal entry. The records have its figures too.
         metric: as for `metric_table`.
     """
     if metric and metric not in scored_metrics(sites):  # the journal has further ones

@@ -72,7 +72,6 @@ rounds = 2
 [schema]
 version = 2
 target = "state"
-unit = "patient"
 [schema.classes]
 healthy = ["healthy"]
 ill = ["ill"]
@@ -177,7 +176,7 @@ def make_persons(version: Released, folder: Path) -> None:
     (sites / "network.toml").write_text(NETWORK)
     for name, persons in {"north": 120, "south": 110}.items():
         save_visits(sites / f"{name}.csv", persons)
-    version.cli("testnet", "run", "--sites", sites, "--keep", net)
+    version.cli("testnet", "run", "--sites", sites, "--unit", "patient", "--keep", net)
     home = shutil.copytree(net / "north", folder / "north", ignore=shutil.ignore_patterns(*NOT_KEPT))
     shutil.copy(sites / "north.csv", folder)
     recorded = {

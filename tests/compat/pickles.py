@@ -161,7 +161,7 @@ def _is_class_of(member, module):
 
 
 def recipe_path(member):
-    """As a notebook imported it up to 0.12.0: from the first package above its definition that has it."""
+    """A notebook's path to an internal name, and up to 0.12.0 to any name: the first package that has it."""
     parts = member.__module__.split(".")
     packages = (".".join(parts[: count + 1]) for count in range(len(parts)))
     found = next(one for one in packages if getattr(sys.modules[one], member.__name__, None) is member)
@@ -183,10 +183,13 @@ def main(folder):
     members = picklable_members()
     paths = {f"{one.__module__}:{one.__qualname__}" for one in members}.union(*map(pickled_paths, folder.glob("*.pt")))
     with suppress(ImportError):
-        from bflnode.node.studies.recipe_source import recipe_text
+        from bflnode.node.studies import recipe_source
 
+        functions = {"build_model": build_model}
+        is_first = not hasattr(recipe_source, "write_recipe")  # 0.5.0
+        text = recipe_source.recipe_text(functions) if is_first else recipe_source.write_recipe(functions, {}).text
         (folder / "recipe").mkdir()
-        (folder / "recipe" / "recipe.py").write_text(recipe_text({"build_model": build_model}))
+        (folder / "recipe" / "recipe.py").write_text(text)
         paths |= set(map(recipe_path, members | public_members()))
     (folder / "released.json").write_text(json.dumps({"outputs": outputs, "paths": sorted(paths)}))
 

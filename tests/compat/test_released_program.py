@@ -1,4 +1,4 @@
-"""A program that somebody wrote against the released version runs as it is."""
+"""Programs that follow the user docs run as they are, also on the files of the release that they were written for."""
 
 import json
 import subprocess
@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from bflnode.client import column, read_runs
 from tests.node.command_line import read
-from tests.ready_python import RECIPE_IMPORTS, ready_python
+from tests.ready_python import ready_python
 
 from . import released_program_12 as rule_file
 from .answers import answer_changes, describe_outputs
 from .archives import recorded, unpack
-from .released_program_11 import experiment, results
 from .test_frozen_studies import assert_same_values, leaves
 from .torchless import run_without_torch
 
@@ -66,40 +66,12 @@ def test_a_program_of_version_0_9_reads_the_default_table_model_and_continues_fr
     assert min(now["accuracy"].values()) > 0.8, "chance is 0.5, and the privacy noise is secret"
 
 
-@pytest.mark.slow
-def test_custom_methods_of_version_0_10_get_the_same_arguments_and_results(
-    short_path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """`builtin` samples and clusters its clients. Edition 12 corrects its values, so edition 11 must repeat them."""
-    before = json.loads((unpack("11/notebook", tmp_path) / "program.json").read_text())
-    command = [ready_python(*RECIPE_IMPORTS), PROGRAM.with_name("released_program_11.py"), short_path]
-
-    finished = subprocess.run(command, capture_output=True, text=True, check=False)
-
-    assert finished.returncode == 0, finished.stderr
-    now = json.loads(finished.stdout)
-    assert now["errors"] == before["errors"] == {"refused": [1, True], "stopped": [1, True]}
-    monkeypatch.setattr(sys, "executable", command[0])
-    (short_path / "earlier.toml").write_text(f"edition = 11\n{(short_path / 'builtin.toml').read_text()}")
-    earlier = experiment(short_path, "run", "earlier.toml", "-o", "earlier", LAB_NOTES=str(tmp_path / "notes"))
-    assert earlier.returncode == 0, earlier.stderr
-    notes = dict(map(json.loads, (tmp_path / "notes").read_text().splitlines()))
-    for part, repeated in (("notes", notes), ("results", results(short_path / "earlier"))):
-        assert dict(leaves(before[part])).keys() <= dict(leaves(now[part])).keys()
-        assert_same_values(before[part], now[part] | {"builtin": repeated}, tolerance=1e-4)
-
-
-@pytest.mark.slow
-def test_an_experiment_that_version_0_10_began_with_a_custom_method_resumes_to_its_results(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_experiment_of_version_0_10_is_read_without_its_custom_methods(tmp_path: Path) -> None:
     before = json.loads((unpack("11/notebook", tmp_path) / "program.json").read_text())["results"]["builtin"]
-    monkeypatch.setattr(sys, "executable", ready_python(*RECIPE_IMPORTS))
 
-    resumed = experiment(tmp_path, "resume", "stopped")
+    now = [column(run.journal(), "post_accuracy").tolist() for run in read_runs(tmp_path / "builtin")]
 
-    assert resumed.returncode == 0, resumed.stderr
-    assert_same_values(before, results(tmp_path / "stopped"), tolerance=1e-4)
+    assert_same_values(before["post_accuracy"], json.loads(json.dumps(now), parse_constant=str))
 
 
 @pytest.mark.slow

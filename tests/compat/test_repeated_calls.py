@@ -1,7 +1,7 @@
-"""A released notebook's calls return the same tasks and predictions, and pay nothing (see `repeated_calls`).
+"""A released notebook's calls never pay again silently, and their tasks predict as before (see `repeated_calls`).
 
-These tests must pass unchanged after any change of a default. A stopped home cannot publish, so there a call either
-finds its task or raises `UnreachableError`.
+Versions 0.5.0 to 0.7.0 ("6/calls" to "8/calls") kept no request log, and 0.8.0 ("9/calls") is the first that did. A
+stopped home cannot publish, so there a new request is refused for the chain's edition.
 """
 
 import json

@@ -1,7 +1,6 @@
 """A request is paid once, whatever is derived from it. Another argument or file is another request."""
 
 from contextlib import suppress
-from contextvars import copy_context
 from pathlib import Path
 
 import numpy as np
@@ -12,12 +11,11 @@ from bflnode.node.commands.training import publish_settings
 from bflnode.node.formatting import moment
 from bflnode.node.operations import drafting, publishing
 from bflnode.node.studies import study, training_request
-from bflnode.node.studies.recipe_values import COPIES_AMP_STATE
 from bflnode.node.studies.repeats import matching
 from bflnode.node.studies.repeats.identity import request_identity, with_contents
 from bflnode.node.studies.sites import Sites
 from bflnode.node.tasks.task_file import nest
-from bflnode.studies import SettingsError, connect
+from bflnode.studies import PublicationError, SettingsError, connect
 from tests.installation import ROOT
 from tests.node.command_line import read, run
 from tests.node.paying import cancel_all, other_defaults, paying_home, published, unconfirmed, with_default
@@ -212,25 +210,30 @@ def test_another_base_model_publishes_anew(node, paid, tmp_path):
     assert tasks == paid()
 
 
-SCALED = """
-import torch
+def test_a_call_that_the_log_lacks_is_refused_unless_it_equals_its_task(node, home, paid, monkeypatch):
+    named, unnamed = node.train("linear", name="lost"), node.train("mlp")
+    next(home.root.rglob("requests.jsonl")).unlink()  # as after a restore
+    assert node.train("linear", name="lost").id == named.id
+    next(home.root.rglob("requests.jsonl")).unlink()
+    update(monkeypatch)
 
-scaler = torch.amp.GradScaler("cpu", init_scale={scale})
+    for call, task in ((("linear", "lost"), named), (("mlp", None), unnamed), ((None, None), unnamed)):
+        with pytest.raises(PublicationError, match=rf"`training\({task.number}\)` opens that task.*`name=`"):
+            node.train(call[0], name=call[1])
 
-def build():
-    scaler.is_enabled()
-    return torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(64, 10))
-"""
+    assert paid() == [named.id, unnamed.id]
+    assert [named.id, unnamed.id, node.train("linear").id] == paid()
 
 
-def test_a_released_task_with_a_copied_scaler_is_not_paid_again(node, home, paid):
-    build, release = notebook(SCALED.format(scale=8.0))["build"], copy_context()
-    release.run(COPIES_AMP_STATE.set, True)
-    first = release.run(node.train, build, name="scaled").id
-    next(home.root.rglob("requests.jsonl")).unlink()  # releases kept no such log
+def test_the_name_of_a_founding_task_is_no_reason_to_refuse(node, paid):
+    assert [node.train("linear", name=node.training(0).name).id] == paid()
 
-    assert [node.train(build, name="scaled").id] == [first] == paid()
-    assert [first, node.train(notebook(SCALED.format(scale=4.0))["build"], name="scaled").id] == paid()
+
+def test_a_call_says_that_it_replaces_its_cancelled_task(node, paid, lines):
+    (first := node.train("linear", name="twice")).cancel()
+
+    assert [first.id, node.train("linear", name="twice").id] == paid()
+    assert sum(f"task {first.number} (twice) was cancelled, so it needs a new task" in line for line in lines) == 1
 
 
 def test_an_identity_is_the_same_in_every_version(tmp_path):

@@ -8,7 +8,7 @@ import pytest
 import torch
 
 from bflnode.node.config.home import Home
-from bflnode.node.studies.recipe_source import recipe_text, write_recipe
+from bflnode.node.studies.recipe_source import write_recipe
 from bflnode.node.studies.training_request import training_settings
 from bflnode.studies import SettingsError
 from tests.e2e.notebook import run_cell
@@ -36,7 +36,7 @@ def test_a_class_brings_its_imports_constants_and_definitions_and_nothing_else()
         "class Base:\n    @staticmethod\n    def depth():\n        return 5",
         NET,
     )
-    text = recipe_text({"build_model": names["Net"], "loss": names["double"]})
+    text = write_recipe({"build_model": names["Net"], "loss": names["double"]}, {}).text
     recipe = notebook(text)
 
     assert vars(recipe["build_model"]()) == {"sizes": [6, 10], "tag": "a"}
@@ -56,7 +56,7 @@ def test_classes_become_part_of_a_recipe_that_loads_its_own_data(tmp_path):
 def test_a_function_brings_the_variables_of_its_closure():
     names = notebook("def of(width):\n    def build():\n        return width\n    return build")
 
-    assert notebook(recipe_text({"build_model": names["of"](7)}))["build_model"]() == 7
+    assert notebook(write_recipe({"build_model": names["of"](7)}, {}).text)["build_model"]() == 7
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_a_function_brings_the_variables_of_its_closure():
 )
 def test_code_that_cannot_be_copied_is_refused(cell, message):
     with pytest.raises(SettingsError, match=message):
-        recipe_text({"build_model": notebook(cell)["build"]})
+        write_recipe({"build_model": notebook(cell)["build"]}, {}).text
 
 
 def test_a_library_outside_site_packages_is_imported_and_not_refused(tmp_path, monkeypatch):
@@ -83,7 +83,7 @@ def test_a_library_outside_site_packages_is_imported_and_not_refused(tmp_path, m
     monkeypatch.syspath_prepend(tmp_path)
     build = notebook("import targeted\ndef build():\n    return targeted")["build"]
 
-    assert "\nimport targeted\n" in recipe_text({"build_model": build})
+    assert "\nimport targeted\n" in write_recipe({"build_model": build}, {}).text
 
 
 IMPORTS = """
@@ -134,7 +134,7 @@ CELLS = {
 @pytest.mark.parametrize("case", CELLS)
 def test_the_recipe_computes_the_same_as_the_notebook_without_its_records(case, tmp_path):
     build = notebook(IMPORTS, CELLS[case])["build"]
-    text = recipe_text({"build_model": build})
+    text = write_recipe({"build_model": build}, {}).text
     (tmp_path / "recipe.py").write_text(text)
     recipe = run_path(str(tmp_path / "recipe.py"))
 
@@ -153,7 +153,7 @@ class Config:
 build = lambda place=device: (has_card, place.type, args.device, args.cuda, Config.device, kind)
 """
     monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
-    text = recipe_text({"build_model": notebook(IMPORTS, cell)["build"]})
+    text = write_recipe({"build_model": notebook(IMPORTS, cell)["build"]}, {}).text
     monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
 
     assert notebook(text)["build_model"]() == (True, "cuda", "cuda", True, "cuda", torch.float16)
@@ -222,7 +222,7 @@ def test_a_timed_cell_is_found_in_the_history():
     names = {"__name__": "__main__", "_ih": [f"get_ipython().run_cell_magic('time', '', {one!r})" for one in bodies]}
     exec(compile(bodies[1], "<timed exec>", "exec"), names)  # noqa: S102 - as IPython does
 
-    assert notebook(recipe_text({"build_model": names["Net"]}))["build_model"]().n == 2
+    assert notebook(write_recipe({"build_model": names["Net"]}, {}).text)["build_model"]().n == 2
 
 
 def test_neighbouring_files_give_only_the_definitions_in_use(tmp_path, monkeypatch):
@@ -238,7 +238,7 @@ def test_neighbouring_files_give_only_the_definitions_in_use(tmp_path, monkeypat
     cell += "build = lambda: (Block().size(), parts.thin.Block().size(), wide.N, getattr(wide, choice)())"
     with monkeypatch.context() as patch:
         patch.syspath_prepend(tmp_path)
-        text = recipe_text({"build_model": notebook(cell)["build"]})
+        text = write_recipe({"build_model": notebook(cell)["build"]}, {}).text
     for name in ("parts", *(f"parts.{name}" for name in files)):
         del sys.modules[name]
 
@@ -251,7 +251,7 @@ def test_a_class_that_the_user_has_added_to_a_library_is_copied(monkeypatch):
     cell += "build = lambda: (nn.Masked().size(), torch.nn.Masked().size(), Sub().size())"
     with monkeypatch.context() as patch:
         patch.setattr(torch.nn, "Masked", None, raising=False)
-        text = recipe_text({"build_model": notebook(IMPORTS, cell)["build"]})
+        text = write_recipe({"build_model": notebook(IMPORTS, cell)["build"]}, {}).text
 
     assert notebook(text)["build_model"]() == (2, 2, 2)
     assert not hasattr(torch.nn, "Masked")
@@ -263,3 +263,31 @@ def test_an_alias_of_an_autograd_function_gives_no_warning():
     recipe = write_recipe({"build_model": notebook(IMPORTS, cell)["build"]}, {})
 
     assert (notebook(recipe.text)["build_model"](), recipe.notes) == (2, ())
+
+
+PUBLIC_NAMES = """
+import functools, torch
+from bflnode.datasets import load_shard as read
+from bflnode.methods import ClientContext
+from bflnode.models import Classifier, architecture
+
+choose = functools.partial(architecture, "linear/1x8x8/10")
+
+def build():
+    return torch.nn.Linear(64, choose().classes), architecture, read, Classifier, ClientContext
+"""
+
+
+def test_a_recipe_imports_our_names_from_the_public_modules():
+    text = write_recipe({"build_model": notebook(PUBLIC_NAMES)["build"]}, {}).text
+
+    assert [line for line in text.splitlines() if "bflnode" in line] == [
+        "from bflnode.datasets import load_shard as read",
+        "from bflnode.methods import ClientContext",
+        "from bflnode.models import Classifier",
+        "from bflnode.models import architecture",
+        "import bflnode",
+        "import bflnode.models",
+        "choose = functools.partial(bflnode.models.architecture, 'linear/1x8x8/10')",
+    ]
+    assert notebook(text)["build_model"]()[0].out_features == 10

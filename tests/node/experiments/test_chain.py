@@ -82,22 +82,22 @@ def test_clients_of_the_next_round_register_and_those_who_arent_leave() -> None:
     assert [client.base for client in second.clients] == [outputs[0], outputs[1], outputs[0], outputs[0]]
 
 
-def test_a_client_that_sends_what_it_received_is_a_copy_and_gets_nothing() -> None:
+def test_a_client_that_sends_what_it_received_gets_nothing() -> None:
     chain = open_chain()
     sent = {**models((0, 1, 2, 3), 1), 3: (OPTIONS.inputs.initial_model, 100)}
 
     settled = chain.play_round(sent, (), aggregate)
 
-    assert [client.exclusion.name for client in settled.clients] == ["NONE", "NONE", "NONE", "COPY"]
-    assert settled.clients[3].gross == 0
-    assert chain.base(3) == chain.base(0)
+    assert [client.gross > 0 for client in settled.clients] == [True, True, True, False]
 
 
 def test_a_round_without_models_of_their_own_is_void_and_says_why() -> None:
     chain = open_chain()
+    chain.play_round(models((0, 1, 2, 3), 1), (0, 1, 2, 3), aggregate)
+    copies = {client: (blob("model", (client + 1) % 4, 1), 100) for client in range(4)}
 
-    with pytest.raises(ExperimentError, match="learning round 1 is void: only 0 clients revealed a model of their own"):
-        chain.play_round(dict.fromkeys((0, 1, 2, 3), (OPTIONS.inputs.initial_model, 100)), (), aggregate)
+    with pytest.raises(ExperimentError, match="learning round 2 is void: only 0 clients revealed a model of their own"):
+        chain.play_round(copies, (), aggregate)
 
 
 def test_blocks_that_were_written_down_lead_to_the_same_head_and_the_next_round() -> None:

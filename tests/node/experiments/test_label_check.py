@@ -68,10 +68,10 @@ def test_a_confirmation_without_effect_is_refused(settings):
 
 @pytest.mark.usefixtures("_swapped")
 def test_a_swap_is_named_once_and_left_out_also_in_a_resumed_run(make, caplog):
-    settled = play(make({}, **DIGITS), 3)
+    settled = play(make({"clusters": 1}, **DIGITS), 3)
     assert [client.exclusion for client in settled.clients] == [Exclusion.NONE] * 3 + [Exclusion.LABELS]
     assert caplog.text.count("confuses") == caplog.text.count("this site's '0' with '1'") == 1
-    resumed = make({}, **DIGITS)
+    resumed = make({"clusters": 1}, **DIGITS)
     assert [play(resumed, number) for number in (1, 2, 3)][-1] == settled
 
 

@@ -150,7 +150,7 @@ def test_only_a_regularised_mlp_of_the_second_version_has_the_longest_first_roun
     [
         ({}, False, LocalOnly(local_training="regularised", min_steps=20, warm_up=True, version=2)),
         ({"warm_up": False, "min_steps": 0}, False, LocalOnly(local_training="regularised", version=2)),
-        ({}, True, LocalOnly(warm_up=True, version=2)),
+        ({}, True, LocalOnly(min_steps=20, warm_up=True, version=2)),
         ({"local_training": "plain"}, False, LocalOnly()),
         ({"interpolation": 0.5}, False, LocalOnly(interpolation=0.5)),
     ],

@@ -82,7 +82,7 @@ def test_the_runs_of_an_earlier_edition_are_not_reused(make):
 )
 def test_the_report_states_the_training_of_the_stored_edition(make, edition, task, local):
     folder = make(None, ["local"], task={}, rounds=1, clients=2, training={"batch_size": 64})
-    text = report(stored_with(folder, edition=edition))
+    text = report(stored_with(run(folder, stop_after=1), edition=edition))
 
     assert f"Training of task: {task}" in text
     assert f"Training of local: {local}" in text

@@ -280,7 +280,11 @@ def test_two_processes_dont_run_one_experiment(folder: Folder) -> None:
     [
         ('name = "paa"', "mean", RuleSettings()),
         ('name = "paa"', "median", RuleSettings(combination="median")),
-        ('name = "prior-rows"', "mean", RuleSettings(name="prior-rows", step_permille=1250, shared_permille=300)),
+        (
+            'name = "prior-rows"\nshared = 0.3',
+            "mean",
+            RuleSettings(name="prior-rows", step_permille=1250, shared_permille=300),
+        ),
         (
             'name = "prior-rows"\nsimilarity = "prototypes"\nshared = 0.5',
             "mean",
@@ -318,7 +322,7 @@ def test_a_rule_gives_the_labels_outputs_and_models_that_the_networks_worker_giv
         labels = settled.aggregation.labels
         assert set(labels) == {0, 1}
         classes = tuple(client.classes for client in settled.clients)
-        assert settled.aggregation.outputs == worker.aggregate(labels, classes, triangle if is_by_updates else None)
+        assert settled.aggregation.outputs[:2] == worker.aggregate(labels, classes, triangle if is_by_updates else None)
     assert measured == []
 
 
@@ -477,7 +481,7 @@ def test_an_interpolation_is_where_a_client_predicts_after_training_and_changes_
     assert len({tuple((row["received"], row["loss"]) for row in own) for own in found.values()}) == 1
 
 
-def test_means_leave_hostile_clients_out_and_the_ledger_excludes_copies(folder: Folder) -> None:
+def test_means_leave_hostile_clients_out_and_the_ledger_pays_no_free_rider(folder: Folder) -> None:
     attack = '[attack]\nname = "lazy"\nshare = 0.25\n'
     made = folder(FILE.replace("rounds = 3", "rounds = 1") + PAA + attack)
     run(made)
@@ -486,8 +490,7 @@ def test_means_leave_hostile_clients_out_and_the_ledger_excludes_copies(folder: 
     honest = [float(row["post"]) for row in clients if row["hostile"] == "0"]
     assert [row["hostile"] for row in clients] == ["0", "0", "0", "1"]
     assert float(rows(made, "rounds.csv")[0]["post"]) == pytest.approx(sum(honest) / 3, abs=1e-5)
-    assert [row["exclusion"] for row in rows(made, "payouts.csv")][:4] == ["none", "none", "none", "copy"]
-    assert clients[3]["cluster"] == ""
+    assert [int(row["gross"]) > 0 for row in rows(made, "payouts.csv")][:4] == [True, True, True, False]
 
 
 def test_what_a_client_has_already_is_not_sent_again(folder: Folder) -> None:

@@ -255,9 +255,10 @@ def test_a_begun_experiment_keeps_version_1_of_a_schema_that_states_none(tmp_pat
     with (tmp_path / "rows.csv").open("a") as file:
         file.write("\na,>2,0,large\nb,>2,0,large")  # a missing value only in version 1
     stored = Schema.from_document(tomllib.loads(SCHEMA)["schema"]).with_default_version(1)
-    with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
+    with monkeypatch.context() as patched:
         patched.setattr(ExperimentFolder, "first_version_schema", lambda _: stored)
-        run_experiment(folder, Workers(), stop)
+        with pytest.raises(KeyboardInterrupt):
+            run_experiment(folder, Workers(), stop)
 
     assert accuracies(folder)
     assert open_folder(folder.path).first_version_schema().version == 1

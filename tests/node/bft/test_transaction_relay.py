@@ -18,6 +18,7 @@ from bflnode.node.bft.transaction_relay import REFUSED_RATE, _fitting
 from bflnode.node.p2p.messages import MAX_BATCH, MAX_GOSSIP_BYTES, PENDING, TRANSACTIONS, Batch, transactions_topic
 from bflnode.node.p2p.network import PeerId
 from bflnode.node.runtime.node import Node
+from tests.node.old_networks import old_network
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, running, small_network, until, upgrade_of
 from tests.node.strangers import Stranger, stranger_of
@@ -122,7 +123,7 @@ async def test_an_upgrade_is_never_pushed_or_gossiped_and_refused_where_it_is(
     async def publish(_topic: str, data: bytes) -> None:
         gossiped.append(data)
 
-    async with opened(small_network(tmp_path, validators=1, edition=1).homes, training=NO_TRAINING) as [holder]:
+    async with opened(old_network(tmp_path, edition=1).homes, training=NO_TRAINING) as [holder]:
         monkeypatch.setattr(holder.network, "publish", publish)
         holder.agreement.gathering.end()
         upgrade, other = upgrade_of(holder), transfer(holder)
@@ -142,7 +143,7 @@ async def test_an_upgrade_is_never_pushed_or_gossiped_and_refused_where_it_is(
 @pytest.mark.slow
 async def test_an_upgrade_is_offered_to_the_next_leaders_and_nothing_else_is(tmp_path: Path) -> None:
     """Who isn't in the packing queue may not lead for long."""
-    homes = small_network(tmp_path, validators=2, edition=1).homes
+    homes = old_network(tmp_path, edition=1, validators=2).homes
     async with opened(homes, training=NO_TRAINING) as [holder, other], going([holder]):
         await eventually(lambda: holder.peers.get(other.network.peer_id) is not None)
         upgrade = upgrade_of(holder, other)
@@ -154,7 +155,7 @@ async def test_an_upgrade_is_offered_to_the_next_leaders_and_nothing_else_is(tmp
 
 async def test_the_approvals_of_one_upgrade_fill_no_mempool(tmp_path: Path) -> None:
     """Anybody who has them can sign any number of transactions with them."""
-    async with opened(small_network(tmp_path, validators=1, edition=1).homes, training=NO_TRAINING) as [node]:
+    async with opened(old_network(tmp_path, edition=1).homes, training=NO_TRAINING) as [node]:
         body, chain_id = upgrade_of(node).body, node.chain.genesis.chain_id
         copies = [sign_transaction(SecretKey(bytes([seed]) * 32), chain_id, body) for seed in range(MAX_OFFERED + 1)]
         for copy in copies[:-1]:

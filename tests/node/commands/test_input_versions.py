@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import bflnode
-from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.terms import input_version, terms_in_force, unsupported_term
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.data.manifest import Preprocessing, TaskManifest
@@ -83,16 +83,15 @@ def test_dataset_fits_both_versions_unless_its_pixels_may_differ(tmp_path):
     assert "data add NAME SOURCE --task TASK" in released.version_misfit(2)
 
 
-@pytest.mark.parametrize(("edition", "version"), [(4, 1), (5, 2)])
 @pytest.mark.slow
-def test_testnet_without_a_range_has_the_version_of_its_data(edition, version, tmp_path):
+def test_testnet_without_a_range_has_the_version_of_its_data(tmp_path):
     data = scans(tmp_path / "data", lambda values: dicom(values.astype(np.uint8), PresentationLUTShape="INVERSE"), 400)
-    options = folder.TestnetOptions(dataset="imagefolder", dataset_path=str(data), alpha=0, edition=edition)
+    options = folder.TestnetOptions(dataset="imagefolder", dataset_path=str(data), alpha=0)
     homes.make_testnet(tmp_path / "net", options)
     home = Home(tmp_path / "net" / "node0")
     task = home.load_genesis().founding_tasks[0]
-    assert load_shard(home.shard).preprocessing.version == version
-    assert summary(home.shard).misfit(task.specification, terms_in_force(task.terms, rules_of(edition))) == ""
+    assert load_shard(home.shard).preprocessing.version == 2
+    assert summary(home.shard).misfit(task.specification, terms_in_force(task.terms, rules_of(LATEST_EDITION))) == ""
 
 
 @pytest.mark.parametrize("odd", [17, 300, -1])

@@ -12,7 +12,7 @@ from rich.console import Console
 from rich.live import Live
 
 from bflnode.node.cli import bflnode
-from bflnode.node.commands.operations.progress import LiveView, PlainView, nodes_table, summary
+from bflnode.node.commands.operations.progress import LiveView, PlainView, summary
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.processes import NodeStatus, statuses
 from bflnode.storage.home_lock import HomeLock
@@ -51,7 +51,6 @@ def test_init_makes_what_was_asked_for(net: Path) -> None:
             (options, "prior-rows of mean, step 1.25, momentum 0.7, a model per group, compared by updates")
             for options in ((), ("--clusters", "2"))
         ),
-        (("--edition", "6"), "prior-rows of mean, step 1.25, momentum 0.7, at least 0.3 shared, compared by updates"),
         (("--rule", "paa"), "paa of mean"),
         (
             ("--server-step", "1", "--momentum", "0", "--similarity", "prototypes"),
@@ -73,7 +72,7 @@ def test_init_says_the_rule_that_was_asked_for(
     code, out, _ = run(capsys, "testnet", "init", "-v", "1", "-o", str(tmp_path / "net"), *options)
 
     assert code == 0
-    is_fixed = {"paa", "prototypes", "--clusters", "--edition"}.intersection(options)
+    is_fixed = {"paa", "prototypes", "--clusters"}.intersection(options)
     assert f", mlp/1x8x8/10, {text}, clusters {2 if is_fixed else 'chosen by the data'}" in out
     task = load_testnet(tmp_path / "net").homes[0].load_genesis().tasks[0].specification
     assert task.hostile_permille == (300 if "--hostile" in options else 200)
@@ -208,7 +207,6 @@ def test_progress_is_told_of_the_node_that_is_furthest_ahead(net: Path, capsys: 
     assert text == (
         "round 2 of 2 (attempt 2): reveal, committed 3 and revealed 1 of 3, aggregator node1 · node0, node2 down"
     )
-    assert nodes_table(nodes).row_count == 3
     screen = StringIO()
     with Live(console=Console(file=screen, width=80), auto_refresh=False) as live:
         LiveView(live).update(testnet, nodes)

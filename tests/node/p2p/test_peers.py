@@ -16,6 +16,7 @@ from bflnode.node.p2p.messages import ABOUT, HELLO, MAX_ABOUT_BYTES, AboutAnswer
 from bflnode.node.p2p.network import PeerId, RemoteRefusal
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.runtime.node import Node
+from tests.node.old_networks import old_network
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, running, small_network, until, upgrade_of
 from tests.node.strangers import Stranger, stranger_of, stranger_of_kind
@@ -192,7 +193,7 @@ class FirstRelease(Stranger):
 
 async def test_who_cannot_follow_an_upgraded_chain_is_told_so_and_is_no_peer_any_more(tmp_path: Path) -> None:
     """Else it takes blocks for malformed, bans whoever has them, and finds nobody after its update."""
-    homes = small_network(tmp_path, validators=1, edition=1).homes
+    homes = old_network(tmp_path, edition=1).homes
     async with running(homes, training={"enabled": False}) as [node], stranger_of_kind(FirstRelease, node) as old:
         assert ABOUT not in old.asked
         node.relay.submit(upgrade_of(node))

@@ -25,6 +25,7 @@ from bflnode.node.testnets import homes as testnet_homes
 from bflnode.node.testnets.homes import STAKE, add_node
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, going, opened, send, small_network, until
+from tests.node.old_networks import old_network
 from tests.node.strangers import stranger_of
 from tests.waiting import DEADLINE_S
 
@@ -37,7 +38,7 @@ def network(
 ) -> testnet_homes.Testnet:
     original: Callable[[int], Parameters] = testnet_homes.local_parameters
     monkeypatch.setattr(testnet_homes, "local_parameters", lambda count: replace(original(count), **changes))  # type: ignore[arg-type]  # by name
-    return small_network(tmp_path, validators=4, edition=edition)
+    return small_network(tmp_path, validators=4) if edition == LATEST_EDITION else old_network(tmp_path, edition, 4)
 
 
 def standing_at(node: Node, account: AccountId) -> Standing:

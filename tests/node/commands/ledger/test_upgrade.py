@@ -11,6 +11,7 @@ from bflnode.node.commands.ledger.upgrade import _weigh
 from bflnode.node.config.home import Home
 from bflnode.node.state.upgrades import corrections, put_together, read_approval
 from bflnode.node.testnets.homes import add_node
+from tests.node.old_networks import old_network
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import small_network
 
@@ -18,7 +19,7 @@ from tests.node.nodes import small_network
 @pytest.fixture
 def homes(tmp_path: Path) -> tuple[Home, ...]:
     """Stopped validators of a chain of the first edition."""
-    return small_network(tmp_path, validators=4, edition=1).homes
+    return old_network(tmp_path, edition=1, validators=4).homes
 
 
 def approved(home: Home, file: Path, *options: object) -> Path:
@@ -54,7 +55,7 @@ def test_approvals_of_the_same_days_fit_together_and_one_validator_counts_once(
 
 
 def test_approvals_for_different_heights_or_chains_are_told_apart(homes: tuple[Home, ...], tmp_path: Path) -> None:
-    other = small_network(tmp_path / "other", edition=1).homes[0]
+    other = old_network(tmp_path / "other", edition=1).homes[0]
     first, second = approved(homes[0], tmp_path / "a"), approved(homes[1], tmp_path / "b", "--last-block", 7)
     apply = ("chain", "upgrade", "apply", "--home", homes[0].root)
     assert "up to block 7: have one of them made again" in complaint(run(*apply, first, second), 1)
@@ -99,7 +100,7 @@ def test_who_cannot_approve_is_told_why(homes: tuple[Home, ...], tmp_path: Path)
 
 
 def test_an_account_without_a_stake_cannot_approve(tmp_path: Path) -> None:
-    _, newcomer = add_node(small_network(tmp_path, edition=1))
+    _, newcomer = add_node(old_network(tmp_path, edition=1))
     result = run("chain", "upgrade", "approve", "-o", tmp_path / "a.json", "--home", newcomer.root)
     assert "this account is not a validator" in complaint(result, 1)
 

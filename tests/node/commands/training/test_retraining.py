@@ -328,15 +328,6 @@ def test_sites_that_cannot_be_honoured_are_refused(consortium, settings, reason)
     assert reason in complaint(run(*consortium.dry_run(task_file(TABLE | settings))), 1)
 
 
-def test_sites_need_edition_12(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    consortium = Consortium(monkeypatch, edition=11)
-
-    plan = read(*consortium.dry_run(task_file(KINDS["named sites"])))
-
-    assert plan["obstacle"].startswith("sites needs edition 12")
-
-
 def test_the_plan_warns_of_other_sites_whose_default_budget_is_too_small(consortium):
     consortium.publish({**TABLE, "epsilon": 3.5})
     accept(consortium.chain)

@@ -59,14 +59,12 @@ def test_restarts_and_uncompared_rounds_are_shown():
 
 
 @pytest.mark.parametrize(("history", "is_marked"), [("ab1 ab2", False), ("ab1 bc2", True)])
-def test_the_faults_of_edition_5_are_marked_and_announced(history, is_marked):
+def test_the_faults_of_edition_5_are_marked(history, is_marked):
     harness = in_edition(5)
     harness.play_round()
     play_history(harness, history)
     said = " ".join(text for _, text in selection_facts(shown(harness)))
     assert ("different sites" in said, "use cluster models" in said) == (is_marked, True)
-    notes = [" ".join(selection_notes(harness.task.terms, rules_of(edition))) for edition in (5, 6)]
-    assert ["Warning" in text for text in notes] == [True, False]
 
 
 @pytest.mark.parametrize(

@@ -65,8 +65,8 @@ def test_a_dry_run_says_why_a_task_can_not_be_published(tmp_path: Path, order: P
     poor = home_of(tmp_path / "poor", idle(balance=5 * TOKEN))
     assert "insufficient-funds" in read("task", "publish", order, "--dry-run", "--home", poor.root)["obstacle"]
     old = home_of(tmp_path / "old", idle(edition=1))
-    shown = run("task", "publish", order, "--dry-run", "--home", old.root).stdout
-    assert "The task cannot be published now: this chain has edition 1" in shown
+    refusal = complaint(run("task", "publish", order, "--dry-run", "--home", old.root), 1)
+    assert ("edition 1" in refusal, "bflnode chain upgrade" in refusal) == (True, True)
 
 
 def test_publishing_needs_a_running_node_and_an_order_that_makes_sense(tmp_path: Path, order: Path) -> None:

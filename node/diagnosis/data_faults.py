@@ -100,7 +100,7 @@ def _dataset_faults(store: DatasetStore, name: str) -> Iterator[DataFault]:
             "dataset",
             f"dataset {name} was read with input version 1: DICOM files with MONOCHROME1, padding or lookup tables may "
             "have wrong pixels",
-            "keep it for tasks published before edition 5; for a later task run "
+            "keep it only for models from before edition 5; to train on it, run "
             "`bflnode data add NAME SOURCE --task TASK`",
         )
     if found.preprocessing.encoder is not None:

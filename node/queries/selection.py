@@ -100,7 +100,7 @@ def _cautions(state: StateReader, task: Task, rounds: Sequence[PooledMetric]) ->
 
 def _earlier_rule_cautions(state: StateReader, task: Task, rounds: Sequence[PooledMetric]) -> Iterator[str]:
     """The known faults of edition 5 that affect a task."""
-    remedy = "Its best round and any early stop are unreliable: run it again under edition 6."
+    remedy = "Its best round and any early stop are unreliable: run the task again."
     reporters = {_reporters(state, task, one.round + 1) for one in rounds} - {frozenset()}
     if len(reporters) > 1 or len({one.sites for one in rounds}) > 1:
         yield f"This task compared the metrics of different sites. {remedy}"

@@ -31,7 +31,7 @@ from .served_task import has_stopped_training, last_successful_round, was_cancel
 FIRST_TREES = (
     "These boosted trees are of version 1. They can read an empty yes/no cell as yes, merge the small values of a "
     "column with a wide range, and take a missing number for a typical one. If your data has such values, run the task "
-    "again on a chain of edition 6."
+    "again."
 )
 
 

@@ -3,7 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 
-from bflnode.consensus.chain.genesis import format_genesis, task_id
+from bflnode.consensus.chain.genesis import format_genesis
 from bflnode.node.testnets.folder import Testnet
 from tests.node.nodes import small_network
 

@@ -23,8 +23,6 @@ def check_raised_thresholds(policy: Policy, task: TaskView, name: str) -> None:
     raised = " ".join(f"{option} {value:g}" for option, (value, _) in unmet.items())
     relaxed = " ".join(f"{option} {value:g}" for option, (_, value) in unmet.items())
     other_task = "an analysis or a task with an epsilon"
-    if task.is_unstaged:
-        other_task = "the same analysis from a current bflnode, on a chain of edition 5 or later"
     if list(unmet) == ["--min-colluders"]:
         other_task = f"a task with secure aggregation and colluders = {policy.min_colluders}"
     raise PolicyError(

@@ -23,7 +23,7 @@ from bflnode.node.privacy.datasets.new_splits import split_warning
 from bflnode.node.privacy.disclosure._masked_sites import site_warnings
 from bflnode.node.privacy.disclosure.cohort_rules import newcomer_warning
 from bflnode.node.privacy.disclosure.cohorts import member_names
-from bflnode.node.privacy.disclosure.consent import NAMED_CONSENTS, UNSTAGED, needed_consents
+from bflnode.node.privacy.disclosure.consent import NAMED_CONSENTS, needed_consents
 from bflnode.node.privacy.disclosure.differencing import warnings as row_set_warnings
 from bflnode.node.privacy.disclosure.exact import other_analyses
 from bflnode.node.privacy.disclosure.filters import filter_effects, filter_objections, objection_warning
@@ -174,7 +174,6 @@ def _add_verdict(
 def _analysis_warnings(gate: Gate, context: Context, task: TaskView, approval: Entry) -> list[str]:
     store = gate.store
     found = [objection_warning(*one) for one in filter_objections(store, task, approval).items()]
-    found += [f"it has {UNSTAGED}"] * task.is_unstaged
     found += filter(None, [newcomer_warning(store, context, task)])
     found += site_intercept_warnings(store, task, list(other_analyses(store, context, task, approval.budget)))
     with suppress(PolicyError):  # the gate gives the reason

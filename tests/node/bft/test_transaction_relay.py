@@ -18,9 +18,9 @@ from bflnode.node.bft.transaction_relay import REFUSED_RATE, _fitting
 from bflnode.node.p2p.messages import MAX_BATCH, MAX_GOSSIP_BYTES, PENDING, TRANSACTIONS, Batch, transactions_topic
 from bflnode.node.p2p.network import PeerId
 from bflnode.node.runtime.node import Node
-from tests.node.old_networks import old_network
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, running, small_network, until, upgrade_of
+from tests.node.old_networks import old_network
 from tests.node.strangers import Stranger, stranger_of
 from tests.waiting import DEADLINE_S
 

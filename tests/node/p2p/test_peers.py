@@ -16,9 +16,9 @@ from bflnode.node.p2p.messages import ABOUT, HELLO, MAX_ABOUT_BYTES, AboutAnswer
 from bflnode.node.p2p.network import PeerId, RemoteRefusal
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.runtime.node import Node
-from tests.node.old_networks import old_network
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, running, small_network, until, upgrade_of
+from tests.node.old_networks import old_network
 from tests.node.strangers import Stranger, stranger_of, stranger_of_kind
 
 SOMEBODY = "12D3KooWGC6TvWhfajpgX6wvJHhYvKpTGRW4xGdjw3cPhZ7fkgcz"

@@ -11,9 +11,9 @@ from bflnode.node.commands.ledger.upgrade import _weigh
 from bflnode.node.config.home import Home
 from bflnode.node.state.upgrades import corrections, put_together, read_approval
 from bflnode.node.testnets.homes import add_node
-from tests.node.old_networks import old_network
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import small_network
+from tests.node.old_networks import old_network
 
 
 @pytest.fixture

@@ -4,14 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.lightclient.proof_file import describe_result
 from bflnode.node.api.selection_types import NO_REPORTS, selection_facts
 from bflnode.node.commands.operations.report_text import print_report
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.selection import best_text, selection_json
-from bflnode.node.tasks.notes import selection_notes
 from tests.consensus.economy.contract_harness import REQUESTER
 from tests.consensus.rounds import test_selection
 from tests.consensus.rounds.test_selection import in_edition, play, play_history, play_values, report

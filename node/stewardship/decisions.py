@@ -31,18 +31,13 @@ OWN_VOTE_S = 20.0
 POLL_S = 0.2
 
 
-def consortium(reader: Questions) -> Decisions:
-    """The members and decisions."""
-    return reader.decisions()
-
-
 def is_awaited(member: Member) -> bool:
     """Whether a member's vote begins only once its node has caught up."""
     return member.get("offer") is not None and not member["votes"]
 
 
 def consortium_after_arrival(reader: Questions, home: Home) -> Decisions:
-    """`consortium`, once this home's node has accepted any vote that it was offered."""
+    """The members and decisions, once this home's node has accepted any vote that it was offered."""
     own, deadline_s = account_text(home.load_account()), time.monotonic() + OWN_VOTE_S
     with long_step(print_to_stderr, "waiting for this node to catch up and accept its vote"):
         while True:

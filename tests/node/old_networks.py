@@ -13,6 +13,6 @@ def old_network(directory: Path, edition: int, validators: int = 1) -> Testnet:
     testnet = small_network(directory, validators=validators, rule="paa", probe_mode="aggregator")
     genesis = replace(testnet.homes[0].load_genesis(), edition=edition)
     genesis = replace(genesis, tasks=(replace(genesis.tasks[0], proposes_blocks=False),))
-    for home in testnet.homes:
-        home.genesis_file.write_text(format_genesis(genesis))
+    for file in (testnet.directory / "genesis.json", *(home.genesis_file for home in testnet.homes)):
+        file.write_text(format_genesis(genesis))
     return testnet

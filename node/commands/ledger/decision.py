@@ -135,7 +135,7 @@ def draft(out: Path | None, force: bool, home: "Home", as_json: bool, is_new: bo
     from bflnode.consensus.chain.transaction import MAX_ACTIONS, Decide
     from bflnode.consensus.codec.types import ChainId
     from bflnode.node.state.decision_file import DecisionFile
-    from bflnode.node.stewardship.decisions import consortium, review
+    from bflnode.node.stewardship.decisions import review
     from bflnode.node.stewardship.unconfirmed_draft import UnconfirmedDraft
 
     if out is None and not given.get("send"):
@@ -151,11 +151,11 @@ def draft(out: Path | None, force: bool, home: "Home", as_json: bool, is_new: bo
         omitted = ("send", "yes", *["valid_blocks"] * (given["valid_blocks"] == VALID_BLOCKS))
         arguments = {key: value for key, value in given.items() if value and key not in omitted}
         with reading(home) as reader:
-            attempt = UnconfirmedDraft(home, consortium(reader), arguments, is_new=is_new)
+            attempt = UnconfirmedDraft(home, reader.decisions(), arguments, is_new=is_new)
         if _resume(home, attempt, out, asks=asks, as_json=as_json):
             return
     with reading(home) as reader:
-        chain = consortium(reader)
+        chain = reader.decisions()
         actions = tuple(drafted_actions(reader, chain, member_names(home, chain), given))
         if not 1 <= len(actions) <= MAX_ACTIONS:
             raise click.UsageError(f"give 1 to {MAX_ACTIONS} actions, such as --add-member or --remove.")
@@ -392,7 +392,6 @@ def _confirm(question: str) -> None:
 def _review(home: "Home", file: "DecisionFile") -> tuple[dict[str, Any], list[Path]]:
     """The decision in words, and this home's keys whose signatures count."""
     from bflnode.node.stewardship.decisions import (
-        consortium,
         consortium_after_arrival,
         described,
         has_vote,
@@ -406,7 +405,7 @@ def _review(home: "Home", file: "DecisionFile") -> tuple[dict[str, Any], list[Pa
     lacking = "stake"
     if home.account_key_file.exists():
         with reading(home) as reader:
-            chain = consortium(reader) if keys else consortium_after_arrival(reader, home)
+            chain = reader.decisions() if keys else consortium_after_arrival(reader, home)
             lacking = "vote" if chain["has_member_votes"] else "stake"
             if has_vote(home, chain):
                 answer = review(reader, home, file) | {"summary": named_summary(home, chain, file)}
@@ -494,11 +493,10 @@ def _show_applied(answer: dict[str, Any]) -> None:
 @reading_options
 def list_decisions(home: "Home", as_json: bool) -> None:
     """List the members, and the applied and pending decisions."""
-    from bflnode.node.stewardship.decisions import consortium
     from bflnode.node.stewardship.lapsed_requests import lapsed_requests
 
     with reading(home) as reader:
-        chain = consortium(reader)
+        chain = reader.decisions()
         peers = reader.net_info()["peers"] if reader.is_running and not rpc_url() else []
     lapsed = [] if rpc_url() else list(lapsed_requests(home, chain, member_names(home, chain)))
     pending = [] if rpc_url() else pending_json(home, chain, {peer["account"] for peer in peers})

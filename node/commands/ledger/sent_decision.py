@@ -42,7 +42,6 @@ def is_code(text: str) -> bool:
 
 def find_sent(home: "Home", code: str) -> "SentDecision":
     """The decision of which any draft has a code with this start; raises `CommandError`."""
-    from bflnode.node.stewardship.decisions import consortium
     from bflnode.node.stewardship.pending_decisions import is_superseded
     from bflnode.node.stewardship.sent_decisions import MIN_CODE_DIGITS
 
@@ -51,7 +50,7 @@ def find_sent(home: "Home", code: str) -> "SentDecision":
         raise CommandError(f"an ID is at least {MIN_CODE_DIGITS} digits of a code: see `bflnode decision list`")
     with reading(home) as reader:
         while True:
-            chain = consortium(reader)
+            chain = reader.decisions()
             found = _matching(home, chain, digits)
             is_current = any(one.ending or not is_superseded(chain, one.file) for one in found)
             if not found and (applied := _applied_with_code(chain, digits)):

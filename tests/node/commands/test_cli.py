@@ -81,7 +81,9 @@ def test_every_verb_is_in_the_reference() -> None:
     ("modules", "heavy"),
     [
         pytest.param("node.cli", "torch libp2p trio numpy pydantic plyvel httpx nacl rich", id="help"),
-        pytest.param("node.rpc.reader, node.rpc.calls, node.testnets.processes", "torch libp2p", id="a stopped home"),
+        pytest.param(
+            "node.queries.reader, node.queries.dispatch, node.testnets.processes", "torch libp2p", id="a stopped home"
+        ),
     ],
 )
 @pytest.mark.slow

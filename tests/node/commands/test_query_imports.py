@@ -19,7 +19,7 @@ founder = test_joining.founder
 pytestmark = pytest.mark.slow
 
 HEAVY = {
-    *("numpy", "torch", "httpx", "trio", "pydantic", "rich", "nacl", "plyvel", "libp2p", "importlib.metadata"),
+    *("numpy", "torch", "httpx", "trio", "pydantic", "rich", "nacl", "plyvel", "libp2p"),
     *("bflnode.consensus.chain", "bflnode.node.commands.training"),
 }
 

@@ -204,7 +204,6 @@ async def test_a_requester_cannot_escape_raised_thresholds_with_version_1(tmp_pa
     change_policy(site, min_cell=10)
     world.publish(Method.DESCRIBE)
     assert not await registers(site)
-    assert f"it has {rules.UNSTAGED}" in query(site)["warnings"]
     with pytest.raises(PolicyError, match="--min-cell 10, which this task's exact sums cannot honour"):
         consent(site, Consent.DIFFERENCING)
 

@@ -34,7 +34,7 @@ def test_every_running_round_is_shown_and_the_journal_is_in_time_order(tmp_path)
 
 def test_a_node_with_a_pending_task_is_not_called_idle():
     assert _idle_text({"pending_tasks": [{}]}) == "waiting for your decision on 1 task"
-    assert _idle_text({"pending_tasks": []}) == "nothing to do"
+    assert _idle_text({"pending_tasks": [], "progress": []}) == "nothing to do"
 
 
 @pytest.mark.parametrize("edition", [1, 3, 4])

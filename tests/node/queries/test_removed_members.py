@@ -5,6 +5,7 @@ from pathlib import Path
 import click
 import pytest
 
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.commands.training.tasks import draft_for_chain
@@ -59,7 +60,7 @@ def test_a_validator_that_let_a_task_pass_is_not_expected_but_a_new_one_is() -> 
     assert expected_sites(harness.tree, harness.genesis, {}) == 4
 
 
-def waiting_for_four(edition=8, registered=(0, 1, 2), **changes):
+def waiting_for_four(edition=LATEST_EDITION, registered=(0, 1, 2), **changes):
     harness = network(edition=edition, actors=4)
     harness.registers = False
     publish(harness, actor=0, clients_start=4, **changes)

@@ -49,7 +49,7 @@ class Node:
 def node(tmp_path, monkeypatch):
     """A node after a transfer that timed out."""
     made = Node(make_home(tmp_path / "home"))
-    monkeypatch.setattr(sending, "POLL_S", 0)
+    monkeypatch.setattr("bflnode.node.operations.sending.POLL_S", 0)
     with monkeypatch.context() as patch:
         patch.setattr(sending, "WAIT_S", 0)
         with pytest.raises(CommandError, match="still pending"):

@@ -18,6 +18,9 @@ from bflnode.node.commands.training.model_summary import print_summary
 def test_a_model_at_chance_is_not_recommended(capsys, facts, step):
     score = {"kind": "shared", "id": "ab", "round": 1, "class_rates": None, "metrics": {}, "samples": 9, "command": ""}
     site = {"status": "scored", "scores": [score], "served": "shared", "default": "shared", "warnings": []}
-    print_summary({"site": site | {"is_uninformative": True} | facts}, [])
+    print_summary(
+        {"site": site | {"is_uninformative": True} | facts, "cautions": [], "is_initial": False, "personalisation": ""},
+        [],
+    )
 
     assert f"Next step: {step}" in capsys.readouterr().out

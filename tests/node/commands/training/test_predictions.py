@@ -155,7 +155,7 @@ def test_an_export_reads_the_text_column_of_the_training_data(text_task, tmp_pat
     path, texts = tmp_path / "sms.csv", [f"{TEXTS[row % 2]} it‰Û÷s {row}" for row in range(10)]
     frame = pd.DataFrame({"v1": ["ham", "spam"] * 5, "v2": texts})
     frame.to_csv(path, index=False, encoding="cp1252")
-    line, mapping = re.search(r"`(encoding = .*?)`.* (\S+\.toml)", refusal("predict", "sms.csv"), re.DOTALL).groups()
+    mapping, line = re.search(r" (\S+\.toml):.*`(encoding = .*?)`", refusal("predict", "sms.csv"), re.DOTALL).groups()
     (tmp_path / mapping).write_text(line)
     options = LoadOptions(preprocessing=preprocessing, text="v2", table=TableOptions(target="v1"))
     save_shard(home.shard, load("table", path, options))

@@ -319,6 +319,8 @@ def _manifests(wanted: NewHome, genesis: Genesis, founding: FoundingFile | None)
 def _source(wanted: NewHome, founding: FoundingFile | None) -> Source:
     table = wanted.table
     is_table = wanted.data is not None and wanted.data[0] == TABLE and not wanted.text
+    if founding is not None and table.schema is not None and (agreed := founding.dictionary or founding.schema):
+        table = replace(table, schema=table.schema.with_default_version(agreed.version))
     if founding is not None and is_table and table.schema is None:
         table = replace(table, schema=founding.dictionary)
     if founding is not None and founding.schema is not None:

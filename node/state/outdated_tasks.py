@@ -69,7 +69,8 @@ def outdated_remedy(state: StateReader, task: Task) -> str:
         steps.append("upgrade the chain (see `bflnode chain upgrade status`)")
     if task.status in _UNFINISHED and task.terms is not None and task.terms.epsilon_milli:
         steps.append(f"end the task, which reserves privacy budget ({_ways_to_end(task)})")
-    steps.append(f"publish it again with `bflnode task publish {task.number}`")
+    source = 0 if task.repeats else task.number  # only a copy of the genesis task gets a reward that a member can pay
+    steps.append(f"publish it again with `bflnode task publish {source}`, which names anything that it cannot copy")
     return ", then ".join(steps)
 
 

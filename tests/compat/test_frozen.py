@@ -11,6 +11,7 @@ import pytest
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.node.config.home import Home
+from bflnode.node.experiments.store import open_folder
 from bflnode.node.state.stored_chain import open_store
 from tests.compat.archives import FROZEN, awake, recorded, unpack, without_baselines
 from tests.compat.played import ACTORS, Played
@@ -174,9 +175,9 @@ def test_an_unfinished_experiment_is_reported_and_goes_on_only_under_its_own_rul
     resumed = run("experiment", "resume", results)
 
     after = read("experiment", "report", results, "--no-plots")
-    if frozen.name.startswith("12-"):
+    if open_folder(results).experiment.edition == LATEST_EDITION:
         assert (resumed.exit_code, read("experiment", "list", results)["state"]) == (0, "done")
         assert before != after
     else:
-        assert "edition" in complaint(resumed, 1)
+        assert "cannot be completed, because it has the rules and defaults of edition" in complaint(resumed, 1)
         assert before == after

@@ -52,9 +52,7 @@ def test_every_output_keeps_its_keys_types_and_values(site, grouped, monkeypatch
 
     assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
     del before["status"]["version"], before["members"]["time_ms"]
-    unpaid = [note for note in now["status"]["task_notes"] if note.startswith("unpaid in round")]
-    assert ["label check failed" in note for note in unpaid] == [True] * (site == SWAPPED)
-    before["status"]["task_notes"] += unpaid
+    assert ["is outdated" in note for note in now["status"]["task_notes"]] == [True] * len(RUNNING_ROUNDS)
     assert_same_values(before, now, tolerance=1e-4)
 
 

@@ -63,7 +63,7 @@ def test_up_upgrades_the_chain_once_and_its_advice_trains_a_task_with_todays_ter
     try:
         first, second = (" ".join(network.cli("testnet", "up", str(repeating)).split()) for _ in range(2))
         [advice] = re.findall(r"`bflnode (task publish .*?)`", first)
-        published = read(*shlex.split(advice), "--set", "seed=1", "--yes")
+        published = read(*shlex.split(advice), "--yes")
         wait_for_tasks([repeating / "node0"], (published["id"],))
     finally:
         network.down()

@@ -56,7 +56,7 @@ def assert_same_values(before: Any, now: Any, tolerance: float = 1e-9) -> None:
     expected = {
         path: value
         for path, value in leaves(before)
-        if "/notes/" not in path and not (isinstance(value, str) and re.search(r" |^FOLDER|^$", value))
+        if not re.search("/(task_)?notes/", path) and not (isinstance(value, str) and re.search(r" |^FOLDER|^$", value))
     }
     found = dict(leaves(now))
     assert expected

@@ -95,7 +95,7 @@ def test_a_task_that_nobody_trains_is_refunded_and_keeps_its_rounds_model_and_ch
     )
     if spent:
         assert read("status", *home)["privacy"]["epsilon"] == spent["epsilon"]
-    if shown["has_model"]:
+    if shown["has_model"] and shown["terms"]:  # a task without terms has only its clusters' models
         read("task", "result", task.number, "-o", tmp_path / "kept.safetensors", *home)
     assert read("chain", "verify", *home)["is_valid"]
 
@@ -138,7 +138,7 @@ def test_a_private_task_is_not_trained_and_the_advice_gives_its_result_under_tod
         eventually("health has the cause", lambda: "task-outdated" in run("health", "--json", *north).stdout)
         reason = read("task", "show", "study", *north)["status_reason"]
         [publish] = (shlex.split(one) for one in re.findall(r"`bflnode (task publish .*?)`", reason))
-        assert "`bflnode chain upgrade approve -o NAME.json`" in complaint(run(*publish, "--yes", *north), 1)
+        assert "`bflnode chain upgrade approve -o NAME.json" in complaint(run(*publish, "--yes", *north), 1)
         read("chain", "upgrade", "approve", "-o", folder / "alone.json", *north)
         assert "more than two thirds are required" in said("chain", "upgrade", "apply", folder / "alone.json", *north)
         assert upgrade(network.testnet, folder).exit_code == 0

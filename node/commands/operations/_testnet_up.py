@@ -213,10 +213,11 @@ def _show_end(loaded: "Testnet", node: "NodeStatus") -> None:
 def _outdated_text(loaded: "Testnet", numbers: Sequence[int]) -> str:
     home = f"--home {shlex.quote(str(loaded.directory))}"
     subject = f"Tasks {listed(numbers)} have" if numbers[1:] else f"Task {numbers[0]} has"
+    source = 0 if loaded.options.repeats else numbers[0]  # as in `outdated_remedy`
     series = " The repeating task passes these terms on, so its series stays idle." * loaded.options.repeats
     return (
         f"{subject} the outdated terms of an earlier edition, which no node trains.{series} Finished rounds and models "
-        f"stay. `bflnode task publish {numbers[0]} {home}` publishes a task again, with today's terms."
+        f"stay. `bflnode task publish {source} {home}` publishes a task again, with today's terms."
     )
 
 

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from .promises import description_file, stored
-from .released import RELEASES, REPOSITORY, Released
+from .released import RELEASES, REPOSITORY, Released, check_out
 
 
 def main() -> None:
@@ -36,8 +36,12 @@ def main() -> None:
 
 def _write(commit: str) -> None:
     from .answers import describe_answers
+    from .documented_names import extract, packed
     from .formats import describe_formats
 
+    with TemporaryDirectory(prefix="docs") as folder:
+        check_out(commit, Path(folder))
+        _store(commit, "names", packed(extract(Path(folder))))
     _store(commit, "formats", describe_formats())
     with TemporaryDirectory(prefix="d") as folder:
         answers = describe_answers(Path(folder))

@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import sys
 import tarfile
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from io import BytesIO
 from pathlib import Path
 
@@ -86,6 +86,13 @@ def has(commit: str) -> bool:
     return found.returncode == 0
 
 
+def check_out(commit: str, folder: Path, only: Collection[str] = ()) -> None:
+    """Write a commit's files into a folder; with `only`, those of these top-level folders."""
+    archive = subprocess.run(["git", "-C", str(REPOSITORY), "archive", commit], capture_output=True, check=True)
+    with tarfile.open(fileobj=BytesIO(archive.stdout)) as files:
+        files.extractall(folder, [entry for entry in files if not only or entry.name.partition("/")[0] in only])
+
+
 class Released:
     """The program of a commit, with the dependencies that are installed for the present one.
 
@@ -99,10 +106,7 @@ class Released:
         self.interpreter = sys.executable
         if (folder / "bflnode" / PACKAGES[-1]).exists():
             return
-        archive = subprocess.run(["git", "-C", str(REPOSITORY), "archive", commit], capture_output=True, check=True)
-        with tarfile.open(fileobj=BytesIO(archive.stdout)) as files:
-            wanted = [entry for entry in files if entry.name.partition("/")[0] in (*PACKAGES, "package", "tests")]
-            files.extractall(folder, wanted)
+        check_out(commit, folder, (*PACKAGES, "package", "tests"))
         if (folder / "package").exists():
             (folder / "package").rename(folder / "bflnode")
         for package in PACKAGES:

@@ -1,5 +1,7 @@
 """After an update, a released home knows the persons of all its tasks, and gives none of them a second budget."""
 
+import json
+
 import pytest
 
 from bflnode.fl.data.overlap import shared_records
@@ -7,8 +9,9 @@ from bflnode.node.config.home import Home
 from bflnode.node.operations.datasets import open_datasets
 from bflnode.node.privacy.datasets._lost_exports import lost_exports, used_elsewhere
 from bflnode.node.state.privacy_ledger import RELEASES
+from tests.node.command_line import read, run
 
-from .archives import unpack
+from .archives import recorded, unpack
 
 HOMES = [
     "3/tabular:north",
@@ -38,3 +41,37 @@ def test_used_datasets_are_recorded_at_the_update(place, tmp_path):
         assert used_elsewhere(store, dataset, budget) is None
         if used & {dataset, ""}:
             assert shared_records(own, recorded[budget]) > 0, dataset
+
+
+@pytest.fixture
+def north(tmp_path):
+    """A home of 0.12.0, whose founding task has used the 120 persons of `north.csv` beside it."""
+    return Home(unpack("12/persons", tmp_path) / "north")
+
+
+def test_the_record_and_the_spent_budget_of_a_released_home_are_read_as_they_are(north):
+    record = {file: file.read_bytes() for file in north.root.glob("data/privacy/used*")}
+    [before] = recorded(north.root.parent, "north")["data list"]
+
+    [now] = read("data", "list", "--home", north.root)
+    store, context, warnings = open_datasets(north)
+
+    assert now["privacy"].items() >= before["privacy"].items()
+    assert now["privacy"]["epsilon"] == pytest.approx(2)
+    assert (warnings, lost_exports(store, context)) == ([], [])
+    assert len(json.loads((north.root / "data/privacy/used.json").read_text())["recorded"]) == 1
+    assert {file: file.read_bytes() for file in north.root.glob("data/privacy/used*")} == record
+
+
+def test_the_persons_in_a_released_record_get_no_second_budget(north):
+    """Only the record knows them: their dataset is gone, and each of their rows has changed."""
+    table, home = north.root.parent / "north.csv", ("--home", north.root)
+    header, *rows = table.read_text().splitlines()
+    rows = [",".join((person, f"{age}1", *rest)) for person, age, *rest in (row.split(",") for row in rows)]
+    table.write_text("\n".join([header, *rows]))
+    north.shard.unlink()
+
+    refused = run("data", "add", "again", table, "--task", "first", "--unit", "patient", "--disjoint", *home)
+
+    assert refused.exit_code == 1
+    assert "XXX" in " ".join(refused.stderr.split())

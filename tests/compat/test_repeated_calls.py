@@ -5,6 +5,7 @@ stopped home cannot publish, so there a new request is refused for the chain's e
 """
 
 import json
+import re
 import shutil
 from contextlib import contextmanager
 
@@ -17,20 +18,29 @@ from bflnode.datasets import load_shard
 from bflnode.fl.data.samples import as_float
 from bflnode.node.operations import drafting
 from bflnode.node.studies import training_request
-from bflnode.studies import UnreachableError, connect
+from bflnode.studies import PublicationError, connect
 from tests.node.command_line import read
+from tests.node.paying import paying_home, published
+from tests.node.studies.test_recipe_source import notebook
 from tests.waiting import eventually
 
-from .archives import awake, unpack, upgrade
+from .archives import awake, unpack
+from .released import VERSION_0_12, has
 from .repeated_calls import CALLS, Network, findings, smoothed_loss
+from .shared_releases import preloaded_release
 from .test_frozen_studies import assert_same_values
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_recipes")]
 
 
-@pytest.fixture(scope="module", params=["6/calls", "7/calls", "8/calls", "9/calls"])
+UNLOGGED = ("6/calls", "7/calls", "8/calls")
+
+LOGGED = "9/calls"
+
+
+@pytest.fixture(scope="module")
 def frozen(request, tmp_path_factory):
-    folder = unpack(request.param, tmp_path_factory.mktemp("calls"))
+    folder = unpack(getattr(request, "param", LOGGED), tmp_path_factory.mktemp("calls"))
     for config in folder.glob("*/*/config"):  # the homes are copies now
         read("data", "withdraw", "--confirm-list", "--yes", "--home", config.parent)
     return folder
@@ -53,33 +63,63 @@ def assert_repeats(frozen, network, node):
 
 @contextmanager
 def running_copy(folder, place):
+    """A copy of a testnet, which `testnet up` has upgraded."""
     network = awake(shutil.copytree(folder, place / "net"))
     for home in network.testnet.homes:
         read("data", "withdraw", "--confirm-list", "--yes", "--home", home.root)
     network.up()
     try:
+        status = "chain", "upgrade", "status", "--home", network.directory / "north"
+        eventually("the upgrade applies", lambda: read(*status)["edition"] == LATEST_EDITION)
         yield network
     finally:
         network.down()
 
 
-def upgrade_chain(network):
-    status = "chain", "upgrade", "status", "--home", network.directory / "north"
-    if read(*status)["edition"] < LATEST_EDITION:
-        applied = upgrade(network.testnet, network.directory)
-        assert applied.exit_code == 0, applied.output
-    eventually("the upgrade applies", lambda: read(*status)["edition"] == LATEST_EDITION)
+def advised_task(node, call, folder):
+    """The task that a call returns, or that its refusal names, with the recipe that the release wrote for it."""
+    try:
+        return call(node), False
+    except PublicationError as error:
+        number = re.search(r"`training\((\d+)\)` opens that task; to train again, give a new `name=`", str(error))[1]
+    digest = read("task", "show", number, "--home", folder / "north")["architecture"].removeprefix("recipe/")
+    return node.training(int(number), next(folder.glob(f"north/data/recipes/{digest}/code"), None)), True
 
 
 @pytest.mark.parametrize("network", CALLS)
-def test_after_the_update_each_call_returns_its_task_and_predictions(frozen, network):
+@pytest.mark.parametrize("frozen", UNLOGGED, indirect=True)
+def test_an_unlogged_call_returns_its_task_or_names_it_and_that_task_predicts_as_before(frozen, network):
+    before, node = released(frozen, network), north(frozen / network)
+
+    found = {label: advised_task(node, call, frozen / network) for label, call in CALLS[network].items()}
+
+    assert {label: task.id for label, (task, _) in found.items()} == {label: one["id"] for label, one in before.items()}
+    assert any(is_refused for _, is_refused in found.values())
+    assert_same_values(before, {label: findings(task, network, frozen) for label, (task, _) in found.items()}, 1e-5)
+
+
+@pytest.mark.parametrize("frozen", ["7/calls"], indirect=True)
+def test_after_the_chain_upgrade_an_unlogged_call_pays_only_under_a_new_name(frozen, short_path):
+    with running_copy(frozen / "images", short_path) as net:
+        node, home = north(net.directory), ("--home", net.directory / "north")
+        nonce = read("account", *home)["next_nonce"]
+
+        for label, call in CALLS["images"].items():
+            assert advised_task(node, call, net.directory)[0].id == released(frozen, "images")[label]["id"]
+        assert read("account", *home)["next_nonce"] == nonce
+
+        again = node.train("linear", name="again", rounds=1)
+        assert (again.number, node.train("linear", name="again", rounds=1).id) == (len(CALLS["images"]), again.id)
+
+
+@pytest.mark.parametrize("network", CALLS)
+def test_after_the_update_each_logged_call_returns_its_task_and_predictions(frozen, network):
     assert_repeats(frozen, network, north(frozen / network))
 
 
 @pytest.mark.parametrize("network", CALLS)
 def test_after_the_chain_upgrade_they_do_too_and_pay_nothing(frozen, network, short_path):
     with running_copy(frozen / network, short_path) as net:
-        upgrade_chain(net)
         home = "--home", net.directory / "north"
         nonce = read("account", *home)["next_nonce"]
 
@@ -124,24 +164,15 @@ def without(settings, key):
     ],
 )
 def test_a_changed_or_dropped_argument_publishes_anew(frozen, network, model, settings):
-    with pytest.raises(UnreachableError, match="no node runs"):
+    with pytest.raises(PublicationError, match="a new task needs edition"):
         north(frozen / network).train(model, **settings)
-
-
-def test_a_named_call_without_a_model_matches_the_released_default_and_its_seed(frozen):
-    node, identifier = north(frozen / "images"), released(frozen, "images")["default"]["id"]
-    name = node.training(identifier).name
-
-    assert node.train(name=name, rounds=1).id == identifier
-    with pytest.raises(UnreachableError, match="no node runs"):
-        node.train(name=name, rounds=1, seed=2)
 
 
 def test_changed_code_publishes_anew(frozen):
     def other_loss(outputs, targets):
         return 2 * smoothed_loss(outputs, targets)
 
-    with pytest.raises(UnreachableError, match="no node runs"):
+    with pytest.raises(PublicationError, match="a new task needs edition"):
         north(frozen / "images").train(Network, loss=other_loss, name="own-loss", rounds=1)
 
 
@@ -167,7 +198,7 @@ def test_the_column_global_has_the_score_of_the_model_also_without_class_rates(f
     assert evaluated["loss"] == pytest.approx(row["global_equal"], rel=1e-5)
 
 
-def test_this_versions_calls_are_recorded_and_outlast_an_upgrade_and_new_defaults(frozen, short_path, monkeypatch):
+def test_this_versions_calls_are_logged_and_outlast_new_defaults(frozen, short_path, monkeypatch):
     with running_copy(frozen / "images", short_path) as net:
         lines = []
         node = north(net.directory, lines)
@@ -177,7 +208,6 @@ def test_this_versions_calls_are_recorded_and_outlast_an_upgrade_and_new_default
         ]
         unnamed, named = (call() for call in calls)
         assert (calls[0]().id, lines[-1].split()[0]) == (unnamed.id, "Reusing")
-        upgrade_chain(net)
         monkeypatch.setattr(training_request, "DEFAULT_REWARD", 0.02)
         assert [call().id for call in calls] == [unnamed.id, named.id]
 
@@ -185,3 +215,36 @@ def test_this_versions_calls_are_recorded_and_outlast_an_upgrade_and_new_default
         assert (dropped.id != named.id, calls[1]().id) == (True, named.id)
         named.cancel()
         assert calls[1]().id not in (named.id, dropped.id)
+
+
+MODEL = """
+import functools, torch
+from bflnode.models import architecture
+
+choose = functools.partial(architecture, "linear/1x8x8/10")
+
+def build():
+    return torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(64, choose().classes * bool(architecture)))
+"""
+
+CALLING = """
+if __name__ == "__main__":
+    import sys
+    from bflnode.studies import connect
+    connect(sys.argv[1]).train(build)
+"""
+
+
+@pytest.mark.skipif(not has(VERSION_0_12), reason="needs the repository's history")
+def test_a_call_whose_recipe_had_internal_imports_keeps_its_task_and_its_recipe(tmp_path, short_path):
+    (program := tmp_path / "program.py").write_text(MODEL + CALLING)
+    with paying_home(short_path, tokens=100) as home:
+        preloaded_release(VERSION_0_12).python(program, home.root)
+        node = connect(home.root, report=lambda _: None)
+
+        repeated = node.train(notebook(MODEL)["build"])
+        changed = node.train(notebook(MODEL.replace("Flatten()", "Flatten(1)"))["build"])
+
+        assert published(home) == [repeated.id, changed.id]
+    assert "bflnode.fl.models.architectures" in (repeated.code / "recipe.py").read_text()
+    assert "bflnode.fl" not in (changed.code / "recipe.py").read_text()

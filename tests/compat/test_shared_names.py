@@ -22,7 +22,7 @@ def continuations(node):
 
 
 def test_a_cancelled_variant_does_not_hide_the_finished_task(tmp_path, short_path):
-    with running_copy(unpack("7/calls", tmp_path) / "images", short_path) as net:
+    with running_copy(unpack("9/calls", tmp_path) / "images", short_path) as net:
         lines, home = [], ("--home", net.directory / "north")
         node = north(net.directory, lines)
         finished = original(node).number

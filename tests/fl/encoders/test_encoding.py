@@ -19,8 +19,8 @@ from bflnode.fl.encoders.cache import cache_folder, clear_cache
 from bflnode.fl.encoders.cached import embed_images, embed_texts
 from bflnode.fl.encoders.parallel import BATCHES_PER_WORKER, MAX_WORKERS, run_batches
 from bflnode.fl.images.file import UnreadableImage, check_image, decode_image, decode_shrunk
-from bflnode.fl.loaders import encoded as datasets
-from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders import encoded
+from bflnode.fl.loaders.datasets import load, read_records
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.loaders.texts import read_texts
 from bflnode.fl.serving.unlabelled import read_unlabelled
@@ -166,8 +166,8 @@ def test_only_files_beyond_the_memory_limit_are_read_again(image, tmp_path, monk
     for file, pixels in zip(files, IMAGES, strict=False):
         file.parent.mkdir(parents=True, exist_ok=True)
         Image.fromarray(pixels.transpose(1, 2, 0)).save(file)
-    monkeypatch.setattr(datasets, "MAX_HELD_BYTES", 2 * IMAGES[0].nbytes)
-    records = datasets.read_records("imagefolder", tmp_path / "images", image)
+    monkeypatch.setattr(encoded, "MAX_HELD_BYTES", 2 * IMAGES[0].nbytes)
+    records = read_records("imagefolder", tmp_path / "images", image)
     digests = [content_digest(file.read_bytes()) for file in files]
 
     written(files[1], "changed")
@@ -239,7 +239,7 @@ def test_a_damaged_or_foreign_cache_does_not_change_the_result(text, tmp_path, m
 @pytest.mark.parametrize("held_bytes", [0, datasets.MAX_HELD_BYTES])
 @pytest.mark.parametrize("is_archive", [False, True])
 def test_training_and_prediction_encode_image_files_alike(image, tmp_path, monkeypatch, is_archive, held_bytes):
-    monkeypatch.setattr(datasets, "MAX_HELD_BYTES", held_bytes)
+    monkeypatch.setattr(encoded, "MAX_HELD_BYTES", held_bytes)
     root = tmp_path / "images"
     for number, pixels in enumerate(IMAGES[:6]):
         (root / "ab"[number % 2]).mkdir(parents=True, exist_ok=True)

@@ -236,7 +236,7 @@ def test_a_damaged_or_foreign_cache_does_not_change_the_result(text, tmp_path, m
     assert "bflnode encoder clear-cache" in caplog.text
 
 
-@pytest.mark.parametrize("held_bytes", [0, datasets.MAX_HELD_BYTES])
+@pytest.mark.parametrize("held_bytes", [0, encoded.MAX_HELD_BYTES])
 @pytest.mark.parametrize("is_archive", [False, True])
 def test_training_and_prediction_encode_image_files_alike(image, tmp_path, monkeypatch, is_archive, held_bytes):
     monkeypatch.setattr(encoded, "MAX_HELD_BYTES", held_bytes)

@@ -17,7 +17,7 @@ from bflnode.fl.recipes.runner.local_tensors import size_in_memory
 from bflnode.node.daemon import _started, _write_address_file
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties import baseline_schedule
-from bflnode.node.duties.baseline_schedule import DEFERRED_OVERDUE_S, MAX_POLL_GAP_S, WAITING_POLLS, BaselineSchedule
+from bflnode.node.duties.baseline_schedule import DEFERRED_OVERDUE_S, MAX_POLL_GAP_S, BaselineSchedule
 from bflnode.node.duties.final_scoring import FinalScorer
 from bflnode.node.duties.local_baseline import Controls
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
@@ -72,27 +72,18 @@ def busy_site(status=TaskStatus.DONE):
     return schedule_of(view(SMALL, 100, TaskStatus.RUNNING), view(LARGE, 2**30, status))
 
 
-async def poll(schedule, times, gap_s):
-    for _ in range(times):
-        await trio.sleep(gap_s)
-        schedule.note_poll(LARGE)
-
-
-async def test_a_baseline_trains_first_and_at_normal_priority_while_a_caller_polls(autojump_clock):
+async def test_a_baseline_trains_first_and_at_normal_priority_while_a_caller_waits(autojump_clock):
     schedule = busy_site()
     schedule.note_scored(LARGE)
-    await poll(schedule, WAITING_POLLS, 2)  # as the programs of 0.7.0 do
+    schedule.request(LARGE)
     assert (schedule.next_task().id, schedule.gives_way(LARGE), schedule.may_train(SMALL)) == (LARGE, False, False)
     await trio.sleep(MAX_POLL_GAP_S + 1)
     assert (schedule.next_task().id, schedule.may_train(LARGE)) == (SMALL, False)
 
 
-@pytest.mark.parametrize(("is_scored", "gap_s"), [(False, 2), (True, 0.1), (True, MAX_POLL_GAP_S + 1)])
-async def test_other_queries_do_not_start_a_deferred_baseline(autojump_clock, is_scored, gap_s):
+async def test_a_request_before_the_scores_does_not_start_a_deferred_baseline(autojump_clock):
     schedule = busy_site()
-    if is_scored:
-        schedule.note_scored(LARGE)
-    await poll(schedule, 3 * WAITING_POLLS, gap_s)
+    schedule.request(LARGE)
     assert not schedule.may_train(LARGE)
 
 
@@ -103,7 +94,7 @@ async def test_a_cancelled_tasks_baseline_trains_beside_another_task_only_for_a_
     assert not schedule.may_train(LARGE)
     await trio.sleep(DEFERRED_OVERDUE_S)
     assert schedule.may_train(LARGE) == trains
-    await poll(schedule, WAITING_POLLS, 1)
+    schedule.request(LARGE)
     assert schedule.may_train(LARGE)
 
 
@@ -114,7 +105,7 @@ async def test_an_idle_site_leaves_a_cancelled_tasks_deferred_baseline_and_drops
     assert (schedule.may_train(SMALL), schedule.may_train(LARGE), schedule.unwanted()) == (True, is_wanted, [])
     await trio.sleep(DEFERRED_OVERDUE_S)
     assert schedule.unwanted() == ([] if is_wanted else [LARGE])
-    await poll(schedule, WAITING_POLLS, 1)
+    schedule.request(LARGE)
     assert (schedule.may_train(LARGE), schedule.unwanted()) == (True, [])
 
 
@@ -147,7 +138,6 @@ def test_a_modules_size_has_its_frozen_tensors_and_all_buffers_once():
 def home(tmp_path, monkeypatch):
     """A site whose baseline is deferred, and which stays busy with another task."""
     monkeypatch.setattr(baseline_schedule, "MAX_CONCURRENT_BYTES", 0)
-    monkeypatch.setattr(baseline_schedule, "WAITING_POLLS", 10**6)
     monkeypatch.setattr(BaselineSchedule, "is_site_training", lambda _: True)
     return small_network(tmp_path, validators=1, control=True, agreed={"wait_for_all": True}).homes[0]
 
@@ -193,19 +183,6 @@ async def test_a_dropped_baseline_ends_the_wait_for_the_final_scores(home, monke
         monkeypatch.setattr(controls_of(node).schedule, "unwanted", lambda: [pending.slot.task])
         await eventually(lambda: not pending_rounds(home))
         assert (await methods.call("model", {"task": "0"}))["site"]["status"] == "scored"
-
-
-@pytest.mark.slow
-async def test_only_the_owners_programs_start_a_baseline(home, monkeypatch):
-    async with running([home]) as [node]:
-        await until_done([node])
-        polls, methods = [], RpcMethods(node, "")
-        monkeypatch.setattr(controls_of(node).schedule, "note_poll", polls.append)
-        for call in (methods.call, methods.call_for_others):  # those of the dashboard and of strangers
-            await call("model", {"task": "0"})
-        await methods.call_for_owner("model", {})
-        assert polls == []
-        assert [bytes.fromhex((await methods.call_for_owner("model", {"task": "0"}))["task"])] == polls
 
 
 @pytest.mark.slow

@@ -5,11 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.chain.transaction import Fault
 from bflnode.fl.models.task_model import compressed_format, task_model
-from bflnode.fl.tensors.compression import DecodedModel, compress
+from bflnode.fl.tensors.compression import DecodedModel, encoded
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import PolicyError
@@ -47,21 +46,19 @@ def watch_training(node, monkeypatch):
     return seen
 
 
-@pytest.mark.parametrize("edition", [7, LATEST_EDITION])
 @pytest.mark.slow
-async def test_only_older_tasks_have_error_feedback_and_every_command_decodes_updates(tmp_path, monkeypatch, edition):
-    homes = small_network(tmp_path, validators=3, rounds=3, agreed=INT8, edition=edition).homes
+async def test_no_rounding_error_is_kept_and_every_command_decodes_updates(tmp_path, monkeypatch):
+    homes = small_network(tmp_path, validators=3, rounds=3, agreed=INT8).homes
     async with opened(homes) as nodes:
         node, trained = nodes[0], watch_training(nodes[0], monkeypatch)
         async with going(nodes):
             await until_done(nodes)
             await eventually(lambda: not list(node.home.held.glob("*")) and not list(node.home.scratch.iterdir()))
-        assert any(held for _, held in trained) == (edition == 7)
-        rounds, residual = settled_rounds(node), None
-        for settled, (tensors, _) in zip(rounds, trained, strict=True):
+        assert not any(held for _, held in trained)
+        for settled, (tensors, _) in zip(settled_rounds(node), trained, strict=True):
             own = client_of(settled, node.key.account)
             base = parse(node.blobs.get(own.base), MODEL.table)
-            update, residual = compress(LAYOUT, tensors, base, residual if edition == 7 else None)
+            update = encoded(LAYOUT, tensors, base)
             assert node.blobs.get(own.revealed.model) == update
             assert {vote.fault for vote in settled.attestations} == {Fault.NONE}
     assert verified(homes[0]) == (True, [3])
@@ -101,8 +98,7 @@ async def test_compression_works_with(tmp_path, options):
     assert verified(homes[0]) == (True, [2])
 
 
-@pytest.mark.parametrize("edition", [7, LATEST_EDITION])
-async def test_a_model_that_the_gate_refuses_leaves_no_update_or_residual(tmp_path, monkeypatch, edition):
+async def test_a_model_that_the_gate_refuses_leaves_no_update(tmp_path, monkeypatch):
     refused = []
 
     def refuse(self, context, task, entry, release=Gate.release):
@@ -112,7 +108,7 @@ async def test_a_model_that_the_gate_refuses_leaves_no_update_or_residual(tmp_pa
         release(self, context, task, entry)
 
     monkeypatch.setattr(Gate, "release", refuse)
-    async with running(small_network(tmp_path, validators=1, rounds=2, agreed=INT8, edition=edition).homes) as [node]:
+    async with running(small_network(tmp_path, validators=1, rounds=2, agreed=INT8).homes) as [node]:
         await eventually(lambda: refused and node.participant.failures.all())
         await eventually(lambda: not [*node.home.held.glob("*"), *node.home.scratch.iterdir()])
 
@@ -120,7 +116,7 @@ async def test_a_model_that_the_gate_refuses_leaves_no_update_or_residual(tmp_pa
 class FreeRider(Cheat):
     async def train(self, duty, last):
         base = parse(self._tools.blobs.get(duty.base), MODEL.table)
-        return await self.commit_to(duty, self._tools.blobs.put(bytes(compress(LAYOUT, base, base)[0])))
+        return await self.commit_to(duty, self._tools.blobs.put(encoded(LAYOUT, base, base)))
 
 
 async def test_an_update_that_changes_nothing_is_not_paid(tmp_path):

@@ -126,12 +126,12 @@ class WrongMatrix(FirstAggregator):
 
 
 @pytest.mark.slow
-async def test_clients_that_send_no_model_of_their_own_are_not_aggregated_and_not_paid(
+async def test_clients_that_send_no_model_of_their_own_are_not_paid(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(validator_work, "QUIET_S", 2.0)
     cheats = (LazyClient, CopyingClient, GarbageClient, Withholder)
-    net = small_network(tmp_path, validators=6, rounds=2, min_clients=2, edition=4)
+    net = small_network(tmp_path, validators=6, rounds=2, min_clients=2)
     async with opened(net.homes) as nodes:
         for cheat, node in zip(cheats, nodes, strict=False):
             cheat(node)
@@ -140,13 +140,14 @@ async def test_clients_that_send_no_model_of_their_own_are_not_aggregated_and_no
         first, second = settled_rounds(nodes[-1])
     exclusions = [client_of(first, node.key.account).exclusion for node in nodes]
     lazy, copying, garbage, withholder, *honest = exclusions
-    assert (lazy, copying) == (Exclusion.COPY, Exclusion.NONE)
+    assert (lazy, copying) == (Exclusion.NONE,) * 2
+    assert client_of(first, nodes[0].key.account).is_unchanged
     assert (garbage, withholder) == (Exclusion.UNAVAILABLE,) * 2
     assert honest == [Exclusion.NONE] * 2
     assert client_of(second, nodes[1].key.account).exclusion is Exclusion.COPY
     for settled in (first, second):
         for client in settled.clients:
-            assert (client.gross > 0) == is_included(settled, client.account)
+            assert (client.gross > 0) == (is_included(settled, client.account) and not client.is_unchanged)
     assert all(not node.network.statistics()["banned"] for node in nodes)
 
 
@@ -154,10 +155,10 @@ async def test_clients_that_send_no_model_of_their_own_are_not_aggregated_and_no
     ("cheat", "fault", "asked"),
     [
         (WrongMean, Fault.OUTPUT_MISMATCH, {}),
-        (WrongMatrix, Fault.OUTPUT_MISMATCH, {"clusters": 2, "shared_permille": 300}),
+        (WrongMatrix, Fault.OUTPUT_MISMATCH, {"agreed": {"clusters": 2}, "shared_permille": 300}),
         (WrongMatrix, Fault.MATRIX_MISMATCH, {"similarity": "prototypes"}),
         (WrongMatrix, Fault.MATRIX_MISMATCH, {"shared_permille": 1000}),
-        (WrongMatrix, Fault.MATRIX_MISMATCH, {"clusters": 2}),
+        (WrongMatrix, Fault.MATRIX_MISMATCH, {"agreed": {"clusters": 2}}),
     ],
 )
 @pytest.mark.slow

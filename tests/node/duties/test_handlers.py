@@ -32,7 +32,7 @@ from bflnode.consensus.rounds.duties import (
 )
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.fl.data.samples import load_shard
-from bflnode.fl.dp.accounting import exposure_of
+from bflnode.fl.dp.accounting import cost_at, delta_of
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.tensors.weights import parse, serialize
@@ -383,7 +383,7 @@ async def test_what_a_private_model_tells_is_written_down_before_anybody_hears_o
         assert at.node.blobs.list() == trained
         [entry] = at.node.journal.entries()
         count = at.node.participant.gate.ledger.binding(entry.task).count
-        assert entry.exposure == pytest.approx(exposure_of(2, count) / at.specification.rounds)
+        assert entry.exposure == pytest.approx(cost_at(2, delta_of(count)) / at.specification.rounds)
         assert (await at.work.reveal(RevealModel(at.slot, commit.commitment, at.soon_ms()))).model.hex() == entry.model
 
 

@@ -17,8 +17,6 @@ from bflnode.fl.methods.method import Local
 from bflnode.fl.methods.prior_rows import PriorRows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.inference import logits, repeatable_torch
-from bflnode.fl.models.networks import get_tensors
-from bflnode.fl.serving.warm_start import MismatchError, with_classes
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.local import measure
@@ -71,19 +69,15 @@ def stored_model(home):
     return stored_models(home, "personalised")[-1].path
 
 
-@pytest.mark.parametrize("edition", [7, 8])
-async def test_every_command_serves_the_measured_model_after_a_restart_and_pruning(tmp_path, edition):
-    homes = network(tmp_path, {"image_shifts": "on", "min_steps": 7}, edition=edition, control=True)
-    is_smoothed = edition == 8
+async def test_every_command_serves_the_measured_model_after_a_restart_and_pruning(tmp_path):
+    homes = network(tmp_path, {"image_shifts": "on", "min_steps": 7}, control=True)
     async with running(homes) as nodes:
         await until(nodes[0], lambda: settled_rounds(nodes[0]))
     home, place = homes[0], ("--home", homes[0].root)
     async with running(homes) as nodes:
         await until_done(nodes)
         await eventually(lambda: not list(home.own_models.glob("*.average")))
-        model = replayed(
-            nodes[0], replace(REGULARISED, image_shifts="on", min_steps=7, smooths_rates=is_smoothed)
-        ).model
+        model = replayed(nodes[0], replace(REGULARISED, image_shifts="on", min_steps=7, smooths_rates=True)).model
         await scored(nodes[0])
         measured = nodes[0].journal.entries()[-1].post
         first = client_of(settled_rounds(nodes[0])[0], nodes[0].key.account).revealed.model
@@ -100,9 +94,9 @@ async def test_every_command_serves_the_measured_model_after_a_restart_and_pruni
     assert not read("model", "eval", "--cluster", 0, *place)["has_memory"]
 
     expected = torch.tensor(logits(model, shard.test.inputs)).softmax(1).float()
-    assert bool(expected.min() > 0) == is_smoothed
+    assert expected.min() > 0
     np.savez(tmp_path / "new.npz", inputs=shard.test.inputs)
-    for which, has_absent_classes in (("personalised", not is_smoothed), ("local-only", True)):
+    for which, has_absent_classes in (("personalised", False), ("local-only", True)):
         said = run("model", "predict", tmp_path / "new.npz", "--which", which, *place).stderr
         assert (f"the {which} model never predicts" in said) == has_absent_classes
         assert said.count("therefore treats as rare") == (not has_absent_classes)
@@ -118,22 +112,17 @@ async def test_every_command_serves_the_measured_model_after_a_restart_and_pruni
     read("model", "get", "--prior", "-o", tmp_path / "own.safetensors", *place)
     exported = bflnode.load_model(tmp_path / "own.safetensors")
     torch.testing.assert_close(exported(torch.tensor(as_float(shard.test.inputs))).softmax(1), expected)
-    if is_smoothed:
-        pixels = (255 * as_float(shard.test.inputs)).astype(np.uint8)
-        read("model", "get", "--prior", "--format", "onnx", "-o", tmp_path / "own.onnx", *place)
-        found, _ = run_onnx((tmp_path / "own.onnx").read_bytes(), pixels)
-        np.testing.assert_allclose(found, torch.tensor(logits(model, pixels)).softmax(1), rtol=1e-3)
-    else:
-        with pytest.raises(MismatchError, match="without --prior"):
-            with_classes(get_tensors(exported.classifier), exported.class_names, exported.class_names, MLP)
+    pixels = (255 * as_float(shard.test.inputs)).astype(np.uint8)
+    read("model", "get", "--prior", "--format", "onnx", "-o", tmp_path / "own.onnx", *place)
+    found, _ = run_onnx((tmp_path / "own.onnx").read_bytes(), pixels)
+    np.testing.assert_allclose(found, torch.tensor(logits(model, pixels)).softmax(1), rtol=1e-3)
 
     stored_model(home).write_bytes(b"damaged")
     assert "--no-memory uses the shared model" in run("model", "eval", "--prior", *place).stderr
 
 
-@pytest.mark.parametrize("options", [{"agreed": {"local_training": "plain"}}, {"edition": 5}], ids=["set", "edition 5"])
-async def test_plain_training_is_the_released_method(tmp_path, options):
-    async with running(network(tmp_path, rounds=2, **options)) as nodes:
+async def test_plain_training_is_the_released_method(tmp_path):
+    async with running(network(tmp_path, rounds=2, agreed={"local_training": "plain"})) as nodes:
         await until_done(nodes)
         replayed(nodes[0], PriorRows())
         await scored(nodes[0])

@@ -185,7 +185,11 @@ async def slow_validators(directory, monkeypatch, **options):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
-    [{}, {"agreed": {"secure_aggregation": True}}, {"edition": 3, "validators": 1, "clusters": 1}],
+    [
+        {},
+        {"agreed": {"secure_aggregation": True}},
+        {"rule": "paa", "probe_mode": "aggregator", "validators": 1, "clusters": 1},
+    ],
     ids=["screened", "masked", "without terms"],
 )
 async def test_an_aggregation_that_outlasts_two_attempts_is_computed_once(tmp_path, monkeypatch, options):
@@ -196,7 +200,7 @@ async def test_an_aggregation_that_outlasts_two_attempts_is_computed_once(tmp_pa
         may_finish.set()
         await until_done(nodes)
         assert settled_rounds(nodes[0])[0].slot.attempt == 2
-        assert (all_tasks(nodes[0].chain.tree)[0].terms is None) == ("edition" in options)
+        assert (all_tasks(nodes[0].chain.tree)[0].terms is None) == ("probe_mode" in options)
         await eventually(lambda: not any(list(node.home.scratch.glob("expected*")) for node in nodes))
     kinds = (TrainJob, ScreenJob, UpdateMatrixJob, AggregateJob, SumJob)
     assert [max(count[kind] for kind in kinds) for count in counts] == [1] * len(nodes)

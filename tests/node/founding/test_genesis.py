@@ -131,12 +131,3 @@ def test_more_reward_than_a_chain_can_have_is_refused(tmp_path: Path) -> None:
     agreed = agreement(tmp_path, NETWORK.replace("rounds = 3", "rounds = 3\nreward = 1e9"))
     with pytest.raises(FoundingError, match="exceed the maximum supply: lower the reward"):
         found(agreed, [member(agreed.hash, name) for name in FOUNDERS])
-
-
-def test_an_edition_without_the_architecture_is_refused(tmp_path: Path) -> None:
-    agreed = agreement(tmp_path, 'architecture = "splines"' + TABLES)
-    members = [member(agreed.hash, name) for name in FOUNDERS]
-
-    assert found(agreed, members, 5).genesis.edition == 5
-    with pytest.raises(FoundingError, match='edition 4 does not support architecture = "splines"'):
-        found(agreed, members, 4)

@@ -115,10 +115,8 @@ def test_a_draft_takes_its_target_from_the_dictionary_and_overwrites_no_file():
     assert "bflnode data schema" in complaint(run("found", "--draft=full.csv", "--target", "died"), 1)
 
 
-@pytest.mark.parametrize(
-    ("edition", "election", "expected"), [(6, "cacc", True), (6, "stake", False), (5, "cacc", False)]
-)
-def test_the_founding_tasks_queue_proposes_blocks_from_edition_6(tmp_path, edition, election, expected):
+@pytest.mark.parametrize(("election", "expected"), [("cacc", True), ("stake", False)])
+def test_the_founding_tasks_queue_proposes_blocks(tmp_path, election, expected):
     agreed = agreement(tmp_path, f'{NETWORK}election = "{election}"\n')
-    founded = found(agreed, [member(agreed.hash, name) for name in agreed.network.founders], edition)
+    founded = found(agreed, [member(agreed.hash, name) for name in agreed.network.founders])
     assert founded.genesis.tasks[0].alternates_proposers is expected

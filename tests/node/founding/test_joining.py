@@ -263,22 +263,42 @@ def test_a_newcomer_gets_peers_with_the_genesis_and_the_network_key_with_its_adm
     assert home.load_credential() is not None
 
 
+VERSIONED = TABLES.replace("[schema]\n", "[schema]\nversion = 2\n")
+
+
 @pytest.mark.parametrize(
     ("text", "chain_id"),
     [
-        (NETWORK, "d1b30fde225de2a374ad7df7c600c175f8121fae0d4928d0d1f160a4598aac89"),
-        (TABLES, "f5b4b2cd512083ad5445b9a72e9d4df8049e15342f86d3a4eec402281b74655b"),
+        (NETWORK, "6b5e4ccaddf5355e"),
+        (VERSIONED, "25a2231fea4f5f36"),
+        ("epsilon = 0" + VERSIONED, "a48f19f4c4b5285e"),
+        ('analysis = "describe"' + VERSIONED.replace("rounds = 3", ""), "53dc3c1fab7b170a"),
+        ('architecture = "gam"' + VERSIONED.replace("rounds = 3", ""), "bc18ff455ecfcad9"),
     ],
-    ids=["images", "tables"],
+    ids=["images", "private table", "table", "analysis", "gam"],
 )
-def test_edition_3_gives_the_genesis_that_version_0_2_made(tmp_path: Path, text: str, chain_id: str) -> None:
+def test_the_genesis_is_the_one_that_version_0_12_computes(tmp_path: Path, text: str, chain_id: str) -> None:
+    """The chain id covers the members' signatures of the agreement's hash."""
     agreed = agreement(tmp_path, text)
-    assert found(agreed, [member(agreed.hash, name) for name in FOUNDERS], 3).genesis.chain_id.hex() == chain_id
+    assert found(agreed, [member(agreed.hash, name) for name in FOUNDERS]).genesis.chain_id.hex()[:16] == chain_id
 
 
-def test_a_genesis_is_recomputed_with_its_own_edition(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    with monkeypatch.context() as earlier:
-        earlier.setattr(found, "__defaults__", (3,))
-        (folder / "genesis.json").unlink()
-        assert made(folder).exit_code == 0
-    assert check_genesis(Home(folder / "north"), folder / "genesis.json").founded.genesis.edition == 3
+def test_an_unchecked_task_that_nodes_would_train_waits_for_the_founder(folder: Path) -> None:
+    """The file's author has given a private task an earlier edition, and an epsilon above the founder's limit."""
+
+    def downgrade(genesis: dict[str, Any]) -> None:
+        genesis["edition"] = 11
+        genesis["tasks"][0]["terms"]["epsilon_milli"] = 50_000
+        genesis["tasks"][0]["specification"]["clusters"] = 1
+        genesis["tasks"][0]["terms"] |= {"adapts_clusters": False, "has_group_models": False}
+
+    home = Home(folder / "north")
+    limit = load_configuration(home).training.epsilon
+
+    joined = read("join", changed(folder, downgrade), "--home", home.root, "--yes", "--approval", "automatic")
+
+    assert "approve it with `bflnode task approve 0`" in joined["unchecked_task"]
+    assert (load_configuration(home).tasks.automatic, load_configuration(home).training.epsilon) == (False, limit)
+    [pending] = read("task", "pending", "--home", home.root)
+    assert "epsilon" in pending["obstacle"]
+    assert BlobStore(home.blobs).has(home.load_genesis().tasks[0].specification.initial_model)

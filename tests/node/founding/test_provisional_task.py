@@ -1,4 +1,4 @@
-"""Founders sign and keep a task whose edition is not chosen yet. Their copies must give the same genesis."""
+"""Founders sign and keep a task whose members are not known yet. Their copies must give the same genesis."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -53,17 +53,16 @@ def founding_recipe():
     return TaskManifest.from_bytes(read_founding_file(Path("genesis.json")).manifest).recipe
 
 
-@pytest.mark.parametrize(("edition", "loop"), [(7, None), (8, OWN_LOOP.loop)])
-def test_a_founder_joins_with_an_own_loop_in_either_edition(edition, loop):
+def test_a_founder_joins_with_an_own_loop():
     write_network(OWN_LOOP)
     introduce()
-    founded = found(read_agreement(Path("network.toml")), read_members(Path("north/north.member")), edition)
+    founded = found(read_agreement(Path("network.toml")), read_members(Path("north/north.member")))
     Path("genesis.json").write_text(founding_text(founded, bytes(32)))
     Path("start").unlink()
 
     succeed("join", "genesis.json", "--home", "north", "--yes")
 
-    assert founding_recipe() == replace(OWN_LOOP, loop=loop)
+    assert founding_recipe() == OWN_LOOP
 
 
 def test_a_founder_whose_copy_lacks_the_loop_is_told_to_sign_again():

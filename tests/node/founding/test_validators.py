@@ -13,7 +13,7 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.founding.continued_genesis import continued_genesis
 from bflnode.node.founding.founding_file import FoundingFile, founding_text, read_founding_file
-from bflnode.node.founding.genesis import Founded, FoundingError, found
+from bflnode.node.founding.genesis import Founded, found
 from bflnode.node.p2p.about import chain_fault, genesis_digests
 from bflnode.node.p2p.messages import About
 from bflnode.node.testnets.folder import load_testnet
@@ -30,13 +30,13 @@ def network(founders: object = THREE, more: str = "") -> str:
     return NETWORK.replace('["north", "south", "east"]', f"{list(founders)}\n{more}")
 
 
-def founded(folder: Path, founders: object = THREE, more: str = "", outbound: str = "", edition: int = 5) -> Founded:
+def founded(folder: Path, founders: object = THREE, more: str = "", outbound: str = "") -> Founded:
     agreed = agreement(folder, network(founders, more))
     members = [
         member(agreed.hash, name, port=port, peer_key=Hash(key_of(name).account), host="192.0.2.7" * (name != outbound))
         for port, name in enumerate(founders, 1)
     ]
-    return found(agreed, members, edition)
+    return found(agreed, members)
 
 
 def test_naming_validators_gives_each_founder_a_vote_and_closes_bonding(tmp_path: Path) -> None:
@@ -61,11 +61,6 @@ def test_naming_validators_gives_each_founder_a_vote_and_closes_bonding(tmp_path
 def test_an_impossible_network_file_is_refused_at_once(tmp_path: Path, founders: object, more: str, fault: str) -> None:
     with pytest.raises(HomeError, match=fault):
         agreement(tmp_path, network(founders, more))
-
-
-def test_earlier_editions_have_no_named_validators(tmp_path: Path) -> None:
-    with pytest.raises(FoundingError, match="edition 4 does not support validators"):
-        founded(tmp_path, more='validators = ["east"]', edition=4)
 
 
 def test_256_founders_fit_into_a_genesis_file_and_dial_four_validators(tmp_path: Path) -> None:
@@ -110,7 +105,6 @@ def test_testnet_clients_are_members_that_dial_the_validators(tmp_path: Path) ->
     assert [len(load_configuration(home).p2p.persistent_peers) for home in homes] == [0, 1, 2, 2, 2]
     for options, fault in (
         ("--clients 253", "at most 256 sites"),
-        ("--clients 1 --edition 4", "does not support --clients"),
         ("--clients 61 --secure-aggregation", "at most 64 participants"),
     ):
         assert fault in complaint(run("testnet", "init", "-v", 4, *options.split(), "-o", tmp_path / "other"), 1)

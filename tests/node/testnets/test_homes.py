@@ -27,6 +27,7 @@ from bflnode.node.testnets import homes as testnet_homes
 from bflnode.node.testnets.folder import free_ports, load_testnet
 from bflnode.node.testnets.homes import SPARE_SHARDS, add_node, make_testnet
 from bflnode.storage.blob_store import BlobStore
+from tests.node.command_line import run
 
 NODES = 4
 OPTIONS = testnet_homes.TestnetOptions(validators=NODES, rounds=3, alpha=0.5)
@@ -100,10 +101,9 @@ def test_every_home_holds_the_tasks_files_and_no_samples_that_its_rules_do_not_n
         ({"rule": "paa", "probe_mode": "aggregator"}, False, False),
         ({"pay": "shapley"}, False, True),
         ({"consensus": "race"}, False, False),
-        ({"edition": 1}, True, True),
     ],
 )
-def test_sets_of_samples_are_made_for_rules_that_use_them_and_for_nodes_of_the_first_release(
+def test_sets_of_samples_are_made_for_rules_that_use_them(
     tmp_path: Path, changes: dict[str, Any], has_probe: bool, has_validation: bool
 ) -> None:
     made = make_testnet(tmp_path / "net", replace(OPTIONS, **changes))
@@ -113,11 +113,19 @@ def test_sets_of_samples_are_made_for_rules_that_use_them_and_for_nodes_of_the_f
     assert blobs.has(specification.validation_set) == has_validation
 
 
-@pytest.mark.parametrize(("changes", "expected"), [({}, (8, True)), ({"clusters": 2}, (2, False))])
-def test_two_clusters_are_fixed_only_if_they_were_asked_for(tmp_path, changes, expected):
-    (task,) = make_testnet(tmp_path / "net", replace(OPTIONS, **changes)).homes[0].load_genesis().tasks
+@pytest.mark.parametrize(("options", "expected"), [((), (8, True)), (("--clusters", 2), (2, False))])
+def test_two_clusters_are_fixed_only_if_they_were_asked_for(tmp_path, options, expected):
+    assert run("testnet", "init", "-v", 3, "--samples", 300, *options, "-o", tmp_path / "net").exit_code == 0
+    (task,) = Home(tmp_path / "net" / "node0").load_genesis().tasks
 
     assert (task.specification.clusters, task.terms.adapts_clusters) == expected
+
+
+@pytest.mark.parametrize(("edition", "cause"), [(11, "can give wrong results"), (99, "knows no later one")])
+def test_a_new_testnet_has_only_the_latest_edition(tmp_path, edition, cause):
+    refused = run("testnet", "init", "--edition", edition, "-o", tmp_path / "net")
+
+    assert (refused.exit_code, f"{cause}: leave out --edition" in refused.stderr) == (2, True)
 
 
 def test_the_task_is_what_was_asked_for(tmp_path: Path) -> None:

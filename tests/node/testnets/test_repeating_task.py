@@ -7,8 +7,10 @@ import pytest
 from bflnode.consensus.lightclient.verifier import trusting_period_ms
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.architectures import architecture
+from bflnode.fl.tensors.weights import parse
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import train
+from bflnode.fl.train.local import SiteRound, measured_round
+from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.sync.absence import SHORTEST_BOND_MS
 from bflnode.node.testnets.demo import live_options
 from bflnode.node.testnets.homes import local_parameters, make_testnet
@@ -22,7 +24,9 @@ def test_the_seed_of_a_task_changes_its_training_by_more_than_rounding(tmp_path)
     task = home.load_genesis().tasks[0].specification
     initial, shard = BlobStore(home.blobs).path(task.initial_model).read_bytes(), load_shard(home.shard)
     configs = [TrainingConfig(batch_size=task.batch_size, seed=seed, device="cpu") for seed in (1, 2)]
-    first, second = (train(architecture(task.architecture), initial, shard, config).losses for config in configs)
+    network = architecture(task.architecture)
+    sites = (SiteRound(network, shard.train, config, SiteTraining()) for config in configs)
+    first, second = (measured_round(site, parse(initial, network.table), shard.test).losses for site in sites)
     assert first != pytest.approx(second, abs=1e-4)
 
 

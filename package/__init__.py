@@ -5,7 +5,9 @@ This folder cannot be named `bflnode`: from the checkout's root, Python would lo
 
 from typing import TYPE_CHECKING
 
-from . import _libp2p_import, stored_paths
+from bflnode.fl.serving import stored_paths as _stored_paths
+
+from . import _libp2p_import
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -17,7 +19,7 @@ if TYPE_CHECKING:
 __all__ = ["__version__", "load_model"]
 
 _libp2p_import.install()
-stored_paths.install()
+_stored_paths.install()
 
 if TYPE_CHECKING:
     __version__: str

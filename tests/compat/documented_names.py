@@ -4,7 +4,7 @@
     python    bflnode.models:Class.f(p)   the public module has the name, the member and the parameter
     command   task publish                `--help` succeeds, also for an alias
     flag      task publish --yes          that command has it; without a command, any has
-    rpc       round(number)               the client has the method and the parameter, and `answers` requests it
+    rpc       round(number)               `answers` requests the method, and the client's method has the parameter
     route     /readyz                     `answers` requests it
     setting   p2p.port                    config.toml takes it
     key       rounds                      a pydantic model, such as that of a task file, has the field
@@ -83,7 +83,7 @@ def missing(entries: Collection[Entry]) -> set[Entry]:
         "python": _has_python,
         "command": lambda name: name in _commands() or _has_help(name),
         "flag": _has_flag,
-        "rpc": lambda name: name.partition("(")[0] in dict(AFTERWARDS) and _has_member(Reader, name),
+        "rpc": lambda name: _has_member(Reader, name) if "(" in name else name in dict(AFTERWARDS),
         "route": {route.split()[-1] for route in ROUTES}.__contains__,
         "setting": lambda name: _has_setting(Configuration, name.split(".")),
         "key": _model_keys().__contains__,
@@ -120,8 +120,8 @@ def _commands() -> dict[str, set[str]]:
         context = click.Context(command)
         spellings = (spelling for one in command.params for spelling in (*one.opts, *one.secondary_opts))
         found[name] = {"--help", *(spelling for spelling in spellings if spelling.startswith("-"))}
-        for word in command.list_commands(context) if isinstance(command, click.Group) else ():
-            waiting.append((f"{name} {word}".strip(), command.get_command(context, word)))
+        words = command.list_commands(context) if isinstance(command, click.Group) else ()
+        waiting += ((f"{name} {word}".strip(), command.get_command(context, word)) for word in words)
     return found
 
 

@@ -9,7 +9,7 @@
     pickles.tar.xz    pickled models and a notebook's recipe, for the release's folder in `releases/` (see `pickles`)
 
 Everything is made by the release's own code, in its own processes. Their clock is late, so that the chains are of the
-past wherever the tests run. docs/internals/compatibility.md lists the other kinds in `frozen/`.
+past wherever the tests run. The other kinds in `frozen/` are never made again.
 """
 
 import json

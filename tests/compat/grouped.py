@@ -1,8 +1,7 @@
-"""Makes the "grouped" archive: a seeded testnet of four validators in two groups, with three running tasks.
+"""The "grouped" archive: a seeded testnet of four validators in two groups, with three running tasks.
 
-`freeze.py` runs this with the packages and tests of the version to be frozen. In the dataset `shard`, north and east
-show the class in an image's upper row, and south and west in its lower row. The dataset `checked` has no groups, but
-west has swapped two of its classes.
+In the dataset `shard`, north and east show the class in an image's upper row, and south and west in its lower row. The
+dataset `checked` has no groups, but west has swapped two of its classes.
 
     task      kind                                                    state
     groups    the default method, which finds two clusters            done, with final scores
@@ -15,23 +14,16 @@ west has swapped two of its classes.
 JSON output for the stopped homes.
 """
 
-import json
-import os
-import sys
 from pathlib import Path
 
 import numpy as np
 
-from bflnode.client import connect
-from bflnode.studies import start_testnet
-from tests.compat.invited import output, stop
-from tests.compat.skewed import KINDS, PREDICT, finish
+from tests.compat.skewed import KINDS, PREDICT
 from tests.compat.studies import do, wait_until
 from tests.node.command_line import run
 
 SITES, SWAPPED = ("north", "south", "east", "west"), "west"
 
-RECORDED_SITES = ("north", SWAPPED)
 
 DONE = ("groups", "own")
 
@@ -118,19 +110,6 @@ def save_sources(folder: Path) -> None:
     np.savez(folder / "inputs.npz", inputs=np.load(folder / "north.npz")["x"][:8, None])
 
 
-def found(folder: Path) -> None:
-    """Make the homes, and start their nodes."""
-    sources = folder.with_name("sites")
-    save_sources(sources)
-    start_testnet(sites={site: sources / f"{site}.npz" for site in SITES}, seed=1, directory=folder).close()
-    sources = sources.rename(folder / "sites")
-    for site in SITES:
-        home = ("--home", folder / site)
-        do("data", "add", "checked", sources / f"{site}-checked.npz", "--disjoint", *home)
-        do("recipe", "add", sources / "network", "--data", "shard", "--requesters", "any", *home)
-    do("testnet", "up", folder)
-
-
 def approve(folder: Path, name: str, site: str) -> None:
     """Approve a task once a site knows it."""
     home = ("--home", folder / site)
@@ -143,41 +122,3 @@ def publish(folder: Path, name: str) -> None:
     do("task", "publish", folder / "sites" / f"{name}.toml", "--data", "shard", "--yes", "--home", folder / "south")
     for site in SITES[1:]:
         approve(folder, name, site)
-
-
-def learn(folder: Path) -> None:
-    """Run the tasks, until each of the last three has settled enough rounds."""
-    (folder / "results").mkdir()
-    for name in DONE:
-        publish(folder, name)
-        approve(folder, name, "north")
-        finish(folder, name)
-    for name in RUNNING_ROUNDS:
-        publish(folder, name)
-    with connect(folder / "north") as node:
-        approve(folder, "loop", "north")
-        wait_until("its recipe has run", lambda: node.task("loop")["round"] > 1)
-        for name in ("labels", "clusters"):
-            approve(folder, name, "north")
-        for name in RUNNING_ROUNDS:
-            wait_until(f"{name} has enough rounds", lambda name=name: node.task(name)["round"] > SETTLED_ROUNDS)
-
-
-def main(folder: Path) -> None:
-    """Make the archive's contents in a new folder."""
-    try:
-        found(folder)
-        os.chdir(folder / "sites")
-        learn(folder)
-    finally:
-        stop(folder)
-        run("testnet", "down", folder)
-    commands = (*COMMANDS, *COMMANDS_WITH_RECIPE)
-    recorded = {site: {line: output(folder, site, line) for line in commands} for site in RECORDED_SITES}
-    for name, rounds in RUNNING_ROUNDS.items():
-        assert recorded["north"][f"task show {name}"]["round"] < rounds, f"{name} stopped late: try again"
-    (folder / "released.json").write_text(json.dumps(recorded).replace(str(folder), "FOLDER"))
-
-
-if __name__ == "__main__":
-    main(Path(sys.argv[1]))

@@ -1,52 +1,24 @@
-"""Chains played by a version's own test harness: whatever its ledger allows, by seeded chance.
+"""Actors that play whatever the ledger allows, by seeded chance. The "played" archives have their chains.
 
-`freeze.py` runs this with the packages and tests of the version to be frozen, so it uses nothing newer than those of
-format 1. Actors are late, silent, copy, lie, quarrel, change their stake, sign twice and stay away; models are only
-named.
+Actors are late, silent, copy, lie, quarrel, change their stake, sign twice and stay away; models are only named.
 """
 
-import sys
-from collections import Counter
 from collections.abc import Sequence
-from dataclasses import replace
-from itertools import islice
-from pathlib import Path
 from random import Random
 
-from bflnode.consensus.chain.specification import ProbeMode, Weighting
-from bflnode.consensus.chain.task import Phase, TaskStatus
+from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.chain.transaction import Fault, Slot, Transaction
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.ledger import next_deadline_ms
 from bflnode.consensus.rounds.duties import AttestTo, Duty, FetchAndVote, RevealModel, Train
-from bflnode.consensus.store.tables import SETTLED, all_tasks, current_round, current_validators
+from bflnode.consensus.store.tables import current_round, current_validators
 from tests.consensus.harness import Harness, blob
-from tests.consensus.setups import OUTSIDER, SPECIFICATION, make_setup
-from tests.node.stored_homes import home_of
+from tests.consensus.setups import OUTSIDER
 
 ACTORS = 6
 
 IDLE = 5
 """An actor without stake that registers again and again, and never trains."""
-
-PARAMETERS = {
-    "max_step_ms": 60_000,
-    "minimum_stake": 5,
-    "unbonding_ms": 5_000,
-    "jail_ms": 2_000,
-    "attendance_window": 10,
-    "missed_to_jail": 6,
-}
-
-TASKS = 3
-
-ENDED = (TaskStatus.DONE, TaskStatus.CANCELLED)
-
-MOST_BLOCKS = 300
-
-SEEDS = (4, *range(6, 20))
-"""The first two that leave a task to continue are used. Under format 1, the chains of 4 and 6 together change with each
-correction in `edition.Rules`, were it made without an edition."""
 
 
 class Actors:
@@ -152,46 +124,3 @@ class Played(Harness):
         """The task whose learning round runs, else the first."""
         current = current_round(self.tree)
         return super().task_id if current is None else current.slot.task
-
-
-def play(seed: int) -> Played | None:
-    """A chain whose last task isn't done; None if this seed ends all tasks, or needs too many blocks."""
-    random = Random(seed)
-    specification = replace(
-        SPECIFICATION,
-        probe_mode=ProbeMode.AGGREGATOR,
-        weighting=Weighting.SAMPLES,
-        rounds=4,
-        clients_start=4,
-        clusters=3,
-    )
-    tasks = tuple(replace(specification, name=f"task {number}") for number in range(1, TASKS + 1))
-    stakes = tuple(random.randrange(7, 40) for _ in range(ACTORS - 1))
-    harness = Played(
-        make_setup(actors=ACTORS, stakes=stakes, queue=(2, 0), specifications=tasks, parameters=PARAMETERS)
-    )
-    sizes = [random.choice((1, 90, 100, 120, 5_000)) for _ in range(ACTORS)]
-    harness.offer(*(harness.register(actor, samples=size) for actor, size in enumerate(sizes)))
-    actors = Actors(seed, harness)
-    while True:
-        actors.play()
-        left = [task for task in all_tasks(harness.tree) if task.status not in ENDED]
-        if not left or harness.height >= MOST_BLOCKS:
-            return None
-        if len(left) == 1 and left[0].round > 1 and harness.phase is Phase.AVAILABLE:
-            return harness
-
-
-def main(folder: Path) -> None:
-    """Play chains, each into a home of its own, and say what happened in them."""
-    first, second = islice(((seed, harness) for seed in SEEDS if (harness := play(seed)) is not None), 2)
-    for seed, harness in (first, second):
-        home_of(folder / f"node{seed}", harness)
-        counts = Counter(str(event.kind) for event in harness.events)
-        clients = (client for _, settled in SETTLED.scan(harness.tree) for client in settled.clients)
-        exclusions = Counter(client.exclusion.name for client in clients)
-        print(f"node{seed}: {harness.height} blocks, {dict(counts)}, {dict(exclusions)}")
-
-
-if __name__ == "__main__":
-    main(Path(sys.argv[1]))

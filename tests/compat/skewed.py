@@ -1,7 +1,6 @@
-"""Makes the "skewed" archive: a seeded testnet of four validators with label skew, one of which flips its updates.
+"""The "skewed" archive: a seeded testnet of four validators with label skew, one of which flips its updates.
 
-`freeze.py` runs this with the packages and tests of the version to be frozen. North lacks a class. West multiplies
-every update by -1, so screening finds it opposed.
+North lacks a class. West multiplies every update by -1, so screening finds it opposed.
 
     task        kind                                        state
     builtin     the default method on a built-in network    done, with final scores of each site's three models
@@ -14,19 +13,14 @@ every update by -1, so screening finds it opposed.
 JSON output for the stopped homes.
 """
 
-import json
-import os
-import sys
 from pathlib import Path
 
 import numpy as np
 
-from bflnode.client import connect
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
 from bflnode.studies import start_testnet
-from tests.compat.invited import output, stop
-from tests.compat.studies import do, wait_until
+from tests.compat.studies import do
 from tests.node.command_line import run
 
 CLASS_RATES = {"north": (0.6, 0.4, 0), "south": (0.5, 0.2, 0.3), "east": (0.2, 0.5, 0.3), "west": (0.3, 0.2, 0.5)}
@@ -105,64 +99,7 @@ def found(folder: Path) -> None:
     do("testnet", "up", folder)
 
 
-def publish(folder: Path, name: str, approving: tuple[str, ...] = SITES) -> None:
-    """Publish a task at south, and approve it at some sites. A trial on data shows that an own model classifies."""
-    data = ("--recipe-data", Home(folder / "south").shard) if "recipe" in TASKS[name] else ()
-    do("task", "publish", folder / "sites" / f"{name}.toml", *data, "--yes", "--home", folder / "south")
-    for site in SITES:
-        home = ("--home", folder / site)
-        wait_until(f"{site} has {name}", lambda home=home: name in run("task", "pending", *home).stdout)
-        if site in approving:
-            do("task", "approve", name, *home)
-
-
 def scored_kinds(folder: Path, site: str, task: str) -> set[str]:
     """The models of a site that have a final score."""
     found = run("model", "list", "--scores", "--task", task, "--home", folder / site, "--json")
     return {kind for kind in KINDS if f'"kind": "{kind}"' in found.stdout}
-
-
-def finish(folder: Path, name: str) -> None:
-    """Wait for a task's final scores at all sites, and save its result and north's models."""
-    results = folder / "results"
-    do("task", "result", name, "--wait", "-o", results / f"{name}.safetensors", "--home", folder / "south")
-    for site in SITES:
-        wait_until(f"{site} has scored {name}", lambda site=site: scored_kinds(folder, site, name) == set(KINDS))
-    for kind in KINDS:
-        export = ("--which", kind, "--described", "-o", results / f"{name}-{kind}.safetensors")
-        do("model", "get", "--task", name, *export, "--home", folder / "north")
-
-
-def learn(folder: Path) -> None:
-    """Run the tasks, until each of the last two has settled two rounds."""
-    (folder / "results").mkdir()
-    for name in DONE:
-        publish(folder, name)
-        finish(folder, name)
-    with connect(folder / "north") as node:
-        publish(folder, "compressed", approving=SITES[1:])
-        publish(folder, "loss")
-        wait_until("its recipe has run", lambda: node.task("loss")["round"] > 1)
-        do("task", "approve", "compressed", "--home", folder / "north")
-        for name in RUNNING_ROUNDS:
-            wait_until(f"{name} has two rounds", lambda name=name: node.task(name)["round"] > 2)
-
-
-def main(folder: Path) -> None:
-    """Make the archive's contents in a new folder."""
-    try:
-        found(folder)
-        os.chdir(folder / "sites")
-        learn(folder)
-    finally:
-        stop(folder)
-        run("testnet", "down", folder)
-    commands = (*COMMANDS, *COMMANDS_WITH_RECIPE)
-    recorded = {site: {line: output(folder, site, line) for line in commands} for site in RECORDED_SITES}
-    for name, rounds in RUNNING_ROUNDS.items():
-        assert recorded["north"][f"task show {name}"]["round"] < rounds, "stopped late: try again"
-    (folder / "released.json").write_text(json.dumps(recorded).replace(str(folder), "FOLDER"))
-
-
-if __name__ == "__main__":
-    main(Path(sys.argv[1]))

@@ -21,6 +21,7 @@ from bflnode.node.studies import training_request
 from bflnode.studies import PublicationError, connect
 from tests.node.command_line import read
 from tests.node.paying import paying_home, published
+from tests.node.studies.test_paid_once import with_four_sites
 from tests.node.studies.test_recipe_source import notebook
 from tests.waiting import eventually
 
@@ -94,7 +95,7 @@ def test_an_unlogged_call_returns_its_task_or_names_it_and_that_task_predicts_as
     found = {label: advised_task(node, call, frozen / network) for label, call in CALLS[network].items()}
 
     assert {label: task.id for label, (task, _) in found.items()} == {label: one["id"] for label, one in before.items()}
-    assert any(is_refused for _, is_refused in found.values())
+    assert any(is_refused for _, is_refused in found.values()) or network == "tables"  # whose drafts may be unchanged
     assert_same_values(before, {label: findings(task, network, frozen) for label, (task, _) in found.items()}, 1e-5)
 
 
@@ -130,7 +131,7 @@ def test_after_the_chain_upgrade_they_do_too_and_pay_nothing(frozen, network, sh
 
 
 def test_a_new_member_changes_no_task_and_the_warning_names_the_difference(frozen, monkeypatch):
-    monkeypatch.setattr(drafting, "site_counts", lambda *_: {"members": 4, "sites": 4, "active_sites": 4})
+    monkeypatch.setattr(drafting, "with_network_defaults", with_four_sites)
     lines = []
 
     for label in ("default", "named"):

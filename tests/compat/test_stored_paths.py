@@ -13,9 +13,9 @@ import numpy as np
 import pytest
 import torch
 
-from bflnode import stored_paths
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.in_process import imported_recipe
+from bflnode.fl.serving import stored_paths
 
 from .pickles import outputs_of
 from .released import FORMAT_4, FORMAT_6, RELEASES
@@ -56,7 +56,7 @@ def unresolved(paths):
 def test_every_path_that_a_release_can_have_stored_resolves():
     paths = {path for commit in WITH_PICKLES for path in released(commit)["paths"]}
 
-    assert unresolved(paths) == [], "give these their present place in package/stored_paths.py"
+    assert unresolved(paths) == [], "give these their present place in fl/serving/stored_paths.py"
 
 
 def test_the_table_has_only_paths_that_a_release_can_have_stored():

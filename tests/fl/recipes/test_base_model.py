@@ -9,7 +9,6 @@ import pytest
 import torch
 from torch import nn
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.recipes.runner import native
 from bflnode.fl.recipes.runner.channel import Failure, Fault
@@ -115,10 +114,8 @@ def test_the_fingerprints_of_stored_manifests_stay_valid():
     assert base_fingerprint(model, {}) == pytest.approx((-29783, -26691, 56, -23655, -23310, 22970, 22112, 6756), abs=1)
 
 
-@pytest.mark.parametrize(
-    ("edition", "frozen", "cause"), [(9, (1,) * 8, ""), (8, (1,) * 8, "edition 9"), (9, (), "initial model")]
-)
-def test_a_requester_learns_why_a_base_model_is_not_checked(tmp_path, edition, frozen, cause):
+@pytest.mark.parametrize(("frozen", "cause"), [((1,) * 8, ""), ((), "initial model")])
+def test_a_requester_learns_why_a_base_model_is_not_checked(tmp_path, frozen, cause):
     folder = tiny_recipe(tmp_path / "own")
     with (folder / "recipe.py").open("a") as file:
         file.write("get_weights = dict")
@@ -126,7 +123,7 @@ def test_a_requester_learns_why_a_base_model_is_not_checked(tmp_path, edition, f
     zeros = serialize({one.name: torch.zeros(one.shape).numpy() for one in spec.tensors})
     (tmp_path / "start").write_bytes(described_model(spec, zeros))
     settings = TaskSettings(name="own", recipe="own", reward=1, initial="start")
-    notes = unchecked_base_notes(settings, tmp_path, spec, rules_of(edition))
+    notes = unchecked_base_notes(settings, tmp_path, spec)
     assert [cause in note for note in notes] == [True] * bool(cause)
 
 

@@ -12,7 +12,6 @@ import torch
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.data.samples import DatasetError, save_shard
 from bflnode.fl.loaders.memory import load_memory
@@ -26,8 +25,6 @@ from bflnode.fl.train.loop_trial import try_round
 from bflnode.node.studies.own_code import own_code
 from bflnode.node.studies.own_loop import require_usable
 from bflnode.node.studies.recipe_values import RecordsError
-from bflnode.node.tasks.builder import OrderError
-from bflnode.node.tasks.recipe_task import for_edition
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.studies import SettingsError
 from tests.node.studies.test_recipe_source import notebook
@@ -293,27 +290,13 @@ def test_a_loop_gets_the_loader_that_was_given_with_its_collate_function(config,
     assert recipe.train(initial, stored(tmp_path, loader), config)[1] == {"batches": 4, "first": 50}
 
 
-def test_before_edition_8_a_loop_has_the_released_manifest_and_needs_load_data():
+def test_a_manifest_has_the_key_loop_only_if_it_describes_one():
     tensors = table_of({"weight": np.ones(2, "f")}).tensors
-    released = RecipeSpec(name="own", digest="0" * 64, tensors=tensors)
-    described = replace(released, loop=ModuleSpec(loads_data=True))
+    plain = RecipeSpec(name="own", digest="0" * 64, tensors=tensors)
+    described = replace(plain, loop=ModuleSpec(loads_data=True))
 
-    assert [for_edition(described, rules_of(edition)) for edition in (7, 8)] == [released, described]
     assert TaskManifest.from_bytes(TaskManifest(recipe=described).to_bytes()).loop == described.loop
-    assert b"loop" not in TaskManifest(recipe=released).to_bytes()
-    with pytest.raises(OrderError, match="needs edition 8"):
-        for_edition(replace(released, loop=ModuleSpec()), rules_of(7))
-
-
-def test_the_released_part_losses_divides_a_test_split(config, tmp_path):
-    recipe, initial = started(config, train=descend, evaluate=mean_error)
-    data = stored(tmp_path, (X, Y))
-    whole = recipe.evaluate(initial, data, config)["loss"]
-
-    losses = recipe.part_losses(data, config, 20)["losses"]
-
-    assert (len(set(losses)), losses.mean()) == (20, pytest.approx(whole))
-    assert recipe.part_losses(data, config, 41) == {}
+    assert b"loop" not in TaskManifest(recipe=plain).to_bytes()
 
 
 CORPUS = """

@@ -14,6 +14,7 @@ from bflnode.node.studies import study, training_request
 from bflnode.node.studies.repeats import matching
 from bflnode.node.studies.repeats.identity import request_identity, with_contents
 from bflnode.node.studies.sites import Sites
+from bflnode.node.tasks.builder import with_network_defaults
 from bflnode.node.tasks.task_file import nest
 from bflnode.studies import PublicationError, SettingsError, connect
 from tests.installation import ROOT
@@ -56,10 +57,14 @@ def node(home, lines):
     return connect(home.root, report=lines.append)
 
 
+def with_four_sites(settings, _counts):
+    return with_network_defaults(settings, {"members": 4, "sites": 4, "active_sites": 4})
+
+
 def update(monkeypatch):
     """Changes the version, the members, and the defaults that the front ends apply themselves."""
     monkeypatch.setattr(matching, "version", lambda _: "99")
-    monkeypatch.setattr(drafting, "site_counts", lambda *_: {"members": 4, "sites": 4, "active_sites": 4})
+    monkeypatch.setattr(drafting, "with_network_defaults", with_four_sites)
     monkeypatch.setattr(training_request, "default_model", lambda *_, **__: "linear/1x8x8/10")
     for module in (publish_settings, training_request, study):
         monkeypatch.setattr(module, "DEFAULT_REWARD", 0.02)

@@ -73,7 +73,7 @@ def test_a_function_brings_the_variables_of_its_closure():
 )
 def test_code_that_cannot_be_copied_is_refused(cell, message):
     with pytest.raises(SettingsError, match=message):
-        write_recipe({"build_model": notebook(cell)["build"]}, {}).text
+        write_recipe({"build_model": notebook(cell)["build"]}, {})
 
 
 def test_a_library_outside_site_packages_is_imported_and_not_refused(tmp_path, monkeypatch):

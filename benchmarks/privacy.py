@@ -383,7 +383,11 @@ def main(data: Path, *, repetitions: int, attacks: int, private_only: bool, outp
 
 def most_right(way: Way, samples: int) -> str:
     """In how many of 100 cases any attacker can be right."""
-    return "" if way.epsilon is None else str(ceil(100 * right_picks(cost_at(way.epsilon, way.delta(samples)))))
+    return (
+        ""
+        if way.epsilon is None
+        else str(ceil(100 * right_picks(cost_at(way.epsilon, delta_for(samples, is_fixed=True)))))
+    )
 
 
 def show(name: str, found: Sequence[Outcome], most: str) -> None:

@@ -52,6 +52,7 @@ from bflnode.node.privacy.context import NO_TASK, Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner.enrolment import register
+from bflnode.node.privacy.policy import Policy
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import Noise, TrainJob
@@ -174,7 +175,7 @@ def store_neighbours(folder: Path, shards: Sequence[Shard]) -> tuple[list[Path],
             home.data_key_file.parent.mkdir(parents=True)
             home.shard.parent.mkdir(mode=0o700)
             write_seed(home.data_key_file, key)
-            stored.append(DatasetStore(home).add(FIRST, shard).train)
+            stored.append(DatasetStore(home).save(FIRST, shard, Policy()).shard.train)
         if len(stored[0]) != len(stored[1]):
             return homes, stored
     raise AssertionError("no split key trains on the canary")

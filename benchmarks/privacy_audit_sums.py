@@ -90,6 +90,7 @@ from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.outputs.masking import MaskingClient
 from bflnode.node.privacy.outputs.masks import masked, public_key, view_of
 from bflnode.node.privacy.owner.enrolment import register
+from bflnode.node.privacy.policy import Policy
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.studies.testnet import Testnet, start_testnet
@@ -254,7 +255,7 @@ def stored(root: Path, shard: Shard, key: bytes, tasks: Sequence[Task]) -> Path:
     home.data_key_file.parent.mkdir(parents=True)
     home.shard.parent.mkdir(mode=0o700)
     write_seed(home.data_key_file, key)
-    DatasetStore(home).add(FIRST, shard)
+    DatasetStore(home).save(FIRST, shard, Policy())
     for task in tasks:
         BlobStore(home.blobs).put(task.rounds[0].task.schema or task.rounds[0].task.manifest)
     return root

@@ -95,7 +95,7 @@ def table_task(split: Split, settings: Mapping[str, Any], scratch: Path) -> tupl
     """The task and the schema that `testnet run --sites` would make, and all samples encoded with that schema."""
     folder, file = scratch / "sites", scratch / "samples.csv"
     agreed, _ = agreed_by(folder, sites_in(folder), Wish(target="outcome", settings=nest(settings)), silent)
-    task = resolve_method(with_default_participants(model_settings(agreed), len(split.sites)), has_sums=True)
+    task = resolve_method(with_default_participants(model_settings(agreed), len(split.sites)))
     split.data.inputs.assign(outcome=split.data.outcomes).to_csv(file, index=False)
     return task, task.columns, replace(encoded(read_table(file), task.columns), exact=None)
 

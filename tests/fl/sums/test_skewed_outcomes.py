@@ -1,4 +1,4 @@
-"""From edition 12, private models keep the mean of a skewed outcome. The tasks run on a real ledger."""
+"""Private models keep the mean of a skewed outcome. The tasks run on a real ledger."""
 
 from dataclasses import replace
 
@@ -18,30 +18,19 @@ pytestmark = pytest.mark.slow
 ROWS = 12_000
 
 
-def trained_outputs(kind, edition, data, schema):
+def trained_outputs(kind, data, schema):
     sites = tuple(Shard(data.take(np.arange(site, ROWS, 3)), data) for site in range(3))
     consortium = Consortium(sites, data, schema)
-    run = SumRun(Setup(kind, 0, edition=edition), consortium, honest_sites(consortium), Memo()).play()
+    run = SumRun(Setup(kind, 0), consortium, honest_sites(consortium), Memo()).play()
     return OUTPUTS[kind](run.model, data.inputs)
 
 
 @pytest.mark.parametrize("kind", ["linear", "gam"])
-def test_the_mean_of_rare_claims_is_missed_and_reported_in_edition_11_and_kept_in_12(kind):
+def test_the_mean_of_rare_claims_is_kept(kind):
     generator, (data, _) = np.random.default_rng(0), sample(1, ROWS)
     has_claim = generator.random(ROWS) < 0.03 + 0.03 * (data.inputs[:, 0, 0, 0] > 0)
     data = replace(data, targets=(has_claim * generator.gamma(2, 2000, ROWS)).astype("f4"))
     schema = replace(schema_of(1), numeric_target=NumberColumn(name="y", centre=0, scale=1000))
-    old, new = (
-        Assessment.of(trained_outputs(kind, edition, data, schema), Shard(data, data)).mean_check
-        for edition in (11, 12)
-    )
+    found = Assessment.of(trained_outputs(kind, data, schema), Shard(data, data)).mean_check
 
-    assert (old.predicted < 0.7 * old.observed, old.is_missed) == (True, True)
-    assert 0.8 < new.predicted / new.observed < 1.25
-
-
-@pytest.mark.parametrize("kind", ["linear", "gam"])
-def test_a_classifier_is_the_same_in_both_editions(kind):
-    old, new = (trained_outputs(kind, edition, sample(2, ROWS)[0], schema_of(2)) for edition in (11, 12))
-
-    assert np.array_equal(old, new)
+    assert 0.8 < found.predicted / found.observed < 1.25

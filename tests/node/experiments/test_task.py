@@ -119,8 +119,11 @@ def test_validation_and_valued_decide_the_contributions(make: Make) -> None:
     assert totals[0] == 0 < totals[1] < totals[2], "rounds that raise the loss count for nothing"
 
 
-def test_expelled_clients_count_against_the_minimum(make: Make) -> None:
-    attack = {"name": "scale", "share": 0.25, "strength": 100.0}
+def test_expelled_copiers_stay_out_and_count_against_the_minimum(make: Make) -> None:
+    attack = {"name": "copy", "share": 0.25}
+    play(folder := make(SHAPLEY | {"valued": 1}, attack=attack, sample=3, rounds=9), until=9)
+    copies = sum(read_table(folder, "payouts.csv", lambda row: row["exclusion"] == "copy"))
+    assert copies == 3 < sum(column(folder, "clients", "hostile"))
     with pytest.raises(ExperimentError, match="leaves 3 for round 4"):
         play(make(SHAPLEY | {"min_participants": 4}, attack=attack, rounds=4), until=4)
 

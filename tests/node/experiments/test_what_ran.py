@@ -10,6 +10,7 @@ import pytest
 
 from bflnode.fl.simulation.client_round import read_tensors
 from bflnode.methods import ClientUpdate
+from bflnode.node.experiments.chain import VirtualChain, VoidRoundError
 from bflnode.node.experiments.file import ExperimentError
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.store import describe, open_folder
@@ -493,10 +494,13 @@ def test_runs_that_diverge_in_their_first_round_are_reported_with_figures(make):
     assert ["divergence" in one for one in describe(folder)["runs"]] == [True, False]
 
 
-def test_a_round_that_the_ledger_voids_ends_only_its_run(make):
-    settings = {"rounds": 1, "clients": 1, "training": SGD | {"learning_rate": 1e-30}}
+def test_a_round_that_the_ledger_voids_ends_only_its_run(make, monkeypatch):
+    def void(*_, **__):
+        raise VoidRoundError("learning round 1 is void: nobody took part")
 
-    folder = run(make(None, ["paa", "fedavg"], **settings))  # its only update equals the base model
+    monkeypatch.setattr(VirtualChain, "play_round", void)
+
+    folder = run(make(None, ["paa", "fedavg"], rounds=1, clients=1))
 
     first, second = describe(folder)["runs"]
     assert ("is void" in first["divergence"], second["round"]) == (True, 1)

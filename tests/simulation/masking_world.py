@@ -74,7 +74,7 @@ class Site:
         self.bundles, self.announce = SimpleNamespace(offer=self.fetch), self.fetch
         self.home.data_key_file.parent.mkdir(parents=True)
         write_seed(self.home.data_key_file, bytes([actor]) * 32)
-        DatasetStore(self.home).add("shard", table(actor), policy)
+        DatasetStore(self.home).save("shard", table(actor), policy)
         self.restart()
 
     def restart(self):
@@ -106,11 +106,11 @@ class Site:
     def lose_disk(self):
         """Only the configuration survives, and the owner adds the table again."""
         shutil.rmtree(self.home.root / "data")
-        DatasetStore(self.home).add("shard", table(self.actor))
+        store_dataset(DatasetStore(self.home), Context(), "shard", table(self.actor))
         self.restart()
 
     def withdraw_patient(self):
-        self.gate.store.add("shard", table(self.actor, ROWS - 1))
+        store_dataset(self.gate.store, Context(), "shard", table(self.actor, ROWS - 1))
 
     def duties(self):
         """What it owes the present task, and has not done since its last start."""

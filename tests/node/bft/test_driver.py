@@ -371,8 +371,7 @@ async def test_a_status_is_answered_with_what_is_missing_but_not_as_often_as_it_
         for _ in range(50):
             site.driver.deliver(StatusReceived(AgreementStatus(1, 0, Step.PROPOSE, ()), asker))
         await settle_inbox(site)
-        assert wires.carried.count((site.id, asker, VOTES)) < 10
-        assert (site.id, asker, VOTES) in wires.carried
+        assert 0 < wires.carried.count((site.id, asker, CERTIFICATES)) < 10
 
 
 async def test_waiting_for_others_costs_no_polling(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,7 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.consensus.chain.transaction import TaskRegister
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Rejection
@@ -13,7 +15,7 @@ from bflnode.consensus.rounds.registration import BROKEN_TO_LEAVE, register
 from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.store.task_tables import BOOK, book_key
 from bflnode.node.commands.console.task_report import render_task
-from bflnode.node.queries.tasks import task_json
+from bflnode.node.queries.tasks import Roster, task_json
 from bflnode.node.runtime.duty_health import missing_site_findings
 from bflnode.node.state.participation import awaited_sites, registration_refusal
 from tests.consensus.economy.ended import make_work, put_ended
@@ -30,6 +32,9 @@ def test_a_refusal_is_predicted_exactly_when_consensus_refuses(cohort, fault):
         task,
         cohort={"none": (), "with": (account, other), "without": (other,)}[cohort],
         clients=task.specification.clients_max if fault == "full" else 1,
+        terms=terms_in_force(task.terms, rules_of(LATEST_EDITION)),
+        rotates_queue=True,
+        keeps_clusters=True,
     )
     work.put_task(task)
     key = participant_key(task.id, account)
@@ -64,7 +69,16 @@ def test_a_pinned_site_that_has_stopped_is_named_until_the_task_ends(capsys):
             harness.block(*(commit(harness, actor) for actor in ALL[:3]))
         [warning] = warnings(running)
         seen.add(warning.partition(" waits for ")[2])
-        render_task(task_json(harness.tree, harness.task), names)
+        attendance = Roster(harness.tree, harness.genesis, {}).attendance(harness.task)
+        render_task(
+            {
+                **task_json(harness.tree, harness.task),
+                "is_founding": False,
+                "has_clusters": False,
+                "attendance": attendance,
+            },
+            names,
+        )
         assert f"waiting for {name}" in " ".join(capsys.readouterr().out.split())
         if harness.phase is None:
             harness.wait(harness.genesis.parameters.max_step_ms)

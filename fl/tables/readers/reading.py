@@ -90,8 +90,8 @@ def _encoding_advice(path: Path, reading: Reading) -> str:
             f"that line: Western European text is cp1252 or latin-1. {others}"
         )
     return (
-        "save it as UTF-8 (in Excel, 'CSV UTF-8'). Or name its encoding: for English or Western European text from "
-        f'Windows, write the line `encoding = "cp1252"` into {mapping}. {others}'
+        f"save it as UTF-8 (in Excel, 'CSV UTF-8'). Or name its encoding in {mapping}: for English or Western "
+        f'European text from Windows, write the line `encoding = "cp1252"`. {others}'
     )
 
 

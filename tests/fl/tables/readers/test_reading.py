@@ -235,7 +235,7 @@ REFUSED = {
     "JSON": ('[\n {"a": 1, "b": 2}]', "is JSON, not a table: save it as .csv or .xlsx"),
     "a strange code page": (
         "a,b\n1,x\n2,患者の名前と年齢\n3,東京都の病院\n".encode("cp932"),
-        "is not text in UTF-8 (see line 3): save it as UTF-8 (in Excel, 'CSV UTF-8'). Or name its encoding: for",
+        "is not text in UTF-8 (see line 3): save it as UTF-8 (in Excel, 'CSV UTF-8'). Or name its encoding in",
     ),
     "an archive": (
         b"PK\x03\x04nothing",
@@ -414,7 +414,7 @@ def test_answer_can_be_pasted(read: Read, case: str) -> None:
 @pytest.mark.parametrize("rows", [2, 200_000], ids=["small", "large enough for Arrow"])
 def test_a_code_page_is_never_guessed_and_is_read_once_named(read: Read, encoding: str, town: str, rows: int) -> None:
     content = ("town,age\n" + "Praha,70\n" * rows + f"{town},31\n").encode(encoding)
-    remedies = r"save it as UTF-8 .* Or name its encoding: .* `encoding = .* into .*a\.toml"
+    remedies = r"save it as UTF-8 .* Or name its encoding .*a\.toml: .* `encoding = "
     with pytest.raises(DatasetError, match=rf"is not text in UTF-8 \(see line {rows + 2}\): {remedies}"):
         read(content)
     assert read(content, Reading(encoding=encoding)).column("town").verbatim()[-1] == town

@@ -41,11 +41,11 @@ from bflnode.node.duties import validator as limits
 from bflnode.node.duties.client import training_job
 from bflnode.node.duties.errors import CannotFulfilError
 from bflnode.node.duties.handlers import DutyWork
-from bflnode.node.duties.validator import differing
 from bflnode.node.privacy.context import Context
 from bflnode.node.runtime.node import Node
 from bflnode.node.state.journal import Journal
 from bflnode.node.workers._causes import cause_in_worker
+from bflnode.node.workers.round_schemes import outside_tolerance
 from bflnode.node.workers.trainer import JobError
 from bflnode.node.workers.worker_protocol import LookAhead, MatrixJob, RefusalReason
 from tests.node.networks import eventually
@@ -472,5 +472,5 @@ def test_both_clients_of_a_similarity_that_differs_are_named() -> None:
     theirs = ours.copy()
     theirs[0, 2] = theirs[2, 0] = -211
     triangles = (triangle_from_matrix(ours), triangle_from_matrix(theirs))
-    assert differing(*triangles, 3, 10) == {0, 2}
-    assert differing(*triangles, 3, 11) == set()
+    assert [{one.first, one.second} for one in outside_tolerance(*triangles, 3, 10)] == [{0, 2}]
+    assert not list(outside_tolerance(*triangles, 3, 11))

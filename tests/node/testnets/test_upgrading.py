@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.node.config.home import format_genesis
+from bflnode.consensus.chain.genesis import format_genesis
 from bflnode.node.testnets.upgrading import upgrade_chain
 from tests.node.nodes import running, settled_rounds, small_network, until_done
 from tests.node.old_networks import old_network

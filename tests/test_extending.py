@@ -51,7 +51,8 @@ from bflnode.node.tasks.venues import PUBLISHED
 from tests.consensus.harness import Harness
 from tests.consensus.setups import SPECIFICATION, Setup
 
-settings = parse_settings({"name": "t", "reward": 1, "architecture": "mlp/1x8x8/10", "times": {"grace": 17}})
+given = {"architecture": "mlp/1x8x8/10", "clusters": 1, "times": {"grace": 17}}
+settings = parse_settings({"name": "t", "reward": 1, **given})
 specification, terms = assemble(settings, TaskInputs(settings.architecture, 10, 1000, bytes(range(32))), PUBLISHED)
 copy = EarlierTask(1, specification, terms, {}, 0, toml_spelling).settings({})
 task = replace(SPECIFICATION, deadlines=specification.deadlines)

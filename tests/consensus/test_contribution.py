@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from fractions import Fraction
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -41,8 +42,8 @@ class PairedRound:
         return sum(self.alone[player] for player in inside) + together
 
     def shapley_values(self) -> dict[AccountId, float]:
-        worth = [self.gain(mask) for mask in range(1 << len(self.players))]
-        return dict(zip(self.players, exact_values(len(self.players), worth), strict=True))
+        worth = [Fraction(self.gain(mask)) for mask in range(1 << len(self.players))]
+        return dict(zip(self.players, map(float, exact_values(len(self.players), worth)), strict=True))
 
 
 def people(count: int) -> RoundPlayers:

@@ -21,8 +21,8 @@ PRIVATE = replace(TERMS, epsilon_milli=2_000)
 FIXED = replace(PRIVATE, has_fixed_delta=True)
 
 RELEASED_EDITIONS = (
-    "2 2 2 2 2 2 2 2 2 2 2 2 3 4 4 4 4 4 4 4 4 4 4 5 5 5 4 4 4 4 4 5 5 5 5 5 5 5 5 5 5 5 5 5 5 6 6 6 6 6 6 6 6 6 6 "
-    "6 7 7 7 7 7 7 7 7 7 7 7 7 8 8 8 8 8 8 9 9 10 10 11 11 12 12 12 "
+    "2 2 2 2 2 2 2 2 2 2 2 2 3 4 4 4 4 4 4 4 4 4 4 5 5 5 4 4 4 4 5 5 5 5 5 5 5 5 5 5 5 5 6 6 6 6 6 6 6 6 6 6 6 7 "
+    "7 7 7 7 7 7 7 8 8 8 8 8 8 9 9 10 10 11 11 12 12 "
 )
 """The first edition of each flag of version 0.11.0, in the order of the fields."""
 

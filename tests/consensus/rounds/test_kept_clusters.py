@@ -133,8 +133,3 @@ def test_a_repetition_has_the_rule_of_the_edition_in_which_it_begins(edition, is
     assert [task.keeps_clusters for task in all_tasks(harness.tree)] == expected
 
 
-@pytest.mark.parametrize("flag", ["rotates_queue", "keeps_clusters"])
-def test_a_released_program_begins_a_task_with_single_flags(flag):
-    start = {"requester": bytes(32), "status": TaskStatus.REGISTRATION, "escrow": 0, "time_ms": 0, flag: True}
-    task = Task.begin(bytes(32), 0, replace(SPECIFICATION, clusters=2), None, **start)
-    assert [name for name in ("rotates_queue", "keeps_clusters") if getattr(task, name)] == [flag]

@@ -18,7 +18,7 @@ from bflnode.studies import StudyError, connect
 from tests.compat.archives import unpack
 from tests.node.command_line import complaint, run
 
-OBSTACLE = chain_obstacle(8)
+OBSTACLE = "this chain has edition 8, whose tasks can give wrong results"
 
 
 @pytest.fixture
@@ -65,7 +65,7 @@ def test_a_draft_for_a_repeated_request_cannot_be_published(home):
 
     with open_reader(home) as reader:
         plan = review_draft(reader, home, draft)
-        assert plan["obstacle"] == OBSTACLE
+        assert plan["obstacle"] == chain_obstacle(8)
         with pytest.raises(OperationError, match="needs edition"):
             require_publishable(reader, home, draft, plan)
         with pytest.raises(OperationError, match="needs edition"):

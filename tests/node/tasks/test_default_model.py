@@ -70,8 +70,8 @@ def sites(folder, settings):
     return founding_model(first_home(folder, settings, "--sites", "sites"))
 
 
-def notebook(folder, settings):
-    return training_settings(partitioned_home(folder, {}), None, "", settings)[0]["architecture"]
+def notebook(folder, settings, **network):
+    return training_settings(partitioned_home(folder, network), None, "", settings)[0]["architecture"]
 
 
 def experiment(folder, settings, **outer):

@@ -134,7 +134,7 @@ def test_a_given_aggregation_time_extends_attestation_and_stays_within_the_limit
 
 
 def test_a_given_valuation_time_replaces_the_sized_one():
-    given = settings(pay="shapley", validation="held.npz", times={"valuation": 70})
+    given = settings(pay="shapley", validation="held.npz", compression="none", times={"valuation": 70})
     inputs = TaskInputs("mlp/1x8x8/10", 10, 100 * MB, NO_BLOB, validation_set=b"v" * 32, key=b"k" * 32)
     _, terms = assemble(given, inputs, PUBLISHED)
     assert (terms.value_ms, terms.judge_ms) == (70_000, 70_000)

@@ -4,11 +4,11 @@ from bflnode.fl.data.samples import Inputs
 from bflnode.fl.scoring.comparison import Outputs
 from bflnode.fl.serving._command_inputs import CommandInputs
 from bflnode.fl.serving._preparation import Consumer
+from bflnode.node.wait_notices import Notify
 
 from .errors import OperationError
 from .own_predictor import OwnPredictor
 from .predictor import Predictor
-from .waiting import Notify
 
 
 def predictor_inputs(

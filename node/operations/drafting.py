@@ -26,6 +26,7 @@ from bflnode.node.tasks.publish import Draft, build_draft
 from bflnode.node.tasks.recipe_task import RecipeSite
 from bflnode.node.tasks.roles import missing_indicator_warnings
 from bflnode.node.tasks.task_file import TaskSettings
+from bflnode.node.wait_notices import Notify, long_step
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import disk_errors
 
@@ -37,7 +38,7 @@ from .propensity import with_propensity_models
 from .publishing import require_current_edition
 from .results import fetch_result
 from .schema_version import with_home_version
-from .waiting import Notify, ignore, long_step
+from .waiting import ignore
 
 
 def draft_task(

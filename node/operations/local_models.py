@@ -43,12 +43,13 @@ from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.runtime.health import Cause
 from bflnode.node.state._dataset_choices import advance_choice
 from bflnode.node.state.privacy_ledger import bound_dataset
+from bflnode.node.wait_notices import Notify
 from bflnode.node.workers.worker_protocol import Memory
 from bflnode.storage.home_lock import running_pid
 
 from .errors import OperationError
 from .results import fetch_result, site_weights
-from .waiting import Notify, ignore
+from .waiting import ignore
 
 FETCH_WAIT_S = 10.0
 """How long a running node is given to fetch the model that it trains from next: a learning round has just ended."""

@@ -59,6 +59,7 @@ from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.privacy.datasets._class_sources import class_name_files
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
+from bflnode.node.wait_notices import Notify
 
 from ._file_contents import global_description
 from ._local_dataset import approved_dataset
@@ -74,7 +75,7 @@ from .local_models import (
     stored_path,
 )
 from .predictor import Predictor, choose_predictor, chosen_weights, require_fit, wanted_kind
-from .waiting import Notify, ignore
+from .waiting import ignore
 
 _shared_logs: ContextVar[list[str] | None] = ContextVar("shared_logs", default=None)
 """Within `shared_evaluations`: the log that names the shared process, once there is one."""

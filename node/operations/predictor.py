@@ -37,6 +37,7 @@ from bflnode.node.data.model_identity import origin_text
 from bflnode.node.data.model_status import with_status
 from bflnode.node.state.privacy_ledger import bound_dataset
 from bflnode.node.task_profile import Personalisation
+from bflnode.node.wait_notices import Notify
 from bflnode.node.workers.job_files import combined_model
 from bflnode.node.workers.worker_protocol import Memory
 
@@ -44,7 +45,6 @@ from ._local_dataset import unbound_choice_note
 from .errors import OperationError
 from .local_models import chosen_kind, global_model, local_model, own_data, stored_memory, stored_path
 from .results import site_weights
-from .waiting import Notify
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,10 +15,11 @@ from bflnode.node.api.task_names import shared_name
 from bflnode.node.formatting import printable
 from bflnode.node.queries.reader import Reader
 from bflnode.node.tasks.task_file import TaskSettings
+from bflnode.node.wait_notices import Notify
 
 from .errors import OperationError
 from .results import fetch_analysis
-from .waiting import Notify, ignore
+from .waiting import ignore
 
 _BINARY = [name for name, kind in ANALYSIS_KINDS.items() if kind.target == "classes"]
 

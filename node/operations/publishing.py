@@ -23,6 +23,7 @@ from bflnode.node.queries.reader import Reader
 from bflnode.node.state.unconfirmed import IsAttempt
 from bflnode.node.tasks.outdated import chain_obstacle
 from bflnode.node.tasks.publish import Draft
+from bflnode.node.wait_notices import Notify
 from bflnode.storage.blob_store import BlobStore
 
 from .errors import OperationError
@@ -30,7 +31,7 @@ from .quote import Plan
 from .review import cancellation_obstacle, earlier_attempt_text, file_refusal, is_resumed, publishes_draft
 from .sending import require_running, send
 from .site_files import review_files
-from .waiting import LARGE_MODEL_BYTES, POLL_S, WAIT_S, Notify, PhaseLines, ignore
+from .waiting import LARGE_MODEL_BYTES, POLL_S, WAIT_S, PhaseLines, ignore
 
 ACCEPTANCE_WAIT_S = 60.0
 """How long publishing waits for validators: they fetch the task's files, which takes seconds where these are small."""

@@ -12,9 +12,10 @@ from bflnode.node.config.home import Home
 from bflnode.node.formatting import printable
 from bflnode.node.privacy.outputs.stored_models import RESTORE_ADVICE, DamagedModelError, StoredModel, read_latest_model
 from bflnode.node.queries.reader import Reader
+from bflnode.node.wait_notices import Notify
 
 from .errors import NotReadyError, OperationError
-from .waiting import POLL_S, Notify, PhaseLines, ignore
+from .waiting import POLL_S, PhaseLines, ignore
 
 RESULT_WAIT_S = 300.0
 """How long a result is looked for among the peers."""

@@ -14,10 +14,10 @@ from bflnode.node.config.home import Home
 from bflnode.node.formatting import moment
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state.unconfirmed import PAYMENTS, IsAttempt, attempts_at, unconfirmed_payments
-from bflnode.node.wait_notices import long_step, print_to_stderr
+from bflnode.node.wait_notices import Notify, long_step, print_to_stderr
 
 from .errors import NodeStoppedError, NotIncludedError, OperationError, StillPendingError
-from .waiting import WAIT_S, HaltWatch, Notify, halt_text, ignore, on_interrupt
+from .waiting import WAIT_S, HaltWatch, halt_text, ignore, on_interrupt
 
 VALID_FOR_MS = 3_600_000
 """A transaction expires after an hour, so its sender knows that no later block can include it.

@@ -28,12 +28,13 @@ from bflnode.node.privacy.outputs.postponement import is_postponed
 from bflnode.node.privacy.outputs.task_files import WITH_SITE_RATES, described_kind
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.privacy_ledger import bound_dataset
+from bflnode.node.wait_notices import Notify
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import StorageError, disk_errors
 
 from .errors import OperationError
 from .local_models import task_dataset
-from .waiting import Notify, ignore
+from .waiting import ignore
 
 
 def record_export(home: Home, task: str, file: bytes, notify: Notify, shared: bytes = b"") -> None:

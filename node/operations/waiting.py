@@ -11,10 +11,7 @@ from bflnode.node.api.errors import ElsewhereError, QuestionError, UnreachableEr
 from bflnode.node.api.wait_types import TaskProgress, phase_text, wait_texts
 from bflnode.node.config.account_labels import account_label, with_names
 from bflnode.node.formatting import printable
-from bflnode.node.wait_notices import RECONNECT_S as RECONNECT_S
-from bflnode.node.wait_notices import Notify as Notify
-from bflnode.node.wait_notices import WaitLines
-from bflnode.node.wait_notices import long_step as long_step
+from bflnode.node.wait_notices import RECONNECT_S, Notify, WaitLines
 
 if TYPE_CHECKING:
     from bflnode.node.api.methods import Questions

@@ -105,19 +105,18 @@ def initial_image_inputs(settings: TaskSettings, folder: Path) -> ImageInputs | 
     return None
 
 
-def default_model(fitting: str, *, initial: str = "", is_private: bool = False, has_convnet: bool = True) -> str:
+def default_model(fitting: str, *, initial: str = "", is_private: bool = False) -> str:
     """The architecture id of a new task or experiment that names none. Images get `convnet` where they can.
 
     Args:
         fitting: an id that fits the data. Only a `cnn` is replaced.
         initial: the name of the architecture whose weights the task starts from; see `initial_network`.
         is_private: whether sites train with DP-SGD, under which `convnet` has not been measured.
-        has_convnet: whether the consensus rules, or an experiment's edition, allow `convnet` as the default.
     """
     name, _, shape = fitting.partition("/")
     if name != _CNN or min(map(int, shape.partition("/")[0].split("x")[1:])) < CONVNET_REDUCTION:
         return fitting
-    keeps_cnn = initial == _CNN or is_private or not has_convnet
+    keeps_cnn = initial == _CNN or is_private
     return fitting if keeps_cnn and initial != CONVNET else f"{CONVNET}/{shape}"
 
 

@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.chain.specification import Rule
-from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.privacy.outputs.final_scores import site_task
 from bflnode.node.state.results import received_model, result_models
@@ -131,5 +130,3 @@ def test_a_repetition_has_the_rule_of_the_edition_in_which_it_begins(edition, is
         harness.block(signed(harness, (0, 1, 2, 3), 12))
     harness.play_round()
     assert [task.keeps_clusters for task in all_tasks(harness.tree)] == expected
-
-

@@ -2,7 +2,7 @@
 
     kind      entry                       exists if
     python    bflnode.models:Class.f(p)   the public module has the name, the member and the parameter
-    command   task publish                `--help` succeeds, also for an alias
+    command   task publish                the command tree has it, or it is an alias
     flag      task publish --yes          that command has it; without a command, any has
     rpc       round(number)               `answers` requests the method, and the client's method has the parameter
     route     /readyz                     `answers` requests it
@@ -81,7 +81,7 @@ def missing(entries: Collection[Entry]) -> set[Entry]:
         documented[owner].add(field)
     checks: dict[str, Callable[[str], bool]] = {
         "python": _has_python,
-        "command": lambda name: name in _commands() or _has_help(name),
+        "command": lambda name: name in _commands() or _is_alias(name),
         "flag": _has_flag,
         "rpc": lambda name: _has_member(Reader, name) if "(" in name else name in dict(AFTERWARDS),
         "route": {route.split()[-1] for route in ROUTES}.__contains__,
@@ -125,8 +125,13 @@ def _commands() -> dict[str, set[str]]:
     return found
 
 
-def _has_help(name: str) -> bool:
-    return CliRunner().invoke(root_command, [*name.split(), "--help"]).exit_code == 0
+def _is_alias(name: str) -> bool:
+    """An alias such as `task *` takes any word as an argument, which does not make that word a command."""
+    words = name.split()
+    expanded = root_command.expand_alias(words)
+    groups = {one.rpartition(" ")[0] for one in _commands()}
+    is_argument = expanded[-1] == words[-1] and " ".join(expanded[:-1]) in _commands().keys() - groups
+    return not is_argument and CliRunner().invoke(root_command, [*words, "--help"]).exit_code == 0
 
 
 def _has_flag(name: str) -> bool:

@@ -13,7 +13,7 @@ from pathlib import Path
 from .formats import Description
 from .released import RELEASES
 
-DELETED_CONSTANTS: frozenset[str] = frozenset()
+DELETED_CONSTANTS = frozenset({"CERTIFICATES_VERSION"})
 """Released constants that the product no longer has. None of them decided a stored or sent byte."""
 
 BOUNDED_FIELDS = {

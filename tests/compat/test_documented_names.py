@@ -1,13 +1,14 @@
 """Every name that a release's user docs show still exists (see `documented_names`)."""
 
 import re
+import sys
 from importlib import import_module
 from inspect import isclass, isroutine
+from typing import is_typeddict
 
 import pytest
 
 from .documented_names import PUBLIC_MODULES, extract, missing, packed, unpacked
-from .formats import loaded_modules
 from .promises import description_file, stored
 from .released import RELEASES
 
@@ -83,7 +84,11 @@ def test_a_pages_names_are_extracted_unless_they_are_the_users_own(tmp_path):
     assert (("word", "escrow") in found, ("word", "my_own_column") in found) == (True, False)
 
 
-def test_a_private_modules_class_that_the_public_api_returns_is_exported():
+UNEXPORTED = {"Fit", "LabelOptions", "TensorRoles"}
+"""Classes that 0.12.0 returned without exporting them. Export a new one instead of listing it here."""
+
+
+def test_a_class_that_the_public_api_returns_is_exported():
     exported = [getattr(module, name) for module in map(import_module, PUBLIC_MODULES) for name in module.__all__]
     members = [one for kind in filter(isclass, exported) for base in kind.__mro__ for one in vars(base).values()]
     functions = [getattr(one, "fget", one) for one in (*exported, *members) if isroutine(one) or type(one) is property]
@@ -93,11 +98,8 @@ def test_a_private_modules_class_that_the_public_api_returns_is_exported():
         if str(getattr(function, "__module__", "")).startswith("bflnode") and not function.__name__.startswith("_")
         for word in re.findall(r"\w+", str(getattr(function, "__annotations__", {}).get("return")))
     }
-    ours = {
-        kind
-        for module in loaded_modules(["fl.serving", "fl.methods", "fl.models", "fl.loaders", "node.studies"])
-        for kind in filter(isclass, vars(module).values())
-        if kind.__module__.startswith("bflnode.")
-    }
+    modules = [module for name, module in list(sys.modules.items()) if name.startswith("bflnode.")]
+    ours = {kind for one in modules for kind in filter(isclass, vars(one).values()) if kind.__module__ == one.__name__}
+    usable = {kind.__name__ for kind in ours if kind in exported or is_typeddict(kind)}  # a JSON answer is a plain dict
 
-    assert sorted(kind.__name__ for kind in ours if kind.__name__ in returned and kind not in exported) == []
+    assert ({kind.__name__ for kind in ours} & returned) - usable == UNEXPORTED

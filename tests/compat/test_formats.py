@@ -8,7 +8,7 @@ import pytest
 
 from .comparison import changes
 from .formats import Description, describe_formats, format_changes
-from .promises import promised_formats, stored, version_counters
+from .promises import DELETED_CONSTANTS, promised_formats, stored, version_counters
 from .released import RELEASES
 
 
@@ -109,7 +109,8 @@ def test_only_values_that_mean_the_latest_version_follow_it_and_only_upwards() -
 
     def moved(version: int) -> set[str]:
         today = dict.fromkeys(version_counters(newest["constants"]), str(version))
-        return {path for path, _ in changes(newest, promised_formats(RELEASES[-1], today), lambda _path, _value: False)}
+        found = changes(newest, promised_formats(RELEASES[-1], today), lambda _path, _value: False)
+        return {path for path, _ in found} - {f"/constants/{name}" for name in DELETED_CONSTANTS}
 
     assert moved(1) == set()
     assert moved(99) == {

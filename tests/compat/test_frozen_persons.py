@@ -74,4 +74,6 @@ def test_the_persons_in_a_released_record_get_no_second_budget(north):
     refused = run("data", "add", "again", table, "--task", "first", "--unit", "patient", "--disjoint", *home)
 
     assert refused.exit_code == 1
-    assert "XXX" in " ".join(refused.stderr.split())
+    assert "120 persons of dataset again are also in a dataset that was used earlier" in " ".join(
+        refused.stderr.split()
+    )

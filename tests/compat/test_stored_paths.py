@@ -16,6 +16,8 @@ import torch
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.in_process import imported_recipe
 from bflnode.fl.serving import stored_paths
+from tests.contrib.test_recipe_sandbox import skip_without_bubblewrap
+from tests.node.command_line import run
 
 from .pickles import outputs_of
 from .released import FORMAT_4, FORMAT_6, RELEASES
@@ -96,6 +98,28 @@ def test_a_notebooks_recipe_builds_its_model(commit, tmp_path):
 
     with imported_recipe(folder, recipe_digest(folder)) as code:
         assert code.build_model()(torch.zeros(1, 1, 2, 2)).shape == (1, 2)
+
+
+MOVED_RECIPE = """
+from bflnode.fl.networks import Classifier
+from torch import nn
+
+def build_model():
+    return nn.Sequential(nn.Flatten(), nn.Linear(64, 10))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("isolation", ["--no-sandbox", "--sandbox"])
+def test_a_recipes_process_imports_a_moved_name(isolation, tmp_path):
+    if isolation == "--sandbox":
+        skip_without_bubblewrap()
+    (folder := tmp_path / "recipe").mkdir()
+    (folder / "recipe.py").write_text(MOVED_RECIPE)
+
+    checked = run("recipe", "check", folder, isolation)
+
+    assert checked.exit_code == 0, checked.output
 
 
 @pytest.fixture

@@ -32,9 +32,10 @@ from bflnode.node.config.home import Home, write_seed
 from bflnode.node.duties.client import ClientWork
 from bflnode.node.duties.context import Tools
 from bflnode.node.duties.errors import CannotFulfilError
-from bflnode.node.privacy.context import OPEN, ContextReader
+from bflnode.node.privacy.context import OPEN, Context, ContextReader
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.policy import Policy
 from bflnode.node.state.journal import Journal
 from bflnode.node.workers.sum_jobs import sum_task

@@ -38,7 +38,7 @@ from bflnode.node.bft import driver as limits
 from bflnode.node.bft import status_exchange as statuses
 from bflnode.node.bft.driver import FinalBlockReceived, MessageReceived, StatusReceived
 from bflnode.node.clock import now_ms
-from bflnode.node.p2p.messages import PROPOSALS, STATUS, VOTES, FinalBlock
+from bflnode.node.p2p.messages import CERTIFICATES, PROPOSALS, STATUS, VOTES, FinalBlock
 from bflnode.node.p2p.network import PeerId
 from bflnode.node.state.recovery import WATCHED_BLOCKS
 from tests.node.drivers import PARAMETERS, Site, Wires, genesis_of, include, key_of, sites

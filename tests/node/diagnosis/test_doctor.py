@@ -221,14 +221,14 @@ async def test_a_node_of_a_future_version_is_refused_with_the_reason_on_both_sid
     homes = small_network(tmp_path, validators=4).homes[:2]
     async with opened(homes[:1], **ALONE) as [node]:
         future = HELLO.replace("/2", "/3")
-        for module in ("switchboard", "p2p.peers"):
+        for module in ("runtime.router", "p2p.peers"):
             monkeypatch.setattr(f"bflnode.node.{module}.HELLO", future)
         monkeypatch.setattr("bflnode.node.runtime.node.REQUESTS", (future, "/bflnode/about/1"))
         async with opened(homes[1:], **ALONE) as [other]:
             real, later = other.peers.about, PROTOCOL_VERSION + 1
             about = replace(real(), protocol=later, oldest_protocol=later)
             monkeypatch.setattr(other.peers, "about", lambda: about)
-            for module in ("switchboard", "p2p.peers"):
+            for module in ("runtime.router", "p2p.peers"):
                 monkeypatch.setattr(f"bflnode.node.{module}.HELLO", future)
             await node.network.dial(other.network.addresses[0])
             await eventually(lambda: bool(node.peers.refusals() and other.peers.refusals()))

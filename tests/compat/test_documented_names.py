@@ -1,5 +1,6 @@
 """Every name that a release's user docs show still exists (see `documented_names`)."""
 
+import pkgutil
 import re
 import sys
 from importlib import import_module
@@ -92,14 +93,16 @@ def test_a_class_that_the_public_api_returns_is_exported():
     exported = [getattr(module, name) for module in map(import_module, PUBLIC_MODULES) for name in module.__all__]
     members = [one for kind in filter(isclass, exported) for base in kind.__mro__ for one in vars(base).values()]
     functions = [getattr(one, "fget", one) for one in (*exported, *members) if isroutine(one) or type(one) is property]
-    returned = {
-        word
-        for function in functions
-        if str(getattr(function, "__module__", "")).startswith("bflnode") and not function.__name__.startswith("_")
-        for word in re.findall(r"\w+", str(getattr(function, "__annotations__", {}).get("return")))
-    }
-    modules = [module for name, module in list(sys.modules.items()) if name.startswith("bflnode.")]
-    ours = {kind for one in modules for kind in filter(isclass, vars(one).values()) if kind.__module__ == one.__name__}
-    usable = {kind.__name__ for kind in ours if kind in exported or is_typeddict(kind)}  # a JSON answer is a plain dict
+    ours = [one for one in functions if str(getattr(one, "__module__", "")).startswith("bflnode")]
+    returned = {kind for one in ours if not one.__name__.startswith("_") for kind in returned_classes(one)}
 
-    assert ({kind.__name__ for kind in ours} & returned) - usable == UNEXPORTED
+    assert {kind.__name__ for kind in returned if kind not in exported and not is_typeddict(kind)} == UNEXPORTED
+
+
+def returned_classes(function):
+    """Our classes in a function's return annotation. One that only type checkers import is not found."""
+    scope = vars(sys.modules[function.__module__])
+    for word in re.findall(r"[\w.]+", str(getattr(function, "__annotations__", {}).get("return"))):
+        kind = pkgutil.resolve_name(word) if word.startswith("bflnode.") else scope.get(word)
+        if isclass(kind) and kind.__module__.startswith("bflnode."):
+            yield kind

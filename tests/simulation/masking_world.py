@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 
 from bflnode.consensus.chain.specification import Similarity
-from bflnode.consensus.chain.sum_terms import Method, SumTerms
+from bflnode.consensus.chain.sum_terms import LATEST_VERSION, Method, SumTerms
 from bflnode.consensus.chain.terms import NO_BLOB, Election
 from bflnode.consensus.chain.transaction import SumAggregate, SumOutcome, TaskRegister
 from bflnode.consensus.codec.blob import manifest_of
@@ -176,20 +176,22 @@ class World:
     def publish(self, method=Method.NEWTON, epsilon=0, *, shape=None, sites=(), **sums):
         """Publish a task, masked unless `sums` say otherwise; `shape` changes its specification."""
         weights = parse(MODEL.network.initial_weights(0), MODEL.table)
+        usual = SumTerms(method, 1, is_masked=True)
+        usual = replace(usual, version=LATEST_VERSION) if usual.is_analysis else usual
         shape = {
             "architecture": MODEL.id,
             "model_bytes": MODEL.size_bytes,
             "initial_model": self.put(serialize({name: 0 * abs(tensor) for name, tensor in weights.items()})),
             "clusters": 1,
             "similarity": Similarity.UPDATES,
-            "rounds": 3,
+            "rounds": 30 if usual.is_analysis else 3,
             **(shape or {}),
         }
         terms = replace(
             TERMS, election=Election.STAKE, schema=self.put(SCHEMA.to_bytes()), epsilon_milli=1000 * epsilon
         )
         terms = replace(terms, sites=tuple(sorted(site.account for site in sites)))
-        summed = replace(SumTerms(method, 1, is_masked=True), **sums)
+        summed = replace(usual, **sums)
         task = sum_task(replace(ORDER, **shape), replace(terms, sums=summed), self.public.get)
         self.reducer, self.totals = methods.reducer_for(task), {}
         publish(self.chain, replace(terms, sums=replace(summed, update_bytes=methods.update_bytes(task))), 0, **shape)

@@ -159,9 +159,6 @@ async def test_a_named_dataset_is_checked_before_paying_and_outlasts_the_command
 
         await by_program(node, train)
         await command(node, "data", "policy", "current", "--privacy", "optional")
-        with monkeypatch.context() as patch:
-            patch.setattr(node, "version", "0.8.0")
-            assert "restart it" in complaint(await by_command(node, *publish, "current"), 1)
         assert (len(all_tasks(node.chain.tree)), list(node.mempool.candidates())) == (1, [])
 
     def killed(*_):

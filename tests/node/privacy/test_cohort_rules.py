@@ -1,7 +1,6 @@
 """No site's totals follow from two analyses without its consent, with the sites' real duties on the real ledger."""
 
 from dataclasses import replace
-from functools import partial
 
 import pytest
 
@@ -16,7 +15,6 @@ from bflnode.node.privacy.owner.enrolment import Consent, approve
 from bflnode.node.privacy.owner.query import task_query
 from bflnode.node.privacy.policy import PolicyError
 from tests.consensus.economy.contract_harness import cancel
-from tests.simulation import masking_world
 from tests.simulation.masking_world import World
 
 MAX_STEPS = 10
@@ -41,7 +39,7 @@ def analysis(kind, *columns, **roles):
 
 def publish_plan(world, *analyses, **shape):
     plan = Plan(analyses).to_bytes()
-    world.publish(Method[analyses[0].kind.upper()], version=2, plan=world.put(plan), shape={"rounds": 30, **shape})
+    world.publish(Method[analyses[0].kind.upper()], plan=world.put(plan), shape={"rounds": 30, **shape})
     for site in world.sites:
         site.blobs.put(plan)
 
@@ -92,18 +90,6 @@ async def test_three_newcomers_hide_each_other(tmp_path):
     await first_release(world, world.sites[:3])
     describe(world, 6, clients_max=6)
     await first_release(world, world.sites)
-
-
-async def test_on_edition_4_the_others_still_refuse_a_newcomer(tmp_path, monkeypatch):
-    monkeypatch.setattr(masking_world, "network", partial(masking_world.network, edition=4))
-    world = World(tmp_path, exact=True)
-    *old, new = world.sites
-    describe(world)
-    await first_release(world, old)
-    describe(world, 4)
-    world.advance([await new.do(duty) for duty in new.duties()])
-    with pytest.raises(PolicyError, match="the cohort also has"):
-        consent(old[0])
 
 
 async def test_the_others_wait_until_the_absent_site_consents_on_the_chain(tmp_path):

@@ -143,7 +143,7 @@ async def test_empty_cells_warn_but_a_schema_may_not_leave_few_rows(tmp_path, em
     train, test = replace(shard.train, exact=values[:cut]), replace(shard.test, exact=values[cut:])
     store_dataset(site.gate.store, Context(), "shard", replace(shard, train=train, test=test))
     world.publish(Method.LOGISTIC, shape={"rounds": 25})
-    warning, _unstaged = query(site)["warnings"]
+    warning, *_ = query(site)["warnings"]
     assert ("uses only 2 people" if is_refused else "drops 2 people for missing values") in warning
     assert await registers(site) == (not is_refused)
 
@@ -202,7 +202,7 @@ async def test_a_requester_cannot_escape_raised_thresholds_with_version_1(tmp_pa
     world = World(tmp_path, 1, exact=True)
     [site] = world.sites
     change_policy(site, min_cell=10)
-    world.publish(Method.DESCRIBE)
+    world.publish(Method.DESCRIBE, version=1)
     assert not await registers(site)
     with pytest.raises(PolicyError, match="--min-cell 10, which this task's exact sums cannot honour"):
         consent(site, Consent.DIFFERENCING)

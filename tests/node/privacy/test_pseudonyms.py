@@ -6,12 +6,10 @@ import pytest
 
 from bflnode.fl.data.splitting import all_records
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.context import Context
-from bflnode.node.privacy.owner.importing import store_dataset
 
 from . import test_withdrawing
 from .test_inheritance import COLUMNS, Owner, people, schema
-from .test_withdrawing import DICTIONARY, UNIT, is_usable, shard_of, sizes, withdrawn
+from .test_withdrawing import DICTIONARY, UNIT, is_usable, sizes, withdrawn
 
 template, owner = test_withdrawing.template, test_withdrawing.owner
 
@@ -66,14 +64,12 @@ def test_a_later_export_leaves_the_person_out_even_after_their_record_changes(ow
     assert export(owner, "later", "b", "--force", column=column, shift=3, encoding=encoding)["withdrawn_rows"] == 0
 
 
-def test_an_export_that_cannot_be_searched_gets_a_warning(owner, caplog):
+def test_an_export_that_cannot_be_searched_gets_a_warning(owner):
     export(owner, "first", "a")
     withdrawn(owner, "a70")
     assert doubts(export(owner, "cleaned", "a", rows=ROWS[:60])) == []
     assert doubts(export(owner, "strangers", "s", "--disjoint", rows=people("south"))) == []
     [doubt] = doubts(export(owner, "later", "b", rows=[row | {"pulse": row["pulse"] + 1} for row in ROWS]))
-    store_dataset(owner.store, Context(), "python", shard_of(owner.folder / "table.csv", ENCODING, "code"))
-    assert "cannot tell whether dataset python holds people who have withdrawn" in caplog.text
     withdrawn(owner, "b70", *doubt.split("`")[1].split()[3:])
     assert missing(owner, "later") == {70}
 

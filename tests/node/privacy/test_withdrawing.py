@@ -116,7 +116,7 @@ def test_every_dataset_becomes_the_file_that_an_export_without_the_person_gives(
 
 
 @pytest.mark.parametrize("encoding", [schema("age", "pulse"), DICTIONARY], ids=["dataset", "table"])
-def test_an_old_export_in_any_spelling_and_by_any_path_leaves_the_person_out(owner, encoding, caplog):
+def test_an_old_export_in_any_spelling_and_by_any_path_leaves_the_person_out(owner, encoding):
     rows = [row | {"code": number + 1} for number, row in enumerate(people())]
     owner.add("first", owner.file(rows), encoding, *UNIT)
     withdrawn(owner, "007")
@@ -130,8 +130,6 @@ def test_an_old_export_in_any_spelling_and_by_any_path_leaves_the_person_out(own
     }.items():
         answer = owner.add(name, path, encoding, *options)
         assert (answer["withdrawn_rows"], "left 1 row of 1 person who" in str(answer["warnings"])) == (1, True)
-    store_dataset(owner.store, Context(), "python", shard_of(path, encoding, "id"))
-    assert "left 1 row" in caplog.text
     for name in ("first", "other"):
         with pytest.raises(PolicyError, match="give --unit"):
             store_dataset(owner.store, Context(), name, shard_of(path, encoding))

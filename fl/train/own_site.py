@@ -81,26 +81,9 @@ class OwnSite(Protocol):
         """Tell the node's owner that the result is affected. The text must not quote data."""
 
 
-def train_round(
-    site: OwnSite,
-    tensors: Tensors,
-    *,
-    has_prior: bool = False,
-    share: float = 1.0,
-    personalises: bool = False,
-    age: int = 1,
-    image_shifts: str = "off",
-    min_steps: int = 0,
-) -> Response:
-    """`run_round` with separate settings, which default to plain training."""
-    training = SiteTraining(
-        has_prior=has_prior,
-        smooths_labels=personalises,
-        personalises=personalises,
-        image_shifts=image_shifts,
-        min_steps=min_steps,
-    )
-    return run_round(site, tensors, settings=asdict(training), share=share, age=age)
+def train_round(site: OwnSite, tensors: Tensors) -> Response:
+    """`run_round` with plain training."""
+    return run_round(site, tensors, settings={}, share=1.0, age=1)
 
 
 def run_round(

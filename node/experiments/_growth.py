@@ -38,8 +38,8 @@ class _Run(Protocol):
     def state(self) -> object: ...
 
 
-class _Folder(Protocol):
-    """Likewise for `store.ExperimentFolder`."""
+class StoredFolder(Protocol):
+    """The part of `store.ExperimentFolder` for the modules that it imports."""
 
     @property
     def path(self) -> Path: ...
@@ -51,6 +51,7 @@ class _Folder(Protocol):
     def plans(self) -> tuple[RunPlan, ...]: ...
     def run(self, plan: RunPlan) -> _Run: ...
     def metadata(self) -> dict[str, Any]: ...
+    def save_metadata(self, **facts: object) -> None: ...
 
 
 def record_versions(run: _Run) -> None:
@@ -60,7 +61,7 @@ def record_versions(run: _Run) -> None:
     write_durably(run.path / VERSIONS_FILE, "".join(f"{line}\n" for line in sorted(earlier | _versions())).encode())
 
 
-def reused_runs(folder: _Folder, changed: Experiment) -> dict[str, str]:
+def reused_runs(folder: StoredFolder, changed: Experiment) -> dict[str, str]:
     """The name of each begun run of a folder, with its name in the changed experiment. A list of attacks renames runs.
 
     Raises:
@@ -87,7 +88,7 @@ def reused_runs(folder: _Folder, changed: Experiment) -> dict[str, str]:
     return names
 
 
-def _shared_changes(folder: _Folder, changed: Experiment) -> Iterator[str]:
+def _shared_changes(folder: StoredFolder, changed: Experiment) -> Iterator[str]:
     """The changed settings that all runs have. Within a table, naming a default can replace a derived one."""
     old = folder.experiment
     for key in Experiment.model_fields:
@@ -111,7 +112,7 @@ def _run_inputs(experiment: Experiment, plan: RunPlan) -> str:
     return _text([method, float(plan.alpha), plan.seed, dict(attack) if attack and attack.share else None])
 
 
-def _unchecked_inputs(folder: _Folder, begun: Sequence[RunPlan]) -> Iterator[str]:
+def _unchecked_inputs(folder: StoredFolder, begun: Sequence[RunPlan]) -> Iterator[str]:
     experiment = folder.experiment
     if experiment.model.needs_code_approval:
         names = defined_names(folder.source / expanded(experiment.recipe))
@@ -140,7 +141,7 @@ def _versions() -> frozenset[str]:
     return frozenset(found)
 
 
-def _paths(folder: _Folder, stale: Sequence[str], stored: Sequence[str]) -> str:
+def _paths(folder: StoredFolder, stale: Sequence[str], stored: Sequence[str]) -> str:
     """The stale runs as shell words, with one pattern for all runs of a method or of a seed."""
     runs, words, left = Path(folder.path, "runs"), [], set(stale)
     for name in stale:

@@ -7,23 +7,20 @@ import shlex
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from bflnode.fl.dp.accounting import FIXED_DELTA_EDITION
 from bflnode.node.config.toml_file import parse_table
 from bflnode.node.state.outdated_tasks import OLDEST_TRAINED_EDITION
 
+from ._growth import StoredFolder
 from .file import Experiment, MethodEntry
-
-if TYPE_CHECKING:
-    from .store import ExperimentFolder
 
 FIXED_DELTA_FORMAT = 2
 """The `format` of a folder in which the method `private` defaults to delta 1e-5. In format 1 its default was
 n^-1.1, and versions that have only that default refuse this format."""
 
 
-def outdated_methods(folder: "ExperimentFolder") -> dict[str, str]:
+def outdated_methods(folder: StoredFolder) -> dict[str, str]:
     """The title of each method whose runs cannot continue, with the reason."""
     experiment = folder.experiment
     if experiment.edition < OLDEST_TRAINED_EDITION:
@@ -34,20 +31,20 @@ def outdated_methods(folder: "ExperimentFolder") -> dict[str, str]:
     return dict.fromkeys(titles, reason)
 
 
-def methods_with_larger_delta(folder: "ExperimentFolder") -> list[str]:
+def methods_with_larger_delta(folder: StoredFolder) -> list[str]:
     """The titles of the entries of `private` whose runs have delta max(n, 100)^-1.1."""
     entries = _private_entries(folder.experiment)
     titles = _with_default_delta(folder) if _began_with_larger_default(folder) else set()
     return [entry.title for entry in entries if entry.title in titles or _asks_for_larger_delta(entry)]
 
 
-def record_default_delta(folder: "ExperimentFolder") -> None:
+def record_default_delta(folder: StoredFolder) -> None:
     """Mark a folder before its first run with the default noise of `private` begins."""
     if _with_default_delta(folder) and not _began_with_larger_default(folder):
         folder.save_metadata(format=FIXED_DELTA_FORMAT)
 
 
-def repeat_advice(folder: "ExperimentFolder") -> str:
+def repeat_advice(folder: StoredFolder) -> str:
     """The steps that run a stored experiment again in a new folder, with today's defaults."""
     experiment, stored, path = folder.experiment, folder.path / "experiment.toml", folder.path.absolute()
     steps = []
@@ -73,11 +70,11 @@ def _asks_for_larger_delta(entry: MethodEntry) -> bool:
     return entry.settings.get("edition") in range(FIXED_DELTA_EDITION)
 
 
-def _with_default_delta(folder: "ExperimentFolder") -> set[str]:
+def _with_default_delta(folder: StoredFolder) -> set[str]:
     return {entry.title for entry in _private_entries(folder.experiment) if "edition" not in entry.settings}
 
 
-def _began_with_larger_default(folder: "ExperimentFolder") -> bool:
+def _began_with_larger_default(folder: StoredFolder) -> bool:
     titles = _with_default_delta(folder)
     is_begun = any(plan.entry.title in titles and folder.run(plan).state() for plan in folder.plans)
     return is_begun and folder.metadata()["format"] != FIXED_DELTA_FORMAT

@@ -1,6 +1,5 @@
 """Attacks that would have honest peers banned, cut, kept out or not asked: each test is an attack that fails."""
 
-from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,7 +14,15 @@ from bflnode.consensus.codec.types import Signature
 from bflnode.consensus.tendermint.messages import AgreementStatus, Step
 from bflnode.node.bft.driver import MessageReceived, StatusReceived
 from bflnode.node.bft.status_exchange import ANSWERED_VOTES, ANSWERS
-from bflnode.node.p2p.messages import MAX_BATCH, MAX_PUSH_BYTES, PROPOSALS, VOTES, Batch, transactions_topic
+from bflnode.node.p2p.messages import (
+    CERTIFICATES,
+    MAX_BATCH,
+    MAX_PUSH_BYTES,
+    PROPOSALS,
+    Batch,
+    Certificate,
+    transactions_topic,
+)
 from bflnode.node.p2p.network import PeerId
 from bflnode.node.p2p.protection.penalties import VIOLATION_COST
 from bflnode.node.p2p.protection.scores import BAN_SCORE
@@ -116,16 +123,17 @@ async def test_who_says_again_and_again_that_it_has_nothing_does_not_take_all_ti
 ) -> None:
     """Five times a second all votes and the proposal, to each of sixty strangers: more than a node can send."""
     monkeypatch.setattr("bflnode.node.bft.status_exchange.ANSWER_PAUSE_S", 0.0)
-    sent: Counter[str] = Counter()
+    sent: list[tuple[str, bytes]] = []
     validators = 100
     async with sites(tmp_path, genesis_of(validators), 1) as (_, [site]):
         chain_id = site.chain.genesis.chain_id
         for number in range(1, validators // 2):
             vote = sign_vote(key_of(number), chain_id, VoteKind.PREVOTE, 1, 0, NIL)
             assert site.driver.deliver(MessageReceived(vote, STRANGERS[0]))
-        object.__setattr__(site.driver._outlets, "push", lambda _peer, protocol, _data: sent.update([protocol]) or True)
+        object.__setattr__(site.driver._outlets, "push", lambda _peer, *message: sent.append(message) or True)
         for _ in range(200):
             assert site.driver.deliver(StatusReceived(AgreementStatus(1, 0, Step.PROPOSE, ()), STRANGERS[0]))
         await eventually(lambda: site.driver._receive.statistics().current_buffer_used == 0)
         await trio.testing.wait_all_tasks_blocked()
-        assert validators // 2 - 1 <= sent[VOTES] <= ANSWERS[ANSWERED_VOTES].burst + validators
+        votes = sum(len(Certificate.from_bytes(data).votes) for protocol, data in sent if protocol == CERTIFICATES)
+        assert validators // 2 - 1 <= votes <= ANSWERS[ANSWERED_VOTES].burst + validators

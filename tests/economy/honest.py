@@ -101,6 +101,7 @@ class Learning(Harness):
             rounds=rounds,
             reward=0.1,
             participants=len(SECONDS),
+            clusters=2,
             pay="shapley",
             validation="validation.npz",
             seed=number,

@@ -136,7 +136,7 @@ async def test_a_stopped_validator_is_jailed_comes_back_and_unjails(
             assert "is in block" in (await by_command(late, "validator", "unjail")).stdout
         else:
             await eventually(lambda: [finding.cause for finding in late.watch.look()] == ["jailed"])
-            assert [finding.cause for finding in nodes[0].watch.warnings()] == ["peer-jailed"]
+            assert [finding.cause for finding in nodes[0].watch.warnings()] == ["peer-jailed", "task-outdated"]
             await send(late, Unjail())
         assert standing_at(late, account) is Standing.ACTIVE
         signed = current_validators(late.chain.tree).index_of(account)

@@ -75,6 +75,7 @@ def test_a_pinned_site_that_has_stopped_is_named_until_the_task_ends(capsys):
                 **task_json(harness.tree, harness.task),
                 "is_founding": False,
                 "has_clusters": False,
+                "prospect": None,
                 "attendance": attendance,
             },
             names,

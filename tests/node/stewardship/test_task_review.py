@@ -89,7 +89,7 @@ async def test_an_override_is_separate_and_so_is_the_consent_to_stay_out(tmp_pat
 
     describe(world, 4)
     shown, sent = review(old[0]), []
-    assert risks(shown) == {"exact": True, "other-sites": False}
+    assert risks(shown) == {"exact": True, "other-sites": False, "overlapping-groups": False}
     approve(old[0], shown, "exact")
     assert not old[0].gate.ledger.binding(old[0].task.key).allows_differencing
     monkeypatch.setattr(Home, "load_account", lambda _: new.account)

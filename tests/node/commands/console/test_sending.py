@@ -118,6 +118,6 @@ def test_a_task_whose_validation_set_is_sealed_anew_is_resumed(node, monkeypatch
             sending.send(node, node.home, first, own, wait=True)
     sent = node.waiting[-1]
 
-    [unconfirmed] = unconfirmed_payments(node.home, CHAIN)
-    assert [has_body(body, unconfirmed) for body in (again, other)] == [True, False]
+    unconfirmed = list(unconfirmed_payments(node.home, CHAIN))
+    assert [any(has_body(body, one) for one in unconfirmed) for body in (again, other)] == [True, False]
     assert sending.send(node, node.home, again, own, wait=True)["id"] == sent

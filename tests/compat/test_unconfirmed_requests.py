@@ -6,6 +6,7 @@ from bflnode.node.operations import drafting
 from bflnode.studies import connect
 from tests.node.command_line import read
 from tests.node.paying import cancel_all, paying_home, published, with_default
+from tests.node.studies.test_paid_once import with_four_sites
 
 from .released import FORMAT_12, RELEASES, has
 from .shared_releases import preloaded_release, release_case
@@ -54,7 +55,7 @@ def test_each_request_is_paid_once_although_members_and_defaults_have_changed(
     (program := tmp_path / "program.py").write_text(PROGRAM)
     preloaded_release(commit).python(program, home.root, seed, *command, "--set", "rounds=2")
     paid = published(home)[before:]
-    monkeypatch.setattr(drafting, "site_counts", lambda *_: {"members": 4, "sites": 4, "active_sites": 4})
+    monkeypatch.setattr(drafting, "with_network_defaults", with_four_sites)
     node = connect(home.root, report=lambda _: None)
 
     with with_default("training.epochs", 2), with_default("seed", 2), with_default("clusters", 3):

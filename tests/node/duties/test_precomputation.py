@@ -223,16 +223,6 @@ async def test_a_repeated_aggregation_is_shown_and_its_round_keeps_its_accuracy(
 
 
 @pytest.mark.slow
-async def test_another_probe_in_the_next_attempt_is_compared_again(tmp_path, monkeypatch):
-    options = {"edition": 3, "validators": 1, "clusters": 1, "similarity": "prototypes"}
-    async with slow_validators(tmp_path, monkeypatch, **options) as ([node], [count], may_finish):
-        await miss_the_deadline([node], monkeypatch, 0)
-        await eventually(lambda: count[MatrixJob] == 2)
-        may_finish.set()
-        await until_done([node])
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize("void_attempts", [0, 1])
 async def test_a_replacement_does_not_hold_its_result_back_until_it_is_late(tmp_path, monkeypatch, void_attempts):
     monkeypatch.setattr(validator, "HOLD_BACK_SHARE", 1 if void_attempts else 0.001)

@@ -135,5 +135,6 @@ async def test_who_says_again_and_again_that_it_has_nothing_does_not_take_all_ti
             assert site.driver.deliver(StatusReceived(AgreementStatus(1, 0, Step.PROPOSE, ()), STRANGERS[0]))
         await eventually(lambda: site.driver._receive.statistics().current_buffer_used == 0)
         await trio.testing.wait_all_tasks_blocked()
-        votes = sum(len(Certificate.from_bytes(data).votes) for protocol, data in sent if protocol == CERTIFICATES)
+        answers = [data for protocol, data in sent if protocol == CERTIFICATES]
+        votes = sum(len(Certificate.from_bytes(data, max_bytes=len(data)).votes) for data in answers)
         assert validators // 2 - 1 <= votes <= ANSWERS[ANSWERED_VOTES].burst + validators

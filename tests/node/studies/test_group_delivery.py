@@ -27,7 +27,7 @@ pytestmark = pytest.mark.slow
 
 async def test_each_groups_model_is_delivered_and_guarded(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    homes = small_network(tmp_path, validators=4, rounds=3, clusters=2).homes
+    homes = small_network(tmp_path, validators=4, rounds=3, agreed={"clusters": 2}).homes
     (homes[0].root / "config" / "proxy.secret").write_text(SECRET)
     settings = {"public_url": f"{PUBLIC}/node", "stewards": ["ada"], "proxy_secret_file": "config/proxy.secret"}
     change_settings(homes[0], {"dashboard": settings})

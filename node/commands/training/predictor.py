@@ -64,7 +64,8 @@ def warn_of_absent_classes(predictor: "Predictor", options: str = "--no-prior") 
     """
     from bflnode.node.data.model_files import assumes_equal_rates
 
-    if (source := predictor.source) and "site" in source.found and is_result_suitable(source.found["site"]):
+    source = predictor.source
+    if "site" in source.found and is_result_suitable(source.found["site"]):
         options = global_model_options(assumes_equal_rates=assumes_equal_rates(source.found))
     elif predictor.rates is not None:
         options = "--class-rates equal"

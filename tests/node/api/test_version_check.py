@@ -96,6 +96,7 @@ def test_a_real_old_node_is_refused_but_can_be_checked_and_stopped(commit, versi
             with connect(home.root) as reader, pytest.raises(QuestionError, match=cause):
                 reader.tasks()
 
+            assert run("debug", "dump", "-o", tmp_path / "dump.tar.gz", "--home", home.root).exit_code == 0
             assert run("stop", "--home", home.root).exit_code == 0
         finally:
             node.terminate()

@@ -36,7 +36,6 @@ from .dimensions import (
     SPLINE_KNOTS,
 )
 from .model_file import without_description
-from .roles import DECISION as DECISION
 from .roles import TensorRoles, roles_by_name
 
 if TYPE_CHECKING:

@@ -21,7 +21,6 @@ from bflnode.fl.support._usage import Event, Used, record
 from bflnode.fl.support.devices import current_batching
 
 from .batches import Tree, full_precision, load_batches, mixed_precision
-from .batches import as_tensor as as_tensor
 from .networks import Classifier
 
 INFERENCE_BATCH = 256

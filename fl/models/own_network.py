@@ -23,10 +23,10 @@ from bflnode.fl.tensors.weights import Tensors, expected_size, serialize, table_
 
 from ._input_failures import failure_text, refuse_other_channels
 from .architectures import OWN, Architecture
-from .batches import Tree, cloned, to_device
+from .batches import Tree, as_tensor, cloned, to_device
 from .frozen import frozen_fingerprint, names_with_frozen_copy
 from .frozen_guard import FrozenGuard, declared_entries, declared_tensors
-from .inference import allow_nondeterministic_kernels, as_tensor
+from .inference import allow_nondeterministic_kernels
 from .networks import Classifier, set_tensors
 from .own_batches import Arguments, BatchForm, call_model
 from .own_head import NoHeadError, OwnModelError, copied_model, find_head, logits_of, verify_head

@@ -25,8 +25,6 @@ def request_label_check(
     data: Path,
     config: RecipeConfig,
     known: Sequence[int],
-    *,
-    is_binary: bool = False,
 ) -> LabelCheck:
     """Call `train.label_check.check_own_labels`; raises `RecipeError`."""
 
@@ -39,7 +37,7 @@ def request_label_check(
         confused = tuple((int(first), int(second)) for first, second in pairs)
         return LabelCheck(auc, confused, is_shuffled=response.get("is_shuffled") is True)
 
-    arguments = {"known": list(known), "is_binary": is_binary}
+    arguments = {"known": list(known)}
     request = Request("check_labels", data, config, joint, function=_FUNCTION, arguments=arguments)
     return call(learner.installation, request, parse)
 

@@ -55,11 +55,9 @@ class Deferral:
     """Leaves a classifier's personalisation and its test to `request_personalisation`.
 
     Attributes:
-        outputs: the names of the models that the round returns.
         returns_generators: whether it returns the states of the global random generators; never with a secret seed.
     """
 
-    outputs: Sequence[str]
     returns_generators: bool
 
 
@@ -110,7 +108,7 @@ def request_round(
     outputs: Sequence[str] = ("trained", "personal", "average") if training.personalises else ("trained",)
     arguments = {"settings": asdict(training), "share": share, "age": age, "is_consumed": True}
     if deferral is not None:
-        outputs, arguments["deferral"] = deferral.outputs, asdict(deferral)
+        outputs, arguments["deferral"] = ("trained",), asdict(deferral)
     sent = {name: piecewise(model) for name, model in models.items() if model is not None}
 
     def parse(response: dict[str, Any], arrays: Any) -> TrainedRound:

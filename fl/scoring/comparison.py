@@ -12,7 +12,6 @@ from bflnode.fl.data.samples import LabelledData
 
 from .evaluation import Evaluation, evaluate_outputs, log_probabilities, sample_losses
 from .metrics import metrics_of
-from .verdict import NEGLIGIBLE as NEGLIGIBLE
 from .verdict import Measured, Verdict, compare_with_alone
 
 Outputs = NDArray[np.float64]

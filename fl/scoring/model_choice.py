@@ -8,10 +8,9 @@ from typing import Any, Self
 import numpy as np
 from numpy.typing import NDArray
 
-from .comparison import NEGLIGIBLE, Outputs
+from .comparison import Outputs
 from .evaluation import evaluation_of, log_probabilities
-from .verdict import MIN_UNITS as MIN_UNITS
-from .verdict import Measured, compare_with_alone
+from .verdict import MIN_UNITS, NEGLIGIBLE, Measured, compare_with_alone
 
 INFORMATIVE_STANDARD_ERRORS = 1.28
 """The lead over the majority class that shows that a model has learnt something: the 10 % level."""

@@ -12,7 +12,8 @@ from torch import nn
 
 from bflnode.fl.data.manifest import SEVERAL_INPUTS
 from bflnode.fl.models.architectures import MASKED_BIAS
-from bflnode.fl.models.inference import as_tensor, forward_in_batches, repeatable_torch
+from bflnode.fl.models.batches import as_tensor
+from bflnode.fl.models.inference import forward_in_batches, repeatable_torch
 from bflnode.fl.models.own_batches import Arguments
 from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, without_added_axes
 from bflnode.fl.models.own_scores import as_logits, ends_in_probabilities, scores_in

@@ -13,8 +13,9 @@ import numpy as np
 from bflnode.fl.data.class_names import in_ascii
 from bflnode.fl.data.manifest import LATEST_VERSION, NO_PREPROCESSING, Preprocessing, TaskManifest
 from bflnode.fl.data.samples import numbered_classes, printable
-from bflnode.fl.models.architectures import DECISION, MASKED_BIAS, Architecture
+from bflnode.fl.models.architectures import MASKED_BIAS, Architecture
 from bflnode.fl.models.model_file import ModelDescription
+from bflnode.fl.models.roles import DECISION
 from bflnode.fl.tables.schemas.columns import SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensors

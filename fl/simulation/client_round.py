@@ -245,7 +245,7 @@ class Player:
         labels = LabelCheck()
         if job.joint:
             network, joint = client.local.architecture, read_tensors(job.joint)
-            labels = check_labels(network, joint, train, job.known_classes, job.config, is_binary=True)
+            labels = check_labels(network, joint, train, job.known_classes, job.config)
         return ClientResult(
             sent=sent,
             kept=kept,

@@ -12,7 +12,6 @@ from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.inference import finite, forward_in_batches, repeatable_torch
 from bflnode.fl.models.networks import Classifier, load_classifier
 from bflnode.fl.scoring.label_check import MAX_SAMPLES, LabelCheck, checked_samples
-from bflnode.fl.scoring.label_grades import rank_classes
 from bflnode.fl.scoring.label_significance import judge_labels
 from bflnode.fl.tensors.weights import Tensors
 
@@ -27,21 +26,14 @@ def check_labels(
     data: LabelledData,
     known: Collection[int],
     config: TrainingConfig,
-    *,
-    is_binary: bool = False,
 ) -> LabelCheck:
-    """Score a site's training data with the other sites' joint model, on the classes that are `known` to them.
-
-    `is_binary` says that the task's reports are one bit. Otherwise the statistics are those of edition 7.
-    """
+    """Score a site's training data with the other sites' joint model, on the classes that are `known` to them."""
     chosen = checked_samples(data.labels, frozenset(known))
     if not len(chosen):
         return LabelCheck()
     module, labels = load_classifier(network, joint).to(choose_device(config.device)), data.labels[chosen]
     with repeatable_torch(config.threads):
         logits = finite(forward_in_batches(module, module, data.inputs, chosen))
-        if not is_binary:
-            return rank_classes(logits, labels)
         embedding = _BoundedEmbedding(module)
         return judge_labels(logits, labels, lambda: finite(forward_in_batches(module, embedding, data.inputs, chosen)))
 
@@ -75,9 +67,9 @@ def own_training_loss(site: OwnSite, tensors: Tensors) -> Response:
     return {"loss": training_loss(site.network, tensors, data, site.config)}, {}
 
 
-def check_own_labels(site: OwnSite, tensors: Tensors, *, known: list[int], is_binary: bool = False) -> Response:
+def check_own_labels(site: OwnSite, tensors: Tensors, *, known: list[int]) -> Response:
     """`check_labels` in the process that trains a recipe's model, whose data and frozen weights it shares."""
     data = site.data("train")  # which completes `site.network`
-    found = check_labels(site.network, tensors, data, known, site.config, is_binary=is_binary)
+    found = check_labels(site.network, tensors, data, known, site.config)
     arrays = {"confused": np.array(found.confused, np.int64)} if found.confused else {}
     return {"auc": found.auc, "is_shuffled": found.is_shuffled}, arrays

@@ -40,8 +40,7 @@ from .fitting import (
 )
 from .personal import MovingAverage
 from .prior import WithPrior, with_site_rates
-from .site_round import SiteRound
-from .site_round import learning as learning
+from .site_round import SiteRound, learning
 from .stacked import Stack, dense_parameters
 
 _log = logging.getLogger(__name__)

@@ -14,8 +14,7 @@ from bflnode.fl.data.class_matching import with_classes
 from bflnode.fl.data.sample_trees import has_graph, is_graph
 from bflnode.fl.data.samples import DatasetError, Inputs, LabelledData, Labels, numbered_classes
 from bflnode.fl.data.user_loaders import BatchOrder, PooledOrder, UserLoader, as_given, default_batch
-from bflnode.fl.models.batches import Tree, in_order, load_batches, map_tensors, read_batch, to_device
-from bflnode.fl.models.inference import as_tensor
+from bflnode.fl.models.batches import Tree, as_tensor, in_order, load_batches, map_tensors, read_batch, to_device
 from bflnode.fl.models.own_batches import Arguments, BatchForm, tree_text
 from bflnode.fl.models.own_hooks import USER_ERRORS
 from bflnode.fl.models.own_network import OwnModelError, OwnNetwork, without_added_axes

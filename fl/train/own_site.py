@@ -113,7 +113,7 @@ def run_round(
     if network.head is None:
         received, _ = evaluate_model(site, models.pop("before", start))
         reports, outputs = _measured_by_own_loss(site, current, start, received, share)
-        return reports, _in_file_order({name: outputs[name] for name in deferral["outputs"]} if deferral else outputs)
+        return reports, _in_file_order({"trained": outputs["trained"]} if deferral else outputs)
     classifier, evaluation = measured_start(current, start, models.get("before"), test)
     if not site.has_evaluate:
         models.pop("before", None)

@@ -5,14 +5,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 
-from bflnode.consensus.chain.label_grades import encode_report
 from bflnode.consensus.chain.screen_records import CONFUSED, NO_REPORT, ScreenedUpdate
 from bflnode.consensus.chain.specification import PERMILLE, Combination, TaskSpecification, Weighting
 from bflnode.consensus.chain.task import SettledClient, SettledRound, held_classes
 from bflnode.consensus.chain.terms import NO_BLOB, Terms, has_group_models, optimiser_of
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.groups.bases import majority_cluster
-from bflnode.consensus.rounds.label_check import has_binary_label_reports
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.fl.aggregate.leave_one_out import Influence
 from bflnode.fl.scoring.label_check import LabelCheck
@@ -21,11 +19,9 @@ from bflnode.node.workers.aggregation_jobs import strategy_of
 from bflnode.node.workers.worker_protocol import JointModel, LookAhead, OwnContribution, Start
 
 
-def report_for(found: LabelCheck, terms: Terms | None) -> int:
+def report_for(found: LabelCheck) -> int:
     """The label report that a site sends for a result, or `NO_REPORT`."""
-    if has_binary_label_reports(terms):
-        return CONFUSED if found.fails else NO_REPORT
-    return NO_REPORT if found.auc is None else encode_report(found.auc, is_confused=bool(found.confused))
+    return CONFUSED if found.fails else NO_REPORT
 
 
 @dataclass(frozen=True, slots=True)

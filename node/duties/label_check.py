@@ -19,7 +19,6 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.rounds.duties import Train
 from bflnode.consensus.rounds.label_check import (
     NO_REPORT,
-    has_binary_label_reports,
     heeds_label_report,
     takes_label_reports,
 )
@@ -155,7 +154,7 @@ class LabelChecking(Work):
             return
         await look_at_data(specification, partial(self._tell_operator, duty, model, plan, version, found))
         if self._is_report_wanted(duty.slot):
-            report = report_for(found, duty.terms)  # a pass is recorded too: the missing report discloses it
+            report = report_for(found)  # a pass is recorded too: the missing report discloses it
             entry = replace(plan.entry, event=Event.LABEL_CHECK, cost=None, note=str(report))
             context, task = self._task(duty.slot.task, specification, duty.terms)
             await look_at_data(specification, partial(self._gate.release, context, task, entry))
@@ -169,24 +168,20 @@ class LabelChecking(Work):
 
     def _tell_operator(self, duty: Train, model: TaskModel, plan: Plan, version: str, found: LabelCheck) -> None:
         plan.require_unchanged()
-        if has_binary_label_reports(duty.terms) and not found.fails:
+        if not found.fails:
             clear_warning(self._gate.store.home, duty.slot.task)
             return
-        module, text, forecast = model.manifest.module, "", ""
-        if found.fails:
-            names = module.class_names if module else ()
-            if not (names or (module and module.loads_data)):
-                names = summary(plan.path).class_names
-            text = _DATASET_PREFIX.format(plan.entry.dataset) + finding_text(found, names)
-            if self._is_report_wanted(duty.slot):
-                forecast = UNPAID_RISK
-            elif takes_label_reports(self._round(duty.slot)):
-                forecast = LATER_UNPAID_RISK
-        source, dataset, slot = self._source(duty), plan.entry.dataset, duty.slot
-        was_omitted = source is not None and source.verdict is not None and source.verdict.is_omitted
-        is_urgent = has_binary_label_reports(duty.terms) or was_omitted or slot.number == duty.specification.rounds
-        home = self._gate.store.home
-        if record_check(home, slot, version, text, dataset=dataset, is_urgent=is_urgent, forecast=forecast):
+        module, forecast = model.manifest.module, ""
+        names = module.class_names if module else ()
+        if not (names or (module and module.loads_data)):
+            names = summary(plan.path).class_names
+        text = _DATASET_PREFIX.format(plan.entry.dataset) + finding_text(found, names)
+        if self._is_report_wanted(duty.slot):
+            forecast = UNPAID_RISK
+        elif takes_label_reports(self._round(duty.slot)):
+            forecast = LATER_UNPAID_RISK
+        home, dataset, slot = self._gate.store.home, plan.entry.dataset, duty.slot
+        if record_check(home, slot, version, text, dataset=dataset, is_urgent=True, forecast=forecast):
             remedy = remedy_text(dataset, slot.task, self._gate.store)
             text += forecast
             _log.warning("learning round %d of task %r: %s: %s", slot.number, duty.specification.name, text, remedy)
@@ -196,7 +191,6 @@ async def label_job(tools: Tools, duty: Train, model: TaskModel, joint: JointMod
     """The job that applies a model to the labelled training data of a plan."""
     specification = duty.specification
     job = LabelJob(specification.architecture, joint, str(plan.path), tools.device, manifest_bytes(model))
-    job = replace(job, is_binary=has_binary_label_reports(duty.terms))
     if not task_profile(specification, duty.terms).needs_code_approval:
         return job
     recipe = await approved_recipe(tools, duty.slot.task, model, plan.entry.dataset)

@@ -5,10 +5,8 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.label_check import NO_REPORT, label_report
-from bflnode.consensus.store.tables import current_rules
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.scoring.label_check import finding_text
 from bflnode.fl.tensors.weights import serialize
@@ -44,7 +42,6 @@ class LabelChecks:
         confirming: Collection[int] = (),
     ) -> None:
         self._chain = chain
-        self._terms = terms_in_force(chain.task.terms, current_rules(chain.tree))
         self._folder = folder
         self._model = model
         self._malicious = malicious
@@ -83,7 +80,7 @@ class LabelChecks:
         """Make the round's `reports`. A client's finding is logged once."""
         self.reports = {}
         for client, result in results.items():
-            if (report := report_for(result.labels, self._terms)) != NO_REPORT:
+            if (report := report_for(result.labels)) != NO_REPORT:
                 self.reports[client] = report
             if result.labels.fails and client not in self._warned:
                 self._warned.add(client)

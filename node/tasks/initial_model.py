@@ -6,11 +6,12 @@ from pathlib import Path
 
 from bflnode.fl.data.samples import numbered_classes, printable
 from bflnode.fl.models._gam import GAM
-from bflnode.fl.models.architectures import CONVNET, DECISION, SPLINES, Architecture, UnknownArchitecture, architecture
+from bflnode.fl.models.architectures import CONVNET, SPLINES, Architecture, UnknownArchitecture, architecture
 from bflnode.fl.models.dimensions import CONVNET_REDUCTION
 from bflnode.fl.models.forest import TREES
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, header_size, read_model, read_tensors
 from bflnode.fl.models.pretrained import adopted
+from bflnode.fl.models.roles import DECISION
 from bflnode.fl.serving.warm_start import MismatchError, ModelInterface, input_warnings, with_classes
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, parse, serialize
 from bflnode.node.config.home import expanded

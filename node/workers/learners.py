@@ -536,7 +536,7 @@ class ModuleLearner(ExternalLearner):
             share=job.share,
             store=store,
             on_steps=counter,
-            deferral=None if files is None else Deferral(["trained"], returns_generators=job.is_repeatable),
+            deferral=None if files is None else Deferral(returns_generators=job.is_repeatable),
         )
         return TrainResult(
             received_accuracy=found.received.metrics.get("accuracy", math.nan),

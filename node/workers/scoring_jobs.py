@@ -229,7 +229,7 @@ def run_label_check(job: LabelJob, threads: int) -> LabelCheck:
         if not checked_classes(class_counts(run.installation, data, call), known):
             return LabelCheck()
         learner, joint = recipe_learner(run.installation, spec), joint_tensors(job.joint, model)
-        return request_label_check(learner, joint, data, call, known, is_binary=job.is_binary)
+        return request_label_check(learner, joint, data, call, known)
     from bflnode.fl.train.fitting import TrainingConfig
     from bflnode.fl.train.label_check import check_labels, training_loss
 
@@ -240,7 +240,7 @@ def run_label_check(job: LabelJob, threads: int) -> LabelCheck:
     if not checked_classes(train.histogram(), known):
         return LabelCheck()
     joint = joint_tensors(job.joint, model)
-    return check_labels(model.network, joint, train, known, config, is_binary=job.is_binary)
+    return check_labels(model.network, joint, train, known, config)
 
 
 def joint_tensors(joint: JointModel, model: TaskModel) -> Tensors:

@@ -647,7 +647,6 @@ class LabelJob(JobWith[LabelCheck]):
     device: str = "cpu"
     manifest: bytes = field(default=b"", repr=False)
     recipe: RecipeRun | None = None
-    is_binary: bool = False
     measures_loss: bool = False
     """Only measure the model's loss on these labels, so that a newcomer can compare the groups' models."""
 

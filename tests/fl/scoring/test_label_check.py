@@ -4,35 +4,23 @@ import numpy as np
 import pytest
 from sklearn.metrics import roc_auc_score
 
-from bflnode.fl.scoring.label_check import LabelCheck, checked_samples, confusion_text
-from bflnode.fl.scoring.label_grades import rank_classes
+from bflnode.fl.scoring.label_check import checked_samples, confusion_text, rank_pairs
+from bflnode.fl.scoring.label_significance import judge_labels
 
 LABELS = np.repeat(np.arange(4), [20, 30, 40, 50])
 LOGITS = 3 * np.eye(4)[LABELS] + np.random.default_rng(0).normal(size=(len(LABELS), 4))
 
 
-def test_exactly_the_swapped_classes_are_confused_whatever_the_offsets():
-    swapped = np.array([0, 3, 2, 1])[LABELS]
-    for logits in (LOGITS, LOGITS + np.array([0, 50, -50, 9])):
-        assert rank_classes(logits, LABELS).confused == ()
-        assert rank_classes(logits, swapped).confused == ((1, 3),)
-
-
 def test_a_correct_class_between_two_swapped_ones_is_not_named():
     labels = np.repeat([2, 1, 0], [50, 30, 50])
     logits = np.outer(np.arange(len(labels)), [0.0, 1.0, 2.0])
-    assert rank_classes(logits, labels).confused == ((0, 2),)
+    assert judge_labels(logits, labels, lambda: logits).confused == ((0, 2),)
 
 
 def test_the_auc_of_two_classes_is_scikit_learns_also_with_ties():
     logits, labels = np.round(LOGITS[50:] / 4), LABELS[50:]
-    assert rank_classes(logits, labels).auc == pytest.approx(roc_auc_score(labels, logits[:, 3] - logits[:, 2]))
-
-
-def test_a_rare_second_class_gives_no_result_unless_it_is_swapped_or_clearly_right():
-    assert rank_classes(LOGITS[80:], 5 - LABELS[80:]).confused == ((2, 3),)
-    assert rank_classes(LOGITS[85:], LABELS[85:]).auc > 0.9
-    assert rank_classes(LOGITS[:55], LABELS[85:]) == LabelCheck()
+    (pair,) = rank_pairs(logits, labels)
+    assert pair.auc == pytest.approx(roc_auc_score(labels, logits[:, 3] - logits[:, 2]))
 
 
 @pytest.mark.parametrize(

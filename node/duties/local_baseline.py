@@ -26,6 +26,7 @@ from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.recipes.state import baseline_state
 from bflnode.fl.support.devices import cpu_fallback
+from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.api.site_model_types import LOCAL_ONLY
 from bflnode.node.config.home import HomeError
 from bflnode.node.data._plain_manifest import plain_manifest_id
@@ -362,7 +363,7 @@ class Controls:
         run = replace(run, installation=baseline_installation(run.installation))
         data = await trio.to_thread.run_sync(recipe_input, Path(job.shard_path))
         if not task_profile(specification, trained.terms).trains_module:  # an own loop has only its own techniques
-            job = replace(job, training=None, personal=None)
+            job = replace(job, training=SiteTraining(), personal=None)
         return replace(job, manifest=manifest_bytes(model), recipe=run, shard_path=str(data))
 
 

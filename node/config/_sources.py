@@ -38,7 +38,7 @@ def effective_settings(home: Home) -> list[Setting]:
         HomeError: a setting is invalid.
     """
     configuration, file = load_configuration(home), home.configuration_file
-    in_file = parse_table(read_bytes(file, "node"), file, "node") if file.exists() else {}
+    in_file = parse_table(read_bytes(file, "node"), file) if file.exists() else {}
     in_environment, settings = environment_settings(), []
     for path, configured, is_secret in _leaves(configuration):
         value = configured

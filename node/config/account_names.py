@@ -68,7 +68,7 @@ def read_names(path: Path) -> dict[str, str]:
         HomeError: it can't be read, or has something else than names.
     """
     try:
-        names = NAMES.validate_python(parse_table(read_bytes(path, "names"), path, "names"))
+        names = NAMES.validate_python(parse_table(read_bytes(path, "names"), path))
         return {name: account_text(parse_account(account)) for name, account in names.items()}
     except ValidationError as error:
         raise HomeError(

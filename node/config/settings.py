@@ -244,7 +244,7 @@ class _SettingsFile(TomlConfigSettingsSource):
 
     def _read_file(self, file_path: Any) -> dict[str, Any]:
         path = Path(file_path)
-        return parse_table(read_bytes(path, "node"), path, "node")
+        return parse_table(read_bytes(path, "node"), path)
 
 
 class _Environment(EnvSettingsSource):
@@ -345,7 +345,7 @@ def change_settings(home: Home, changes: Mapping[str, Any]) -> None:
         TomlFileError: it isn't TOML.
     """
     file = home.configuration_file
-    content = edited_toml(read_bytes(file, "node"), changes, file, "node")
+    content = edited_toml(read_bytes(file, "node"), changes, file)
     write_durably(file, content, mode=0o666)  # keeps the file's permissions
 
 
@@ -353,7 +353,7 @@ def initialise_settings(home: Home, settings: Mapping[str, Any]) -> None:
     """Write the settings of `init`. In an existing file they replace those of an earlier `init`, and the rest stays."""
     file = home.configuration_file
     if not file.exists():
-        write_durably(file, edited_toml(b"", settings, file, "node"))
+        write_durably(file, edited_toml(b"", settings, file))
         return
     replaced = {name: dict.fromkeys(keys) | settings.get(name, {}) for name, keys in _SET_BY_INIT.items()}
     change_settings(home, {**settings, **replaced})

@@ -16,7 +16,7 @@ from .toml_file import TomlFileError, parse_table
 _log = logging.getLogger(__name__)
 
 
-def edited_toml(content: bytes, changes: Mapping[str, Any], path: Path, what: str) -> bytes:
+def edited_toml(content: bytes, changes: Mapping[str, Any], path: Path) -> bytes:
     """A file's content with nested changes applied; None removes a key.
 
     The result is checked with the parser that reads the file later. If the layout cannot be kept, the values are.
@@ -27,7 +27,7 @@ def edited_toml(content: bytes, changes: Mapping[str, Any], path: Path, what: st
     import tomlkit
     from tomlkit.exceptions import TOMLKitError
 
-    expected, text = parse_table(content, path, what), decode(content)
+    expected, text = parse_table(content, path), decode(content)
     _apply(expected, changes, path)
     for source in (text, text.replace(NO_BREAK_SPACE, " ")):
         with suppress(TOMLKitError, ValueError):

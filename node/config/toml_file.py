@@ -69,20 +69,20 @@ def read_bytes(path: Path, what: str) -> bytes:
     return content
 
 
-def parse_toml(kind: type[Content], content: bytes, path: Path, what: str) -> Content:
+def parse_toml(kind: type[Content], content: bytes, path: Path) -> Content:
     """Read a file's bytes as a model.
 
     Raises:
         TomlFileError: it isn't TOML, or something in it is unknown or out of range.
     """
     try:
-        return kind.model_validate(parse_table(content, path, what))
+        return kind.model_validate(parse_table(content, path))
     except ValidationError as error:
         where, fault = first_fault(error)
         raise TomlFileError(f"{path}: {where + ': ' if where else ''}{fault}") from error
 
 
-def parse_table(content: bytes, path: Path, what: str) -> dict[str, Any]:  # noqa: ARG001 - a released parameter
+def parse_table(content: bytes, path: Path) -> dict[str, Any]:
     """Read a file's bytes as a table.
 
     Raises:

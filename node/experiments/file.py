@@ -577,7 +577,7 @@ def read_experiment(path: Path, overrides: Mapping[str, str] | None = None) -> t
     """
     try:
         content = read_bytes(path, "experiment")
-        table = parse_table(content, path, "experiment")
+        table = parse_table(content, path)
         changes: dict[str, Any] = dict(overrides or {})
         if isinstance(task := table.get("task"), Mapping) and isinstance(task.get("schema"), str):
             changes["task"] = with_inline_schema(task, path.parent)
@@ -595,10 +595,10 @@ def parse_experiment(content: bytes, path: Path, recipe_kind: str = "") -> Exper
         ExperimentError: as for `read_experiment`.
     """
     try:
-        table = parse_table(content, path, "experiment")
+        table = parse_table(content, path)
         if (kind := recipe_kind or _recipe_kind(table, path.parent)) != "loop":
             content = tomli_w.dumps({"recipe_kind": kind, **table}).encode()
-        return parse_toml(Experiment, content, path, "experiment")
+        return parse_toml(Experiment, content, path)
     except TomlFileError as error:
         raise ExperimentError(str(error)) from error
 

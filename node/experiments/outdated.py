@@ -55,7 +55,7 @@ def repeat_advice(folder: StoredFolder) -> str:
         steps.append(f"copy its file with `{shlex.join(['cp', str(stored), str(file)])}`")
         if not has_source:
             steps.append(f"correct any paths in the copy that were relative to {folder.source}")
-    names_edition = "edition" in parse_table(stored.read_bytes(), stored, "experiment")
+    names_edition = "edition" in parse_table(stored.read_bytes(), stored)
     if names_edition or any(map(_asks_for_larger_delta, _private_entries(experiment))):
         steps.append(f"remove `edition` from {file}")
     steps.append(f"run `{shlex.join(['bflnode', 'experiment', 'run', str(file), '-o', str(_unused(path))])}`")

@@ -277,9 +277,9 @@ def read_agreement(path: Path, kind: type[NetworkFile] = NetworkFile) -> Agreeme
     """
     is_kept_copy = path == Home(path.parent.parent).network_file
     version = 1 if is_kept_copy else LATEST_VERSION  # only a copy from when 1 was the default does not state it
-    content = with_schema_content(read_bytes(path, "network"), path, "network", default_version=version)
-    network = parse_toml(kind, content, path, "network")
-    task, said = provisional_task(network, path.parent), parse_table(content, path, "network")
+    content = with_schema_content(read_bytes(path, "network"), path, default_version=version)
+    network = parse_toml(kind, content, path)
+    task, said = provisional_task(network, path.parent), parse_table(content, path)
     initial_model = task.body.specification.initial_model.hex() if network.initial else ""
     if initial_model:
         said |= {key: initial_model for key in ("initial", "evaluate") if getattr(network, key)}
@@ -296,7 +296,7 @@ def read_agreement(path: Path, kind: type[NetworkFile] = NetworkFile) -> Agreeme
 
 def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
     """The network file for a home, independent of the files and folders beside the original."""
-    content, manifest = with_schema_content(path.read_bytes(), path, "network"), agreement.task.model.manifest
+    content, manifest = with_schema_content(path.read_bytes(), path), agreement.task.model.manifest
     files = dict(zip(("initial", "probe"), agreement.task.files, strict=False))
     places = {}
     if agreement.network.needs_code_approval:
@@ -308,7 +308,7 @@ def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
         if getattr(agreement.network, key):
             blobs = BlobStore(home.blobs)
             places[key] = os.path.relpath(blobs.path(blobs.put(file)), home.network_file.parent)
-    return tomli_w.dumps(parse_table(content, path, "network") | places).encode() if places else content
+    return tomli_w.dumps(parse_table(content, path) | places).encode() if places else content
 
 
 def provisional_task(network: NetworkFile, folder: Path, sealed: SealedSet = _PENDING) -> Draft:

@@ -44,7 +44,7 @@ def safeguard_warnings(home: Home) -> list[str]:
     """
     expected, settings = safeguards_of(read_founding_file(home.genesis_file)), load_configuration(home)
     file = home.configuration_file
-    chosen = parse_table(read_bytes(file, "settings"), file, "settings") if file.exists() else {}
+    chosen = parse_table(read_bytes(file, "settings"), file) if file.exists() else {}
     lacks_approval = settings.tasks.automatic and "automatic" not in chosen.get("tasks", {})
     lacks_sandbox = not settings.training.sandbox and "sandbox" not in chosen.get("training", {})
     warnings = [ON_HOLD] if is_on_hold(home) else []

@@ -196,7 +196,7 @@ def _as_folder(path: Path, place: Path) -> Path:
 def stated_settings(folder: Path, wish: Wish) -> dict[str, Any]:
     """The settings in the sites' network file and in the wish, before any data is read; raises `HomeError`."""
     file = folder / NETWORK_FILE
-    stated = parse_table(read_bytes(file, "network"), file, "network") if file.is_file() else {}
+    stated = parse_table(read_bytes(file, "network"), file) if file.is_file() else {}
     stated = with_inline_schema(stated, folder)
     require_valid_values(NetworkFile, stated, file, overridden=flatten(wish.settings))
     stated = with_model_description(merge_settings(with_absolute_paths(stated, folder), wish.settings))
@@ -359,7 +359,7 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
             _log.warning("%s is a folder, so each entry is one site: the site column does not split them", place)
         agreed, sites = agreed_by(place, sites_in(place), wish, progress)
         agreed = {**agreed, **drafted_intensity(site.read for site in sites if site.read is not None)}
-        network = parse_toml(NetworkFile, tomli_w.dumps(agreed).encode(), place / NETWORK_FILE, "network")
+        network = parse_toml(NetworkFile, tomli_w.dumps(agreed).encode(), place / NETWORK_FILE)
         learnt = learnt_first(provisional_task(network, place))
         _refuse_dictionary(network.columns, place)
         read = {site.name: founders_data(network, learnt, site.source_with(wish), progress) for site in sites}

@@ -80,7 +80,7 @@ def load_policies(home: Home) -> dict[str, Policy]:
     with disk_errors(path, "reading the dataset policies"):
         if not is_present(path):
             return {}
-    return dict(parse_toml(_PolicyFile, read_bytes(path, "policy"), path, "policy").datasets)
+    return dict(parse_toml(_PolicyFile, read_bytes(path, "policy"), path).datasets)
 
 
 def save_policy(home: Home, name: str, policy: Policy) -> None:

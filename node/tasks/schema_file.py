@@ -23,12 +23,12 @@ def with_inline_schema(table: Mapping[str, Any], folder: Path) -> dict[str, Any]
         raise TomlFileError(f"schema: {error}") from error
 
 
-def with_schema_content(content: bytes, path: Path, what: str, *, default_version: int = LATEST_VERSION) -> bytes:
+def with_schema_content(content: bytes, path: Path, *, default_version: int = LATEST_VERSION) -> bytes:
     """As `with_inline_schema`, for the bytes of a file, and with the schema's version stated.
 
     Founders thereby agree on a schema and on its rules for reading cells, and not on its path.
     """
-    typed = parse_table(content, path, what)
+    typed = parse_table(content, path)
     table = with_inline_schema(typed, path.parent)
     if isinstance(schema := table.get("schema"), Mapping):
         table["schema"] = {"version": default_version, **schema}

@@ -672,7 +672,7 @@ def read_order(path: Path) -> Order:
     """
     from .schema_file import with_schema_content
 
-    return parse_toml(Order, with_schema_content(read_bytes(path, "task"), path, "task"), path, "task")
+    return parse_toml(Order, with_schema_content(read_bytes(path, "task"), path), path)
 
 
 def parse_settings(table: Mapping[str, Any]) -> TaskSettings:

@@ -155,10 +155,10 @@ def read_trial(place: Path) -> Trial | None:
     if not file.is_file() or file.suffix != ".toml":
         return None
     content = read_bytes(file, "task")
-    if not place.is_dir() and "founders" not in parse_table(content, file, "task"):
+    if not place.is_dir() and "founders" not in parse_table(content, file):
         return None
-    content = with_schema_content(content, file, "network")
-    network, stated = parse_toml(TrialFile, content, file, "network"), parse_table(content, file, "network")
+    content = with_schema_content(content, file)
+    network, stated = parse_toml(TrialFile, content, file), parse_table(content, file)
     table = {key: value for key, value in stated.items() if key not in _NETWORK_KEYS}
     if isinstance(table.get("times"), list):
         table["report_times"] = table.pop("times")

@@ -31,7 +31,7 @@ def check_texts(file: Path, place: Path | None, answers: Path | None, unit: str,
     if network.suffix.lower() != ".toml" or (place is None and Path(PLACES[0]).is_file()):
         return False
     try:
-        stated = parse_table(read_bytes(network, "network"), network, "network")
+        stated = parse_table(read_bytes(network, "network"), network)
     except HomeError:
         return False  # the check against a schema reports it
     if not (stated.get("encoder") and stated.get("text")):

@@ -562,6 +562,6 @@ def _read_task(path: Path, typed: Mapping[str, Any], is_founded: bool) -> dict[s
     from bflnode.node.tasks.publish import with_absolute_paths
     from bflnode.node.tasks.schema_file import with_inline_schema
 
-    table = with_inline_schema(parse_table(read_bytes(path, "task"), path, "task"), path.parent)
+    table = with_inline_schema(parse_table(read_bytes(path, "task"), path), path.parent)
     require_valid_values(NetworkFile if is_founded else TaskSettings, table, path, overridden=typed)
     return flatten(with_absolute_paths(table, path.parent))

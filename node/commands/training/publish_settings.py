@@ -32,7 +32,7 @@ _INPUT_KEYS = frozenset({"schema", "encoder", "recipe", "evaluate"})
 
 def file_table(file: Path | None) -> dict[str, Any]:
     """The content of the task file, if there is one; raises `HomeError`."""
-    return {} if file is None else parse_table(read_bytes(file, "task"), file, "task")
+    return {} if file is None else parse_table(read_bytes(file, "task"), file)
 
 
 def publish_call(table: Mapping[str, Any], folder: Path, options: Mapping[str, Any]) -> Call:

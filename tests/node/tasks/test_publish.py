@@ -206,7 +206,7 @@ def test_whatever_is_written_makes_a_transaction_or_a_message(lines: dict[str, o
     """What is accepted here is read again by every node."""
     content = tomli_w.dumps({"name": "order", "reward": 1, **lines}).encode()
     try:
-        made = build_draft(parse_toml(Order, content, Path("order.toml"), "order"), Path())
+        made = build_draft(parse_toml(Order, content, Path("order.toml")), Path())
     except HomeError:
         return
     assert TaskPublish.from_bytes(made.body.to_bytes(), max_bytes=MAX_TRANSACTION_BYTES) == made.body

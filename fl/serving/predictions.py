@@ -4,12 +4,12 @@ Here belongs what a prediction is called, and why it was made. Where samples and
 """
 
 import csv
+import io
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, pairwise, repeat
 from math import isnan
-from pathlib import Path
-from typing import Any, TextIO, TypeVar
+from typing import Any, BinaryIO, TextIO, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -18,7 +18,6 @@ from bflnode.fl.data.text_flags import text_notes
 from bflnode.fl.scoring.decision_rule import Prediction
 from bflnode.fl.support._json_text import list_chunks
 from bflnode.fl.support.spreadsheet import inert_column, inert_row
-from bflnode.fl.support.text_file import atomic_text
 from bflnode.fl.tables.schemas.columns import NumberColumn, text_of
 from bflnode.fl.tables.schemas.translation import Translated
 from bflnode.fl.tables.values.table import Column
@@ -113,18 +112,15 @@ class Predictions:
         named = {"label": label, "name": self.class_names[label]}
         return {**named, "probability": probabilities[label], "probabilities": probabilities}
 
-    def write(self, path: Path) -> None:
-        """Write all of them to a file that ends in one of `SUFFIXES`.
-
-        Raises:
-            OSError: it can't be written; nothing is left of it then.
-        """
-        if path.suffix.lower() == ".json":
-            with atomic_text(path) as file:
-                file.writelines(list_chunks(self.records(), ensure_ascii=False))
+    def write(self, file: BinaryIO, suffix: str) -> None:
+        """Write all of them in the format of one of `SUFFIXES`. The file stays open."""
+        is_json = suffix.lower() == ".json"
+        text = io.TextIOWrapper(file, "utf-8" if is_json else "utf-8-sig", newline="")  # spreadsheets need the mark
+        if is_json:
+            text.writelines(list_chunks(self.records(), ensure_ascii=False))
         else:
-            with atomic_text(path, "utf-8-sig") as file:  # spreadsheets need the mark
-                self._write_csv(file)
+            self._write_csv(text)
+        text.detach()
 
     def _notes(self, index: int) -> list[str]:
         """Reasons to distrust a row's prediction, such as a discarded value."""

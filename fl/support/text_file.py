@@ -6,7 +6,6 @@ reader's business.
 
 import io
 import json
-import os
 import re
 import tomllib
 from collections.abc import Callable, Iterator
@@ -155,21 +154,3 @@ def _parse_shallow(parse: Callable[[_Text], _Parsed], text: _Text) -> _Parsed:
                 return document
             level = [item for one in containers for item in (one.values() if isinstance(one, dict) else one)]
     raise TextFileError("has brackets that are nested too deep: correct it")
-
-
-@contextmanager
-def atomic_text(path: Path, encoding: str = "utf-8") -> Iterator[TextIO]:
-    """A text file that replaces `path` when the block ends; `storage.durable.atomic_file` for `fl`, which stands alone.
-
-    Raises:
-        OSError: it cannot be written; `path` is then unchanged.
-    """
-    partial = path.with_name(path.name + ".partial")
-    try:
-        with partial.open("w", encoding=encoding, newline="") as file:
-            yield file
-            file.flush()
-            os.fsync(file.fileno())
-        partial.replace(path)
-    finally:
-        partial.unlink(missing_ok=True)

@@ -171,17 +171,12 @@ def _with_metadata(
     return model
 
 
-def omits_class_rates(found: Mapping[str, Any]) -> bool:
-    """`TaskProfile.omits_class_rates`, from a node's answer to `model`."""
-    return bool(found["omits_class_rates"])
-
-
 def assumes_equal_rates(found: Mapping[str, Any]) -> bool:
     """Whether a task's shared weights contain no class rates: its sites keep their label prior, or sum class means.
 
     Raises as `task_model_of`.
     """
-    if not omits_class_rates(found):
+    if not found["omits_class_rates"]:
         return False
     model = task_model_of(found)
     is_classifier = defines_inputs(model.id) or model.manifest.module is not None

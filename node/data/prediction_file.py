@@ -2,10 +2,12 @@
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from bflnode.fl.serving.predictions import Predictions
 from bflnode.node.api.learning_types import Model
+from bflnode.storage.durable import atomic_file
 
 from .model_identity import identity_json, origin_text
 
@@ -38,3 +40,9 @@ class ExportPredictionFile(Predictions):
     def _constant_cells(self) -> dict[str, str]:
         origin, unfinished = self.model["origin"], self.model["unfinished"]
         return {"predicted by": f"{origin}; unfinished: {unfinished}" if unfinished else origin}
+
+
+def save_predictions(path: Path, predictions: Predictions) -> None:
+    """Write a file in the format of its suffix; raises `OSError`, and leaves an earlier file unchanged then."""
+    with atomic_file(path) as file:
+        predictions.write(file, path.suffix)

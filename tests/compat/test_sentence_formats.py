@@ -18,10 +18,10 @@ from bflnode.fl.models.model_file import _OMISSION_NOTE
 from bflnode.fl.recipes.installation import SECRET_SEEDS
 from bflnode.fl.tables.checks._omitted_cells import NOTE
 from bflnode.fl.tables.checks.mapped_cells import _GENERATED_TITLE
-from bflnode.fl.tables.schemas.mapping import _TITLE
 from bflnode.node import formatting
 from bflnode.node.api.wait_types import job_text
 from bflnode.node.commands.console.task_report import _GROUP_ADVICE, _ILLUSTRATION
+from bflnode.node.data.mapping_file import _TITLE
 from bflnode.node.data.model_identity import origin_text
 from bflnode.node.invitations.join_client import KEY_REMOVED
 from bflnode.node.privacy.accounting.history import IMPORT_NOTE

@@ -12,27 +12,23 @@ They stand in a flat TOML file beside the data, one line each, so that a line ca
     offset.temperature = -17.78         and this is added
     value.sex.m = "male"                what a value is called in the schema; "" if it means missing
 
-Here belong the answers, reading and adding to them. What they do to a table is in `translation`.
+Here belong the answers, and reading them. What they do to a table is in `translation`.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 
 from bflnode.fl.data.samples import DatasetError, printable
-from bflnode.fl.support.text_file import TextFileError, atomic_text, decode, parse_toml_text, read_text
+from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text
 from bflnode.fl.tables.readers.formats import table_name
 from bflnode.fl.tables.values.table import Reading
-
-from .columns import MAX_NUMBER as MAX_NUMBER
 
 SUFFIX = ".toml"
 """Of the file beside the data."""
 
 MAX_BYTES = 2**20
 """Of a file of answers."""
-
-_TITLE = "# Column mapping file for {name}. The node never sends it to other members.\n"
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,26 +81,6 @@ NOTHING_ANSWERED = Answers()
 def answers_beside(data: Path) -> Path:
     """Where the answers about a data file are."""
     return data.parent / f"{table_name(data)}{SUFFIX}"
-
-
-def add_answers(path: Path, lines: Iterable[str]) -> Answers:
-    """Add lines to a file of answers, or begin one; what stands there stays.
-
-    Raises:
-        DatasetError: a line contradicts what stands there, or the disk is at fault; nothing is written then.
-    """
-    try:
-        before = read_text(path, MAX_BYTES) if path.exists() else _TITLE.format(name=path.stem)
-        separator = "" if before.endswith("\n") or not before else "\n"
-        content = before + separator + "".join(f"{line}\n" for line in lines)
-        answers = parse_answers(content.encode(), path)
-        with atomic_text(path) as file:
-            file.write(content)
-    except OSError as error:
-        raise DatasetError(f"cannot write {path}: {error.strerror}: name another file with --answers") from error
-    except TextFileError as error:
-        raise DatasetError(f"{path} {error}") from error
-    return answers
 
 
 def parse_answers(content: bytes, path: Path) -> Answers:

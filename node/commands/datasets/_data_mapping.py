@@ -27,9 +27,9 @@ def data_mapping(name: str, output: Path | None, force: bool, home: "Home", as_j
     """
     from bflnode.fl.data.folder_dataset import stored_folder
     from bflnode.fl.data.samples import DatasetError, load_shard
-    from bflnode.fl.support.text_file import atomic_text
     from bflnode.fl.tables.schemas._stored_mapping import editable_lines, erased_entry_names
     from bflnode.node.privacy.datasets.store import DatasetStore
+    from bflnode.storage.durable import atomic_file
 
     store = DatasetStore.of(home)  # also serves a founder's home, which has no genesis yet
     if name not in store.names():
@@ -43,8 +43,8 @@ def data_mapping(name: str, output: Path | None, force: bool, home: "Home", as_j
     if output is not None:
         require_free(output, force)
         try:
-            with atomic_text(output) as file:
-                file.writelines(f"{line}\n" for line in lines)
+            with atomic_file(output) as file:
+                file.writelines(f"{line}\n".encode() for line in lines)
         except OSError as error:
             raise CommandError(f"cannot write {output}: {error.strerror}") from error
     path = None if output is None else str(output)

@@ -64,7 +64,8 @@ class MappingQuestions:
         """Save the answers as `data check` does. Without a writable mapping file, only the dataset stores them."""
         from bflnode.fl.data.samples import DatasetError
         from bflnode.fl.tables.schemas._stored_mapping import StoredMapping, with_lines
-        from bflnode.fl.tables.schemas.mapping import add_answers, answers_beside
+        from bflnode.fl.tables.schemas.mapping import answers_beside
+        from bflnode.node.data.mapping_file import add_answers
 
         def save(site: "SiteTable", lines: list[str]) -> "TableOptions":
             nonlocal options
@@ -187,8 +188,8 @@ def _ask_without_suggestion(finding: "Finding", site: "SiteTable") -> Sequence[s
 
 
 def _ask_for_factor(finding: "Finding") -> Sequence[str]:
+    from bflnode.fl.tables.schemas.columns import MAX_NUMBER
     from bflnode.fl.tables.schemas.findings import mapping_line
-    from bflnode.fl.tables.schemas.mapping import MAX_NUMBER
 
     notify(printable(f"{finding.column} {finding.text}"))
     notify("  Type the factor on your values (such as 1000 or 1/60), 1 if the unit is the same, or only Enter to skip.")

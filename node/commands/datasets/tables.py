@@ -321,7 +321,8 @@ def data_check(
     from bflnode.fl.tables.loading import SiteTable, TableOptions
     from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding
     from bflnode.fl.tables.schemas.findings import Finding
-    from bflnode.fl.tables.schemas.mapping import add_answers, answers_beside
+    from bflnode.fl.tables.schemas.mapping import answers_beside
+    from bflnode.node.data.mapping_file import add_answers
 
     if check_texts(file, place, answers, unit, as_json=as_json):
         return

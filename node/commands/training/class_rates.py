@@ -84,9 +84,9 @@ def export_command(found: "Model") -> str:
 
 def _equally_frequent_classes(found: "Model") -> int:
     """The number of classes if the model assumes equal rates, otherwise 0."""
-    from bflnode.node.data.model_files import assumes_equal_rates, omits_class_rates, task_model_of
+    from bflnode.node.data.model_files import assumes_equal_rates, task_model_of
 
     try:
         return task_model_of(found).classes if assumes_equal_rates(found) else 0
     except (InspectionError, OSError):  # the manifest has not arrived, or the node is on another machine
-        return len(found["class_names"]) if omits_class_rates(found) else 0
+        return len(found["class_names"]) if found["omits_class_rates"] else 0

@@ -441,10 +441,8 @@ def _render_evaluation(answer: dict[str, Any]) -> None:
     else:
         _render_classifier(answer)
     if answer["comparison"] is not None:
-        from bflnode.node.data.model_files import omits_class_rates
-
         print_comparison(answer["comparison"], "model")
-        if omits_class_rates(answer):
+        if answer["omits_class_rates"]:
             click.echo("Here the global model is the received one, with equal class rates: compare --which global.")
         site = answer.get("site")
         is_own = answer["on"] == "own" and site and site.get("verdict")  # other data has a verdict of its own

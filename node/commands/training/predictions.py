@@ -178,7 +178,7 @@ def model_predict(
     from bflnode.fl.data.manifest import SEVERAL_INPUTS
     from bflnode.fl.scoring.decision_rule import Threshold
     from bflnode.node.data.model_files import own_module
-    from bflnode.node.data.prediction_file import PredictionFile
+    from bflnode.node.data.prediction_file import PredictionFile, save_predictions
     from bflnode.node.operations._predictor_inputs import predictor_inputs
 
     if output is not None:
@@ -226,7 +226,7 @@ def model_predict(
         predictions = _predictions(function, samples, schema, names, keep=keep, rule=rule, gam=_gam_of(predictor))
         if output is not None:
             parts = (predictions.samples, predictions.prediction, predictions.class_names, predictions.kept)
-            PredictionFile(*parts, model=found).write(output)
+            save_predictions(output, PredictionFile(*parts, model=found))
     _print_remarks(predictions.samples)
     warn_of_absent_classes(predictor)
     announce_model(found, as_json)
@@ -251,7 +251,7 @@ def _predict_with_export(
     """Predict, write any output file, and return the predictions with the model's keys for `--json`."""
     from bflnode.fl.serving._command_inputs import CommandInputs
     from bflnode.fl.serving._model_base import consumer_of
-    from bflnode.node.data.prediction_file import ExportPredictionFile
+    from bflnode.node.data.prediction_file import ExportPredictionFile, save_predictions
 
     _check_output(output, has_classes=True, needs_classes=False)
     names, schema = model.class_names, model.schema
@@ -297,7 +297,9 @@ def _predict_with_export(
         "unfinished": model.unfinished,
     }
     if output is not None:
-        ExportPredictionFile(samples, predictions.prediction, names, predictions.kept, model=identity).write(output)
+        save_predictions(
+            output, ExportPredictionFile(samples, predictions.prediction, names, predictions.kept, model=identity)
+        )
     _print_remarks(samples)
     if not as_json:
         click.echo(f"using {printable(identity['origin'])}", err=True)

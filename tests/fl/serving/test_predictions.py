@@ -15,6 +15,7 @@ from bflnode.fl.tables.loading import MisfitError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.local import predict
+from bflnode.node.data.prediction_file import save_predictions
 
 SCHEMA = Schema.from_document(
     {
@@ -64,7 +65,7 @@ def test_what_speaks_for_a_class_is_what_its_odds_would_lose(tmp_path: Path) -> 
 
 def test_texts_stay_texts_in_a_spreadsheet(tmp_path: Path) -> None:
     predictions = predicted(read(tmp_path / "new.csv"), "patient", "age")
-    predictions.write(tmp_path / "out.csv")
+    save_predictions(tmp_path / "out.csv", predictions)
 
     with (tmp_path / "out.csv").open(encoding="utf-8-sig", newline="") as file:
         heading, first, second = csv.reader(file)
@@ -72,7 +73,7 @@ def test_texts_stay_texts_in_a_spreadsheet(tmp_path: Path) -> None:
     assert first == ["1", "'=1+1", "70", "'=ill", "0.1824", "0.8176", "age 70 (x2.7), pain strong (x1.6)"]
     assert second[1] == "B"
 
-    predictions.write(tmp_path / "out.json")
+    save_predictions(tmp_path / "out.json", predictions)
     assert json.loads((tmp_path / "out.json").read_text("utf-8"))[0]["kept"] == {"patient": "=1+1", "age": "70"}
 
 
@@ -146,7 +147,7 @@ def test_a_folder_of_images_is_classified_by_path(tmp_path: Path) -> None:
 
 
 def written(folder: Path, text: str) -> list[dict[str, str]]:
-    predicted(read(folder / "new.csv", text), "id").write(folder / "out.csv")
+    save_predictions(folder / "out.csv", predicted(read(folder / "new.csv", text), "id"))
     with (folder / "out.csv").open(encoding="utf-8-sig", newline="") as file:
         return list(csv.DictReader(file))
 

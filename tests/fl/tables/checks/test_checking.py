@@ -11,9 +11,10 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.checks.checking import Checked, checked
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
-from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers, add_answers
+from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import Reading, Table
+from bflnode.node.data.mapping_file import add_answers
 from tests.fl.tables.tables import table_of
 
 SCHEMA = Schema(

@@ -5,8 +5,9 @@ from pathlib import Path
 import pytest
 
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.tables.schemas.mapping import Answers, add_answers, answers_beside, parse_answers
+from bflnode.fl.tables.schemas.mapping import Answers, answers_beside, parse_answers
 from bflnode.fl.tables.values.table import Reading
+from bflnode.node.data.mapping_file import add_answers
 
 FILE = Path("site.toml")
 LINES = """
@@ -39,7 +40,9 @@ def test_lines_are_added_to_what_a_person_wrote(tmp_path: Path) -> None:
     file = answers_beside(tmp_path / "site.csv")
     add_answers(file, ["factor.chol = 38.67"])
     file.write_text(file.read_text() + "# asked the laboratory\ndecimal = ','")
+    file.chmod(0o600)
     answers = add_answers(file, ['value.sex.m = "male"'])
+    assert file.stat().st_mode & 0o777 == 0o600
     assert (
         answers
         == parse_answers(file.read_bytes(), FILE)

@@ -90,11 +90,6 @@ class Overlaps:
         self._width = HISTORY_WIDTH + min(width, MAX_OWN_WIDTH)
         self.size = self._width * (self._width + 1) // 2 + TALLY_SLOTS
 
-    @property
-    def is_joint(self) -> bool:
-        """Whether the analyses can only pass or fail together."""
-        return self._weights is not None
-
     def _assign_places(self, count: int, /) -> dict[int, int]:
         """For each set in the matrix, its place among the task's own columns."""
         if count <= MAX_OWN_WIDTH or self.analyses[0].task.version < SUBSET_CHECK_VERSION:

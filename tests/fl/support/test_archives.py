@@ -1,14 +1,13 @@
 import tarfile
 import tracemalloc
 import zipfile
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 import pytest
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.images import file_tree
-from bflnode.fl.images.file_tree import files_of, list_files
-from bflnode.fl.support.progress import silent
+from bflnode.fl.images.file_tree import list_files, read_files
 from tests.fl.images.test_folder import picture, write_tar, write_tree, write_zip
 
 
@@ -21,7 +20,7 @@ def test_zip_member_is_not_inflated_beyond_its_stated_size(tmp_path: Path, metho
         archive.getinfo("bad.png").file_size = 100
     tracemalloc.start()
     try:
-        good, bad = files_of(tmp_path / "a.zip", silent)
+        good, bad = read_files(tmp_path / "a.zip", {PurePosixPath("good.png"), PurePosixPath("bad.png")})
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()

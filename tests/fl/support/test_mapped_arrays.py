@@ -9,8 +9,11 @@ from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, load_shar
 from bflnode.fl.dp.dp_sgd import Privacy, train_privately
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.support import mapped_arrays
+from bflnode.fl.tensors.weights import parse
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import train
+from bflnode.fl.train.local import measured_round
+from bflnode.fl.train.settings import SiteTraining
+from bflnode.fl.train.site_round import SiteRound
 
 
 @pytest.fixture(autouse=True)
@@ -32,8 +35,11 @@ def test_training_never_holds_a_copy_of_the_dataset(tmp_path, name, is_private):
     model = architecture(f"{name}/16x16x16/2")
 
     def trained(shard):
-        given = (model, model.initial_weights(1), shard, TrainingConfig(epochs=1, device="cpu"))
-        return (train_privately(*given, Privacy(1, b"s", count=10)) if is_private else train(*given)).model
+        weights, config = model.initial_weights(1), TrainingConfig(epochs=1, device="cpu")
+        if is_private:
+            return train_privately(model, weights, shard, config, Privacy(1, b"s", count=10)).model
+        site = SiteRound(model, shard.train, config, SiteTraining())
+        return measured_round(site, parse(weights, model.table), shard.test).model
 
     shard = stored(tmp_path / "data", 8000)
     expected = trained(shard)

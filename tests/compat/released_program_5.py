@@ -51,8 +51,8 @@ def infer(results: studies.Results) -> dict[str, float]:
     assert np.allclose([test.pvalue, fit.wald_test_terms().loc["age", "pvalue"]], fit.pvalues["age"])
     assert np.isclose(fit.contrast({"age": 10})["coef"], 10 * fit.params["age"])
     assert np.allclose(abs(fit.with_reference("arm", "placebo")["coef"]), abs(fit.params.iloc[0]))
-    assert fit.hazards_test().columns == ["statistic", "pvalue", "df_constraint"]
-    assert results["odds"].spline_curve("age", [50, 70], 60).index == [50, 70]
+    assert list(fit.hazards_test().columns) == ["statistic", "pvalue", "df_constraint"]
+    assert list(results["odds"].spline_curve("age", [50, 70], 60).index) == [50, 70]
     assert all(isinstance(note, str) for note in fit.findings["notes"])
     return dict(np.exp(fit.params).to_dict())
 
@@ -86,7 +86,8 @@ def prepare(study: studies.Study) -> None:
     for settings in ({"epsilon": 1}, {"rounds": 0}, {"surprise": 1}):
         assert isinstance(raised(studies.SettingsError, study.cox, COX, **settings), ValueError)
     quote = study.plan("quoted").cox(COX).dry_run()
-    assert (type(quote), quote.name, quote.obstacle, quote.existing) == (studies.Quote, "quoted", "", None)
+    assert (type(quote), quote.name, quote.existing) == (studies.Quote, "quoted", None)
+    assert quote.obstacle == "" or "chain upgrade" in quote.obstacle  # the stopped homes have edition 5
     assert quote.cost == quote.details["cost"] / 10**6 > 0
     assert all(isinstance(note, str) for note in quote.details["notes"])
     assert "quoted" in repr(quote)
@@ -136,7 +137,7 @@ def main() -> dict[str, Any]:
         if node.is_running:
             return found | {"published": publish(study)}
         best = node.task("adam")["selection"]["best"]
-    raised(studies.UnreachableError, study.cox, COX)
+    raised(studies.PublicationError, study.cox, COX)  # edition 5 takes no new task
     raised(studies.UnreachableError, NODE.task("again").wait)
     name = study.plan().cox(COX).dry_run().name
     return found | {"best": best, "name": name, "wards": predict("forest", "north-wards.csv")}

@@ -65,7 +65,9 @@ def test_every_output_keeps_its_keys_types_and_values(site, invited, monkeypatch
 
     assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
     del before["status"]["version"]
-    before["task show refused"].get("attendance", {})["awaited"] = []  # no site is awaited for an outdated task
+    before["task show refused"].get("attendance", {})["awaited"] = []  # an outdated task awaits no site or approval
+    before["status"]["pending_tasks"] = []
+    before.update({"task pending": []} if "task pending" in before else {})
     assert_same_values(before, now, tolerance=1e-4)
 
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from bflnode import __version__
 from bflnode.node.api.chain_types import Status
 from bflnode.node.config.home import Home
-from bflnode.node.testnets import homes, processes
+from bflnode.node.testnets import processes
+from bflnode.node.testnets.folder import load_testnet
 from tests.compat.archives import unpack
 from tests.compat.conftest import Launch
 from tests.compat.released import (
@@ -48,7 +48,7 @@ def test_a_network_is_updated_as_the_page_says_during_a_task_and_loses_no_round(
     starting = launch(folder, old)
     options = ("--rounds", 1000, "--samples", 300, "--epochs", 1, "--no-control", "--set", "wait_for_all=true")
     old.cli("testnet", "init", "-v", 4, "-o", folder, *options)
-    network = homes.load_testnet(folder)
+    network = load_testnet(folder)
     first, last = network.homes[0], network.homes[-1]
     starting.wait()
 
@@ -56,9 +56,9 @@ def test_a_network_is_updated_as_the_page_says_during_a_task_and_loses_no_round(
         old.cli("testnet", "up", folder)
         for home in network.homes:
             wait_for_a_round(last)
-            assert status_of(home)["version"] == "0.12.0"
+            assert runs(old, home)
             update(home, old, tmp_path / home.root.name)
-            assert status_of(home)["version"] == __version__
+            assert not runs(old, home)
         wait_for_a_round(last)
     finally:
         processes.down(network)
@@ -85,6 +85,11 @@ def test_an_unfinished_experiment_of_edition_12_ends_on_the_same_blocks_as_with_
 def status_of(home: Home) -> Status:
     """What a node says, once it answers."""
     return eventually(f"{home.root} answers", lambda: processes.status_of(home).status)
+
+
+def runs(release: Released, home: Home) -> bool:
+    """Whether a node has a release's code. Its status cannot say: the version there is that of the installation."""
+    return bytes(release.folder) in Path(f"/proc/{processes.status_of(home).pid}/environ").read_bytes()
 
 
 def wait_for_a_round(home: Home) -> None:

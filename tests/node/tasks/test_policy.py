@@ -5,9 +5,10 @@ from typing import Any
 
 import pytest
 
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.genesis import default_deadlines
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
-from bflnode.consensus.chain.terms import BFLN_TERMS, Pay, Terms
+from bflnode.consensus.chain.terms import BFLN_TERMS, Pay, Terms, terms_in_force
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.rounds.duties import AcceptTask, Admit, Register
@@ -27,7 +28,7 @@ def reason(settings: dict[str, Any], *, terms: Terms | None = BFLN_TERMS, is_kno
     harness = Harness()
     requester, account = harness.account(0), harness.account(1)
     view = StateView(harness.tree)
-    task = replace(harness.task, terms=terms, requester=requester)
+    task = replace(harness.task, terms=terms_in_force(terms, rules_of(LATEST_EDITION)), requester=requester)
     task = replace(task, specification=replace(task.specification, clients_start=4, rho=2))
     TASKS.put(view, task.id, task)
     if is_known:

@@ -73,33 +73,33 @@ LOCATE = "/bflnode/locate/1"
 MEMBERSHIP = "/bflnode/membership/1"
 ARCHIVES = "/bflnode/archives/1"
 OPTIONAL_REQUESTS = (RELAY, LOCATE, MEMBERSHIP, ARCHIVES)
-"""Requests that a peer need not implement; nodes before protocol version 5 do not, and ARCHIVES came with version 6."""
+"""Requests that a peer need not implement."""
 
 FOLLOW = "/bflnode/follow/1"
 FINALS = "/bflnode/finals/1"
-"""A follower's request, and the push that it subscribes to. Nodes before protocol version 6 implement neither."""
+"""A follower's request, and the push that it subscribes to."""
 
 MAX_FOLLOW_BYTES = 32 * 1024
 """Two lists of 256 accounts, and 32 addresses of 256 bytes."""
 
 SNAPSHOTS_IN_PARTS = "/bflnode/snapshots/2"
-"""As SNAPSHOTS, with the snapshots of several parts, which nodes before protocol version 6 cannot read."""
+"""As SNAPSHOTS, with the snapshots of several parts."""
 
 DECISIONS = "/bflnode/decisions/1"
 JOIN = "/bflnode/join/1"
-"""A pending decision for another member, and the requests of an invitation's holder. Both came with version 7."""
+"""A pending decision for another member, and the requests of an invitation's holder."""
 
 REVOCATIONS = "/bflnode/revocations/1"
-"""Ends a join request that other members already have. It came with version 8."""
+"""Ends a join request that other members already have."""
 
 DIAL_BACK = "/bflnode/dial-back/1"
-"""An invitation's holder has the inviting node test its address. It came with version 8."""
+"""An invitation's holder has the inviting node test its address."""
 
 PRESENCE = "/bflnode/presence/1"
-"""A request for the connections of a member and of those that it has heard of. It came with version 8."""
+"""A request for the connections of a member and of those that it has heard of."""
 
 HOLDINGS = "/bflnode/holdings/1"
-"""Asks which chunks of a blob a peer has; see `sync.sharing`. It came with version 8."""
+"""Asks which chunks of a blob a peer has; see `sync.sharing`."""
 
 MAX_LISTED_ACCOUNTS = MAX_VALIDATORS
 MAX_ACCOUNT_LIST_BYTES = 40 * MAX_LISTED_ACCOUNTS
@@ -374,10 +374,7 @@ class ChunkRequest(Record):
 
 @dataclass(frozen=True, slots=True)
 class RangeRequest(Record):
-    """Asks for consecutive chunks of a blob. For one chunk, it has the bytes of a `ChunkRequest`.
-
-    Nodes before protocol version 7 refuse a larger count as malformed, so the sender must be able to do without it.
-    """
+    """Asks for consecutive chunks of a blob. For one chunk, it has the bytes of a `ChunkRequest`."""
 
     blob: BlobId
     index: Unsigned

@@ -18,7 +18,7 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
 
 from .messages import MAX_ACCOUNT_LIST_BYTES, RELAY, AccountList
-from .network import Network, PeerId, TransportError, UnsupportedProtocolError
+from .network import Network, PeerId, TransportError
 from .peers import Peers
 
 _log = logging.getLogger(__name__)
@@ -35,9 +35,6 @@ REVIEW_S = 0.5
 SUBSCRIBE_TIMEOUT_S = 3.0
 RETRY_S = 10.0
 """Pause for a peer that refused or did not respond: it may lag, and not know this node's account yet."""
-
-UNSUPPORTED_RETRY_S = 120.0
-"""Pause for a peer of an older release. It ends, because a busy peer can fail the negotiation too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,8 +144,7 @@ class Relays:
             connected = AccountList.from_bytes(response, max_bytes=MAX_ACCOUNT_LIST_BYTES).accounts
         except (TransportError, Rejection) as error:
             _log.debug("%s does not relay: %s", peer, error)
-            pause_s = UNSUPPORTED_RETRY_S if isinstance(error, UnsupportedProtocolError) else RETRY_S
-            self._paused_until_s[peer] = trio.current_time() + pause_s
+            self._paused_until_s[peer] = trio.current_time() + RETRY_S
         else:
             self._own[peer] = _Subscription(wanted, wanted.intersection(connected))
             if not wanted:

@@ -25,7 +25,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.formatting import short
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.p2p.messages import DECISIONS, REVOCATIONS
-from bflnode.node.p2p.network import Network, PeerId, TransportError, UnsupportedProtocolError
+from bflnode.node.p2p.network import Network, PeerId, TransportError
 from bflnode.node.p2p.peers import Peers
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.decision_file import DecisionFile
@@ -282,8 +282,6 @@ class DecisionRelay:
             data = revocations[code].to_bytes()
             try:
                 await self._network.request(peer, REVOCATIONS, data, timeout_s=REQUEST_TIMEOUT_S, max_response_bytes=0)
-            except UnsupportedProtocolError:
-                self._warn(f"peer {peer} is too old to receive revocations: tell its member not to approve {code}")
             except TransportError as error:
                 _log.debug("%s did not take the revocation of %s: %s", peer, code, error)
                 continue
@@ -301,8 +299,6 @@ class DecisionRelay:
             except TransportError as error:
                 has_failed = True
                 _log.debug("%s did not take decision %s: %s", peer, code, error)
-                if isinstance(error, UnsupportedProtocolError) and link.pause_s == RETRY_S:
-                    self._warn(f"peer {peer} may be too old to receive decisions: give its member the file")
             else:
                 link.delivered[code] = sent.approvers
         if has_failed:

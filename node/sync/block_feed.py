@@ -1,7 +1,6 @@
 """Serves followers: they get final blocks instead of proposals, votes and status messages.
 
-A peer is a follower from its FOLLOW request on, unless it is a validator. Released nodes send none, and get votes. The
-follower's side is in `following`.
+A peer is a follower from its FOLLOW request on, unless it is a validator. The follower's side is in `following`.
 """
 
 from collections.abc import Callable

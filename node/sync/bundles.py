@@ -3,7 +3,7 @@
     a node  --what it lacks-->  the maker of one of them  --what it has of that-->  the node
 
 Whoever is asked gives what it has got from others as well, so 64 nodes have the models of all others after 13 requests
-each, not 63. Peers answer from memory. Who is far, old or dishonest only makes it slower: what hasn't come this way is
+each, not 63. Peers answer from memory. Who is far or dishonest only makes it slower: what hasn't come this way is
 left for `exchange`, which also fetches whatever is larger.
 """
 

@@ -26,7 +26,7 @@ from bflnode.consensus.codec.blob import (
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId
 from bflnode.node.p2p.messages import CHUNKS, HOLDINGS, MANIFESTS, ManifestRequest, RangeRequest
-from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportError
+from bflnode.node.p2p.network import Network, PeerId, TransportError
 from bflnode.storage.allocator import reuse_large_buffers
 from bflnode.storage.blob_files import Download
 from bflnode.storage.blob_store import BlobStore
@@ -385,7 +385,9 @@ class Exchange:
             slowest_chunk_s=SLOWEST_CHUNK_S,
             window=self._window,
             holder=holder,
-            request_range=lambda peer, index, count: self._request_range(peer, blob, index, count, timeout_s(peer)),
+            request_range=lambda peer, index, count: self._request_chunk(
+                peer, blob, index, count, timeout_s=timeout_s(peer)
+            ),
             swarm=swarm,
             progress=wanted.progress,
             is_paused=partial(self.is_paused, blob),
@@ -421,16 +423,6 @@ class Exchange:
             self._windows = {known: window for known, window in self._windows.items() if not window.is_expired}
             self._windows[peer] = AdaptiveWindow()
         return self._windows[peer]
-
-    async def _request_range(self, peer: PeerId, blob: BlobId, index: int, count: int, timeout_s: float) -> bytes:
-        """Consecutive chunks; only the first from a peer that does not know ranges."""
-        try:
-            return await self._request_chunk(peer, blob, index, count, timeout_s=timeout_s)
-        except RemoteRefusal as refusal:
-            if not refusal.reason.startswith(Reason.MALFORMED):
-                raise
-        self._window(peer).serves_ranges = False
-        return await self._request_chunk(peer, blob, index, timeout_s=timeout_s)
 
     async def _request_chunk(
         self, peer: PeerId, blob: BlobId, index: int, count: int = 1, *, timeout_s: float | None = None

@@ -4,8 +4,7 @@
     follower --FOLLOW, as a probe--> one peer in turn  follower <--height, validators' addresses--
 
 It connects to all validators, which download its updates, and to other nodes only if it reaches too few validators.
-It goes back to receiving votes and gossip while a peer depends on that: one of an older release, or one for which it
-relays. The serving side is in `block_feed`.
+It goes back to receiving votes and gossip while it relays them to a peer. The serving side is in `block_feed`.
 """
 
 import logging
@@ -33,7 +32,7 @@ from bflnode.node.p2p.messages import (
     FollowResponse,
     PushedBlock,
 )
-from bflnode.node.p2p.network import Network, PeerId, TransportError, UnsupportedProtocolError
+from bflnode.node.p2p.network import Network, PeerId, TransportError
 from bflnode.node.p2p.peers import Peers
 from bflnode.node.p2p.protection.peer_slots import Worth
 from bflnode.node.p2p.relays import Relays
@@ -53,9 +52,6 @@ REVIEW_S = 0.5
 REQUEST_TIMEOUT_S = 10.0
 RETRY_S = 5.0
 """Pause for a peer that refused or did not respond."""
-
-UNSUPPORTED_RETRY_S = 30.0
-"""Pause for a peer of an older release. It ends, because a busy peer can fail the negotiation too."""
 
 MAX_BLOCKS_AHEAD = 8
 """Heights after the last block for which pushed blocks are kept. A node that is further behind uses block sync."""
@@ -77,7 +73,6 @@ class _Link:
     """This node's requests to one peer. `terms` is None if a request has failed, and may or may not have arrived."""
 
     terms: _Terms | None = field(default_factory=_Terms)
-    is_supported: bool | None = None
     is_busy: bool = False
     paused_until_s: float = 0.0
 
@@ -121,7 +116,7 @@ class Follower:
     @property
     def is_following(self) -> bool:
         """Whether this node does without votes and gossip."""
-        if self._validates() or self._has_old_peer():
+        if self._validates():
             return False
         return not any(map(self._relays_votes_to, self._parts.relays.subscribers()))
 
@@ -165,7 +160,7 @@ class Follower:
 
         Validators with more than a third of the stake include an honest one, which serves blocks and addresses.
         """
-        if self._validates() or self._has_old_peer():
+        if self._validates():
             return True
         validators, accounts = current_validators(self._chain.tree), self._peers.accounts()
         connected = {account for account in accounts.values() if account in validators}
@@ -177,9 +172,6 @@ class Follower:
 
     def _validates(self) -> bool:
         return self._peers.own_account in current_validators(self._chain.tree)
-
-    def _has_old_peer(self) -> bool:
-        return any(link.is_supported is False for link in self._links.values())
 
     def greeted(self) -> None:
         """A peer has come."""
@@ -273,17 +265,15 @@ class Follower:
             for peer, link in self._links.items()
             if link.paused_until_s <= now_s
         }
-        usable = {peer: rank for peer, rank in ranks.items() if self._links[peer].is_supported is not False}
-        sources = self._sources.choose({} if is_validator else usable, height, now_s)
+        sources = self._sources.choose({} if is_validator else ranks, height, now_s)
         probed = None
         if missing or not is_validator:
             is_due = self._parts.agreement.machine.is_awake and not is_validator
-            probed = self._sources.probe(usable, height, now_s, is_block_due=is_due)
+            probed = self._sources.probe(ranks, height, now_s, is_block_due=is_due)
         wants_votes = not self.is_following
         for peer in ranks:
             link, terms = self._links[peer], _Terms(wants_votes, peer in sources)
-            is_unclear = not (is_validator or link.is_supported)
-            if not link.is_busy and (peer == probed or terms != link.terms or is_unclear):
+            if not link.is_busy and (peer == probed or terms != link.terms):
                 link.is_busy = True
                 nursery.start_soon(self._ask, peer, link, terms, peer == probed)
 
@@ -300,7 +290,7 @@ class Follower:
             return
         if terms.wants_blocks and link.terms != terms:
             self._sources.delivered(peer, max(height, response.height))
-        link.terms, link.is_supported = terms, True
+        link.terms = terms
         self._parts.synchroniser.notice(peer, response.height)
         if self._peers.accounts().get(peer) in current_validators(self._chain.tree).accounts:
             if is_probe:
@@ -330,11 +320,8 @@ class Follower:
             return FollowResponse.from_bytes(data, max_bytes=MAX_FOLLOW_BYTES)
         except (TransportError, Rejection) as error:
             _log.debug("%s does not serve followers: %s", peer, error)
-            if isinstance(error, UnsupportedProtocolError) and not link.is_supported:
-                link.is_supported, link.paused_until_s = False, trio.current_time() + UNSUPPORTED_RETRY_S
-            else:
-                link.terms, link.paused_until_s = None, trio.current_time() + RETRY_S
-                self._sources.fail(peer, trio.current_time())
+            link.terms, link.paused_until_s = None, trio.current_time() + RETRY_S
+            self._sources.fail(peer, trio.current_time())
             self._woken.set()
             return None
         finally:

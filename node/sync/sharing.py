@@ -22,7 +22,7 @@ from bflnode.consensus.codec.bitmaps import has_bit
 from bflnode.consensus.codec.blob import MAX_CHUNKS
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import AtMost
-from bflnode.node.p2p.network import PeerId, TransportError, UnsupportedProtocolError
+from bflnode.node.p2p.network import PeerId, TransportError
 
 from .scheduling import INITIAL_WINDOW
 
@@ -84,7 +84,6 @@ class Partner:
     Attributes:
         was_polled: whether a first HOLDINGS request has ended.
         is_sharing: whether it has the blob or a running download of it.
-        is_outdated: whether it lacks HOLDINGS, and so serves complete blobs only.
     """
 
     id: PeerId
@@ -92,7 +91,6 @@ class Partner:
     requested: frozenset[int] = frozenset()
     was_polled: bool = False
     is_sharing: bool = False
-    is_outdated: bool = False
     rests_until_s: float = -math.inf
 
 
@@ -134,14 +132,13 @@ class Swarm:
         self._copies: Counter[int] = Counter()
 
     async def poll(self, partner: Partner, on_change: Callable[[], None]) -> None:
-        """Keep a partner's announcement current; returns only if the partner lacks HOLDINGS."""
+        """Keep a partner's announcement current until cancelled."""
         previous = None
-        while not partner.is_outdated:
+        while True:
             try:
                 holdings = await self._request(partner.id)
-            except TransportError as error:
+            except TransportError:
                 holdings = Holdings(b"", b"")
-                partner.is_outdated = isinstance(error, UnsupportedProtocolError)
             if holdings != previous:
                 self._note_holdings(partner, holdings)
                 on_change()

@@ -15,7 +15,7 @@ import logging
 import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from importlib.metadata import version
 
@@ -310,8 +310,7 @@ class _Search:
             with self._blaming(peer, "offers of snapshots"):
                 found = await self._request_offers(peer, SNAPSHOTS)
                 if not found:
-                    with suppress(TransportError):  # versions before 0.4.0 do not know this request
-                        found = await self._request_offers(peer, SNAPSHOTS_IN_PARTS)
+                    found = await self._request_offers(peer, SNAPSHOTS_IN_PARTS)
                 offers.extend((peer, snapshot) for snapshot in found)
 
         async with trio.open_nursery() as nursery:

@@ -172,7 +172,7 @@ class Transfer:
 
     def _needs_slot(self, peer: PeerId) -> bool:
         """Whether a peer is asked without having announced its chunks."""
-        return peer == self._outlets.holder or peer not in self._partners or self._partners[peer].is_outdated
+        return peer == self._outlets.holder or peer not in self._partners
 
     def _add_slot(self, nursery: trio.Nursery) -> None:
         self._slots += 1
@@ -220,17 +220,9 @@ class Transfer:
             await trio.sleep(IDLE_POLL_S)
         async with trio.open_nursery() as nursery:
             for partner in self._partners.values():
-                nursery.start_soon(self._follow, self._swarm, partner)
-
-    async def _follow(self, swarm: Swarm, partner: Partner) -> None:
-        has_slot = self._needs_slot(partner.id)
-        async with trio.open_nursery() as nursery:
-            if not has_slot:
-                nursery.start_soon(self._use_partner, partner)
-            await swarm.poll(partner, self._reorder)
-            nursery.cancel_scope.cancel()
-        if not has_slot and partner.id not in (*self._waiting, *self._active, *self._barred):
-            self._waiting.append(partner.id)
+                nursery.start_soon(self._swarm.poll, partner, self._reorder)
+                if not self._needs_slot(partner.id):
+                    nursery.start_soon(self._use_partner, partner)
 
     async def _use_partner(self, partner: Partner) -> None:
         while partner.id not in self._barred and not self._is_over:
@@ -316,7 +308,7 @@ class Transfer:
         """The chunks for which a peer may be asked now."""
         everything = range(MAX_CHUNKS)
         partner = self._partners.get(source.id)
-        if self._swarm is None or partner is None or partner.is_outdated:
+        if self._swarm is None or partner is None:
             return everything
         if source.id != self._outlets.holder:
             return partner.held if self._swarm.may_forward(partner) else ()

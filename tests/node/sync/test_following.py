@@ -143,18 +143,15 @@ async def test_a_node_without_a_stake_relays_between_validators_and_serves_a_fol
             assert (spokes[2].follower.sources, votes(hub) > 0) == ((hub.network.peer_id,), True)
 
 
-async def test_a_follower_takes_votes_and_gossip_while_an_older_peer_is_connected(tmp_path: Path) -> None:
+async def test_a_peer_that_serves_no_followers_does_not_make_a_follower_take_votes(tmp_path: Path) -> None:
     async with network(tmp_path, 1, 1) as nodes, going(nodes):
         validator, follower = nodes
         await connect(validator, follower)
         await eventually(lambda: is_settled(follower, [validator]))
         async with stranger_of(follower):
-            await eventually(lambda: not validator.feed.is_follower(follower.network.peer_id))
-            await eventually(lambda: all(follower.network.statistics()["mesh"].values()))
             await pay(follower)
-            await eventually(lambda: votes(follower) > 0)
-        await eventually(lambda: not any(follower.network.statistics()["mesh"].values()))
-        await eventually(lambda: is_settled(follower, [validator]))
+            assert follower.follower.is_following
+            assert validator.feed.is_follower(follower.network.peer_id)
 
 
 async def test_a_follower_names_the_validator_that_halts_the_chain(tmp_path: Path) -> None:

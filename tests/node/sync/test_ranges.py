@@ -1,8 +1,6 @@
-"""Requests for several chunks: between real nodes, through a relay, and with the last release that lacks them."""
+"""Requests for several chunks: between real nodes, and through a relay."""
 
 import random
-import subprocess
-from dataclasses import replace
 
 import pytest
 import trio
@@ -14,34 +12,12 @@ from bflnode.node.p2p.network import RemoteRefusal
 from bflnode.node.p2p.transport.rate_limits import Rate
 from bflnode.node.sync import exchange
 from bflnode.node.sync.scheduling import AdaptiveWindow, Window
-from bflnode.storage.blob_store import BlobStore
-from tests.compat.released import FORMAT_5, has
-from tests.compat.shared_releases import preloaded_release, runs_release
-from tests.node.drivers import genesis_of, key_of
 from tests.node.networks import eventually
-from tests.node.nodes import opened
 from tests.node.p2p.test_relays import star
-from tests.node.stored_homes import home_with
 from tests.waiting import DEADLINE_S
 
 DATA = random.Random(1).randbytes(21 * CHUNK_BYTES + 5)
 MANIFEST = manifest_of([DATA])
-
-RELEASED_NODE = """
-import sys, trio
-from pathlib import Path
-from bflnode.node.config.settings import load_configuration
-from bflnode.node.config.home import Home
-from bflnode.node.runtime.node import open_node
-
-async def main(home, address, blob):
-    async with open_node(home, load_configuration(home, {"p2p": {"persistent_peers": (address,)}})) as node:
-        await node.exchange.fetch(bytes.fromhex(blob), max_bytes=2**30)
-        await trio.to_thread.run_sync(sys.stdin.read)
-        print(node.network.statistics()["scores"])
-
-trio.run(main, Home(Path(sys.argv[1])), *sys.argv[2:])
-"""
 
 
 class WideWindow(AdaptiveWindow):
@@ -127,31 +103,3 @@ async def test_each_chunk_of_a_range_counts_against_the_rate_limit(tmp_path, mon
 
 def test_a_request_for_one_chunk_has_its_released_bytes():
     assert RangeRequest(MANIFEST.id, 3).to_bytes() == ChunkRequest(MANIFEST.id, 3).to_bytes()
-
-
-@pytest.mark.slow
-@pytest.mark.skipif(not has(FORMAT_5), reason=f"the repository's history isn't here: {FORMAT_5} is needed")
-@runs_release(FORMAT_5)
-async def test_a_released_node_serves_and_is_served(tmp_path):
-    release, genesis = preloaded_release(FORMAT_5), replace(genesis_of(2), edition=5)
-    ours, theirs = (home_with(tmp_path / str(number), genesis, key_of(number)) for number in range(2))
-    their_blobs = BlobStore(theirs.blobs)
-    their_blobs.put(DATA)
-    (program := tmp_path / "node.py").write_text(RELEASED_NODE)
-    async with opened([ours]) as [node]:
-        blob = node.blobs.put(DATA[::-1])
-        command = [release.interpreter, program, theirs.root, node.network.addresses[0], blob.hex()]
-        process = await trio.lowlevel.open_process(
-            command, env=release.environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
-        )
-        try:
-            await eventually(lambda: their_blobs.has(blob) or process.poll() is not None)
-            assert their_blobs.get(blob) == DATA[::-1]
-            served_and_fetched = 2 * len(MANIFEST.chunks)
-            refused_ranges = await requests_for_download(node) - served_and_fetched
-            assert refused_ranges == 2
-            await process.stdin.aclose()
-            assert (await process.stdout.receive_some()).strip() == b"{}"
-        finally:
-            process.kill()
-            await process.wait()

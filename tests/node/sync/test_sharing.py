@@ -76,13 +76,13 @@ async def test_a_slow_validator_without_an_update_forwards_little(tmp_path, auto
     assert sites["v3"].sent[CHUNKS] <= 6 * CHUNK_BYTES
 
 
-@pytest.mark.parametrize("fault", ["silent", "trickles", "wrong chunk", "only requests", "junk", "outdated"])
+@pytest.mark.parametrize("fault", ["silent", "trickles", "wrong chunk", "only requests", "junk", "unsupported"])
 async def test_a_dishonest_forwarder_neither_stalls_an_update_nor_gets_its_site_blamed(tmp_path, fault, autojump_clock):
     sites = slow_follower(tmp_path, chunks=12, v3=0.5 if fault == "trickles" else 100)
     everything = b"\xff" * 512
 
     async def answer(protocol, sender, data):
-        if fault == "outdated":
+        if fault == "unsupported":
             raise UnsupportedProtocolError
         if protocol == HOLDINGS:
             held = b"\0" if fault == "only requests" else everything

@@ -8,7 +8,7 @@ import logging
 import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from functools import partial, wraps
+from functools import wraps
 from math import nan, prod
 from time import perf_counter
 from typing import Literal
@@ -17,11 +17,10 @@ import numpy as np
 import torch
 from torch import nn
 
-from bflnode.fl.data.samples import Inputs, LabelledData, as_float
+from bflnode.fl.data.samples import LabelledData, as_float
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.inference import INFERENCE_BATCH, as_errors, finite, logits, repeatable_torch, strict_logits
 from bflnode.fl.models.networks import Classifier, get_tensors, is_finite, load_classifier, set_tensors
-from bflnode.fl.scoring.decision_rule import Prediction, prediction_of
 from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluate_outputs, evaluations_of
 from bflnode.fl.support.devices import DeviceUse, gpu_error
 from bflnode.fl.tensors.weights import Tensors, parse, serialize
@@ -244,39 +243,6 @@ def evaluate(
     refuse_unfit_data(architecture, data)
     with repeatable_torch(threads=1):
         return measure(predicting(architecture, model, prior, is_fitted=is_fitted), data, worst)
-
-
-def predict(
-    architecture: Architecture,
-    model: bytes | memoryview,
-    inputs: Inputs,
-    prior: LabelledData | None = None,
-    *,
-    is_fitted: bool = False,
-    parts: Sequence[slice] = (),
-) -> Prediction:
-    """Labels and probabilities of inputs, on the CPU with one thread; `prior` and `is_fitted` as in `evaluate`.
-
-    Args:
-        architecture: of the model.
-        model: canonical weights.
-        inputs: to classify.
-        prior: see `evaluate`.
-        is_fitted: see `evaluate`.
-        parts: of the inputs' last dimension, to say how much each speaks for the class.
-
-    Raises:
-        InvalidWeights: the model isn't canonical weights of the architecture.
-        TrainingError: the inputs don't fit the architecture, or there are none.
-    """
-    if not len(inputs) or inputs.shape[1:] != architecture.input_shape:
-        raise TrainingError(
-            f"inputs of shape {inputs.shape} don't fit {architecture.id}: "
-            f"give (samples, {', '.join(map(str, architecture.input_shape))}) with at least one sample"
-        )
-    with repeatable_torch(threads=1):
-        module = predicting(architecture, model, prior, is_fitted=is_fitted)
-        return prediction_of(partial(logits, module), inputs, parts)
 
 
 class NoGpuError(TrainingError):

@@ -56,11 +56,9 @@ _JOBS = {
     "AggregateJob": "aggregating",
     "SumJob": "aggregating",
     "CoalitionsJob": "evaluating contributions",
-    "InitialModelJob": "checking the initial model",
     "EvaluateJob": "scoring the model",
     "CompareJob": "scoring the model",
     "SiteScoreJob": FINAL_SCORING,
-    "PredictJob": "predicting",
     "WarmUpJob": "loading libraries",
 }
 

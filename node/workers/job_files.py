@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from bflnode.fl.aggregate.screen import clipped_model
-from bflnode.fl.data.samples import LabelledData, load_shard
+from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.task_model import TaskModel, compressed_format
 from bflnode.fl.support.threads import grouped_map
 from bflnode.fl.tensors.compression import MAGIC, DecodedModel, encode, is_compressed
@@ -38,11 +38,6 @@ MAX_CHECKED_FILES = 1024
 
 _FileFormat = tuple[bytes, Callable[[Part, Tensors], Iterable[tuple[int, memoryview]]]]
 """The first bytes of a file, and a function that gives the bytes of a part with their offsets."""
-
-
-def read_prior(path: str) -> LabelledData | None:
-    """The data whose label prior predicts, where there is one."""
-    return load_shard(Path(path), exact=False).train if path else None
 
 
 def read_samples(path: Path, chosen: TaskModel, **bounds: int) -> LabelledData:

@@ -27,7 +27,7 @@ from bflnode.fl.recipes._input_call import find_inputs
 from bflnode.fl.recipes._output import error_lines
 from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, RecipeLearner, recipe_learner
-from bflnode.fl.recipes.own_model import Deferral, Measured, evaluate_model, request_personalisation, request_round
+from bflnode.fl.recipes.own_model import Deferral, request_personalisation, request_round
 from bflnode.fl.recipes.runner.apps import split_received
 from bflnode.fl.recipes.validation import unpack_validation, validation_arrays
 from bflnode.fl.scoring.evaluation import MICRONATS
@@ -48,7 +48,6 @@ from .job_files import (
     in_memory,
     lazily_combined,
     mapped_models,
-    read_prior,
     read_samples,
     read_tensors,
     remove_results,
@@ -62,7 +61,6 @@ from .job_files import (
 from .worker_protocol import (
     CoalitionsJob,
     CompareJob,
-    EvaluateJob,
     EvaluateResult,
     Job,
     LabelJob,
@@ -84,7 +82,6 @@ _log = logging.getLogger(__name__)
 
 DEVICES = ("auto", "cpu", "cuda")
 
-_ZIP_MAGIC = b"PK\x03\x04"
 
 SEED_BITS = 63
 """The length of a recipe's secret `config.seed`: too long to search, and still a signed 64-bit integer."""
@@ -108,9 +105,6 @@ class Learner(Protocol):
     def train(self, job: TrainJob, report: Report, threads: int) -> TrainResult:
         """Train for one learning round, and write the model."""
 
-    def evaluate(self, job: EvaluateJob) -> EvaluateResult:
-        """Evaluate a model on test data."""
-
     def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
         """The tensors from which `train` starts, which may be computed whenever they are read."""
 
@@ -118,7 +112,7 @@ class Learner(Protocol):
         """Load an unsealed validation set, to compute losses on it."""
 
 
-def learner_for(job: TrainJob | PersonalJob | EvaluateJob | CoalitionsJob) -> Learner:
+def learner_for(job: TrainJob | PersonalJob | CoalitionsJob) -> Learner:
     """The learner for a job's model.
 
     Raises:
@@ -348,18 +342,6 @@ class BuiltInLearner:
             job = cpu_fallback(job) if last_gpu_test().has_gpu_failed else job
         return Batching(job.batch_size, precision=job.precision)
 
-    def evaluate(self, job: EvaluateJob) -> EvaluateResult:
-        """Evaluate on a dataset's test split, or on a sample file."""
-        from bflnode.fl.train.local import evaluate
-
-        path = Path(job.data_path)
-        with path.open("rb") as file:
-            is_shard = file.read(len(_ZIP_MAGIC)) == _ZIP_MAGIC
-        data = load_shard(path, exact=False).test if is_shard else read_samples(path, self.model)
-        with combined_model(job.model_path, job.memory, self.model) as weights:
-            found = evaluate(self.model.network, weights, data, read_prior(job.prior_path), is_fitted=job.is_fitted)
-        return EvaluateResult(found.accuracy, found.loss, found.samples, found, tuple(metrics_of(found).items()))
-
     def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
         """The base model with momentum. Validators compare the losses that follow, so variances stay clipped too."""
         from bflnode.fl.train.clipping import clipped
@@ -459,13 +441,6 @@ class ExternalLearner:
             self.model.label,
         )
         return self._learner.train(start, data, replace(config, seed=secrets.randbits(32)))
-
-    def evaluate(self, job: EvaluateJob) -> EvaluateResult:
-        """Evaluate on the data that the job names."""
-        tensors = self.starting_point(job.model_path, None)
-        found = self._learner.measure(tensors, Path(job.data_path), self._reproducible)
-        accuracy, loss = (found.get(name, math.nan) for name in ("accuracy", "loss"))
-        return EvaluateResult(accuracy, loss, 0, metrics=tuple(found.items()))
 
     def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
         """The base model with momentum."""
@@ -575,26 +550,14 @@ class ModuleLearner(ExternalLearner):
             generators=job.generators,
             store=store,
         )
-        return _evaluate_result(found)
+        accuracy, loss = (found.metrics.get(name, math.nan) for name in ("accuracy", "loss"))
+        return EvaluateResult(accuracy, loss, found.samples, found.evaluation, tuple(found.metrics.items()))
 
     def _seeded_config(self, job: TrainJob | PersonalJob, threads: int, *, is_repeatable: bool) -> RecipeConfig:
         config = self._training_config(job, threads)
         if is_repeatable:
             return replace(config, seed=job.seed, entropy=str(job.seed))
         return replace(config, seed=secrets.randbits(SEED_BITS))
-
-    def evaluate(self, job: EvaluateJob) -> EvaluateResult:
-        """Evaluate on the data that the job names, which also gives the label prior."""
-        if job.prior_path not in ("", job.data_path):
-            raise ValueError("a recipe reads one dataset at a time: evaluate on the task's dataset, or without a prior")
-        tensors, data = lazily_combined(job.model_path, job.memory, self.model), Path(job.data_path)
-        config = self.run.site_config("cpu", threads=1)
-        return _evaluate_result(evaluate_model(self._learner, tensors, data, config, has_prior=bool(job.prior_path)))
-
-
-def _evaluate_result(found: Measured) -> EvaluateResult:
-    accuracy, loss = (found.metrics.get(name, math.nan) for name in ("accuracy", "loss"))
-    return EvaluateResult(accuracy, loss, found.samples, found.evaluation, tuple(found.metrics.items()))
 
 
 def _is_private(job: TrainJob | PersonalJob) -> bool:

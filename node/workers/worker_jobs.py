@@ -20,17 +20,15 @@ from bflnode.fl.aggregate.robust import RobustRule
 from bflnode.fl.aggregate.screen import measure_fully
 from bflnode.fl.aggregate.strategies import AggregationRule, Aggregator, Contribution
 from bflnode.fl.data.samples import Inputs, load_shard
-from bflnode.fl.loaders.datasets import read_inputs
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.tensors.arithmetic import moved
 from bflnode.fl.tensors.parts import Part, parts
 from bflnode.fl.tensors.weights import Tensor, parse
 
 from .job_files import (
-    combined_model,
+    mapped_models,
     model_bytes,
     read_models,
-    read_prior,
     read_samples,
     read_starts,
     repeat_result,
@@ -44,22 +42,17 @@ from .sum_jobs import run_sum_coalitions, run_sum_screen
 from .valuation_jobs import run_coalitions
 from .worker_protocol import (
     JOB_RESULTS,
-    MAX_PREDICTIONS,
     AggregateJob,
     AggregateResult,
     CoalitionsJob,
     CoalitionsResult,
     EvaluateJob,
     EvaluateResult,
-    InitialModelJob,
-    InitialModelResult,
     JobWith,
     MatrixJob,
     MatrixResult,
     OwnProbeJob,
     OwnProbeResult,
-    PredictJob,
-    PredictResult,
     ProbeSamples,
     PublicProbe,
     RuleSettings,
@@ -78,7 +71,6 @@ from .worker_protocol import (
 
 if TYPE_CHECKING:
     from bflnode.fl.aggregate.prototypes import Prototypes
-    from bflnode.fl.scoring.decision_rule import Prediction
 
 _Piece = tuple[Part, list[dict[str, Tensor]]]
 _Result = TypeVar("_Result")
@@ -197,12 +189,12 @@ def _train(job: TrainJob, report: Report, threads: int) -> TrainResult:
 
 
 def _evaluate(job: EvaluateJob) -> EvaluateResult:
-    return learner_for(job).evaluate(job)
+    from bflnode.fl.train.local import evaluate
 
-
-def _initial_model(job: InitialModelJob) -> InitialModelResult:
-    model = task_model(job.architecture_id).network.initial_weights(job.seed)
-    return InitialModelResult(write_result(Path(job.output_path), model))
+    chosen, test = task_model(job.architecture_id), load_shard(Path(job.data_path), exact=False).test
+    with mapped_models([job.model_path], chosen) as (weights,):
+        found = evaluate(chosen.network, weights, test)
+    return EvaluateResult(found.accuracy, found.loss, found.samples)
 
 
 def _warm_up(_job: WarmUpJob, threads: int) -> WarmUpResult:
@@ -337,24 +329,6 @@ def _own_probe(job: OwnProbeJob) -> OwnProbeResult:
 
     probe = own_probe(load_shard(Path(job.shard_path), exact=False), job.seed, job.psi)
     return OwnProbeResult(write_result(Path(job.output_path), serialize_samples(probe.inputs, probe.labels)))
-
-
-def predict_inputs(job: PredictJob, inputs: Inputs, parts: Sequence[slice] = ()) -> "Prediction":
-    """Classify inputs that are in memory as a job says; `parts` as in `fl.train.local.predict`."""
-    from bflnode.fl.train.local import predict
-
-    chosen = task_model(job.architecture_id)
-    with combined_model(job.model_path, job.memory, chosen) as model:
-        return predict(chosen.network, model, inputs, read_prior(job.prior_path), is_fitted=job.is_fitted, parts=parts)
-
-
-def _predict(job: PredictJob) -> PredictResult:
-    inputs = read_inputs(Path(job.inputs_path), task_model(job.architecture_id).network.input_shape)
-    if len(inputs) > MAX_PREDICTIONS:
-        raise ValueError(f"{job.inputs_path}: {len(inputs)} samples, ask for at most {MAX_PREDICTIONS} at a time")
-    prediction = predict_inputs(job, inputs)
-    probabilities = tuple(tuple(row) for row in prediction.probabilities.tolist())
-    return PredictResult(tuple(prediction.labels.tolist()), probabilities)
 
 
 _HANDLERS = {kind.handler: resolve_name(f"{__package__}.{kind.handler}") for kind in JOB_RESULTS}

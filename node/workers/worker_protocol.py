@@ -35,9 +35,6 @@ from bflnode.fl.train.settings import SiteTraining
 
 from .process_messages import ProcessMessages
 
-MAX_PREDICTIONS = 4096
-"""Samples one PredictJob may ask for, so that the answer fits in a message."""
-
 MetricPairs = tuple[tuple[str, float], ...]
 """Named metrics in a message, which cannot hold a dict."""
 
@@ -566,24 +563,13 @@ class OwnProbeJob(JobWith[OwnProbeResult]):
 
 @dataclass(frozen=True, slots=True)
 class EvaluateJob(JobWith[EvaluateResult]):
-    """Measure a model on the test data of a shard, or on a sample file such as a validation set.
-
-    Attributes:
-        prior_path: a shard whose label prior predicts with the model; empty for none.
-        memory: which predicts with the model.
-        is_fitted: whether the model is fitted to that shard, as where clients train privately.
-    """
+    """Evaluate a built-in model on the test split of a shard, without personalisation."""
 
     handler = "worker_jobs:_evaluate"
 
     architecture_id: str
     model_path: str
     data_path: str
-    prior_path: str = ""
-    memory: Memory | None = None
-    is_fitted: bool = False
-    manifest: bytes = field(default=b"", repr=False)
-    recipe: RecipeRun | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -723,52 +709,6 @@ class SiteScoreJob(JobWith[SiteScores]):
     checks_labels: bool = False
     is_table: bool = False
     previous: "SiteScoreJob | None" = None
-
-
-@dataclass(frozen=True, slots=True)
-class PredictResult:
-    """The most probable class of each sample, and the probability of every class."""
-
-    labels: tuple[int, ...]
-    probabilities: tuple[tuple[float, ...], ...]
-
-
-@dataclass(frozen=True, slots=True)
-class PredictJob(JobWith[PredictResult]):
-    """Classify a person's samples: an .npz whose `inputs` are (samples, channels, height, width), or one image.
-
-    Attributes:
-        prior_path: a shard whose label prior predicts with the model; empty for none.
-        memory: which predicts with the model.
-        is_fitted: whether the model is fitted to that shard, as where clients train privately.
-    """
-
-    handler = "worker_jobs:_predict"
-
-    architecture_id: str
-    model_path: str
-    inputs_path: str
-    prior_path: str = ""
-    memory: Memory | None = None
-    is_fitted: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class InitialModelResult:
-    """Size of the file written."""
-
-    size_bytes: int
-
-
-@dataclass(frozen=True, slots=True)
-class InitialModelJob(JobWith[InitialModelResult]):
-    """Write the weights that a task starts from."""
-
-    handler = "worker_jobs:_initial_model"
-
-    architecture_id: str
-    seed: int
-    output_path: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -275,7 +275,9 @@ def _worker_frames() -> Sequence[bytes]:
     codec = worker_protocol.WORKER_MESSAGES
     probe = worker_protocol.PublicProbe("/probe", bytes(32), 8)
     job = worker_protocol.MatrixJob("mlp/1x8x8/10", ("/a", "/b"), probe)
-    done = worker_protocol.JobDone(3, worker_protocol.PredictResult((1, 2), ((0.5, 0.5), (0.25, 0.75))))
+    done = worker_protocol.JobDone(
+        3, worker_protocol.EvaluateResult(0.5, 0.25, 2, metrics=(("auc", 0.75), ("loss", 0.25)))
+    )
     return (
         codec.encode(worker_protocol.RunJob(3, job)),
         codec.encode(worker_protocol.Hello(77)) + codec.encode(worker_protocol.Progress(3, 0.5, "epoch 2 of 4")),

@@ -9,12 +9,13 @@ import pytest
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.architectures import architecture
+from bflnode.fl.scoring.decision_rule import prediction_of
 from bflnode.fl.serving.predictions import Predictions
+from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.serving.unlabelled import Unlabelled, read_unlabelled
 from bflnode.fl.tables.loading import MisfitError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse, serialize
-from bflnode.fl.train.local import predict
 from bflnode.node.data.prediction_file import save_predictions
 
 SCHEMA = Schema.from_document(
@@ -44,7 +45,9 @@ def model() -> bytes:
 
 def predicted(samples: Unlabelled, *kept: str) -> Predictions:
     assert samples.rows is not None
-    prediction = predict(CHOSEN, model(), samples.inputs, parts=SCHEMA.parts)
+    prediction = prediction_of(
+        SiteModel(CHOSEN, is_newton=False, is_fitted=False).function(model()), samples.inputs, parts=SCHEMA.parts
+    )
     return Predictions(samples, prediction, SCHEMA.class_names, [samples.rows.table.column(name) for name in kept])
 
 

@@ -6,12 +6,14 @@ from bflnode.fl.data.partition import Spread, dirichlet, shards_of
 from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes
 from bflnode.fl.loaders.datasets import load_digits
 from bflnode.fl.models.architectures import architecture
+from bflnode.fl.scoring.decision_rule import prediction_of
 from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation
+from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.tensors.weights import Tensor, parse, serialize
 from bflnode.fl.train import local as training
 from bflnode.fl.train.fitting import DivergenceError, TrainingConfig, TrainingError
-from bflnode.fl.train.local import evaluate, measured_round, predict
+from bflnode.fl.train.local import evaluate, measured_round
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.fl.train.site_round import SiteRound
 
@@ -202,7 +204,9 @@ def test_hostile_model_that_overflows_has_a_bounded_loss(scale: float) -> None:
     result = evaluate(TINY, hostile, tiny_data([[1.0, 1.0], [0.0, 1.0]], [0, 1]))
     assert 0.0 <= result.loss <= MAX_SAMPLE_LOSS
     assert isinstance(result.loss_micronats, int)
-    prediction = predict(TINY, hostile, np.ones((2, 1, 1, 2), np.float32))
+    prediction = prediction_of(
+        SiteModel(TINY, is_newton=False, is_fitted=False).function(hostile), np.ones((2, 1, 1, 2), np.float32)
+    )
     np.testing.assert_allclose(prediction.probabilities.sum(axis=1), 1.0)
 
 
@@ -213,14 +217,14 @@ def test_confidently_wrong_model_loses_the_most_a_sample_can() -> None:
 
 def test_prediction_gives_labels_and_probabilities() -> None:
     inputs = np.array([[0.0, 0.0], [0.0, np.log(3)]], np.float32).reshape(2, 1, 1, 2)
-    prediction = predict(TINY, tiny_model(), inputs)
+    prediction = prediction_of(SiteModel(TINY, is_newton=False, is_fitted=False).function(tiny_model()), inputs)
     assert prediction.labels.tolist() == [0, 1]
     np.testing.assert_allclose(prediction.probabilities, [[0.5, 0.5], [0.25, 0.75]], rtol=1e-6)
 
 
 def test_predictions_agree_with_the_evaluation(digits: Shard) -> None:
     model = DIGITS.initial_weights(0)
-    prediction = predict(DIGITS, model, digits.test.inputs)
+    prediction = prediction_of(SiteModel(DIGITS, is_newton=False, is_fitted=False).function(model), digits.test.inputs)
     assert (prediction.labels == digits.test.labels).mean() == evaluate(DIGITS, model, digits.test).accuracy
 
 
@@ -246,8 +250,6 @@ def test_data_of_another_task_is_refused(digits: Shard) -> None:
         "the data is 1x8x8 with 10 classes, the architecture cnn/1x28x28/10 takes 1x28x28 with 10: use the task's "
         "dataset"
     )
-    with pytest.raises(TrainingError, match=r"don't fit mlp/1x8x8/10: give \(samples, 1, 8, 8\)"):
-        predict(DIGITS, DIGITS.initial_weights(0), np.zeros((0, 1, 8, 8), np.float32))
     with pytest.raises(TrainingError, match="there are no samples"):
         evaluate(DIGITS, DIGITS.initial_weights(0), digits.test.take(np.array([], dtype=np.int64)))
 

@@ -14,9 +14,11 @@ from bflnode.fl.methods.method import Local
 from bflnode.fl.methods.prior_rows import PriorRows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.inference import repeatable_torch
+from bflnode.fl.scoring.decision_rule import prediction_of
+from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig, TrainingError
-from bflnode.fl.train.local import evaluate, measured_round, predict
+from bflnode.fl.train.local import evaluate, measured_round
 from bflnode.fl.train.prior import with_prior
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.fl.train.site_round import SiteRound
@@ -68,11 +70,13 @@ def test_training_with_the_prior_sends_what_the_experiments_method_sends() -> No
 
 def test_predictions_with_a_prior_never_name_an_absent_class() -> None:
     inputs = data([0] * 50).inputs
-    found = predict(TINY, INITIAL, inputs, data([2, 2]))
+    found = prediction_of(SiteModel(TINY, is_newton=False, is_fitted=False).function(INITIAL, data([2, 2])), inputs)
 
     assert set(found.labels.tolist()) == {2}
     assert found.probabilities[:, 2].tolist() == [1.0] * 50
-    assert set(predict(TINY, INITIAL, inputs).labels.tolist()) != {2}
+    assert set(
+        prediction_of(SiteModel(TINY, is_newton=False, is_fitted=False).function(INITIAL), inputs).labels.tolist()
+    ) != {2}
 
 
 def test_a_prior_of_other_data_is_refused() -> None:

@@ -19,7 +19,7 @@ from bflnode.node.workers.launcher import LauncherError, StartProcess, listen, r
 from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE, LauncherClient, start_launcher
 from bflnode.node.workers.launcher_messages import WORKER_ENTRY
 from bflnode.node.workers.trainer import make_trainer
-from bflnode.node.workers.worker_protocol import InitialModelJob, TrainJob
+from bflnode.node.workers.worker_protocol import TrainJob, WarmUpJob
 from bflnode.node.workers.worker_start import worker_starter
 from bflnode.storage.system_calls import pidfd_open
 from tests.containers import in_container
@@ -91,7 +91,7 @@ async def test_trainer_forks_when_a_launcher_is_alive(launcher: ForkServer, tmp_
     with forking():
         async with AsyncExitStack() as stack:
             trainer = make_trainer(tmp_path / "run", worker_starter(), stack)
-            await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
+            await trainer.run(WarmUpJob())
             status = Path(f"/proc/{trainer.status().process_id}/status").read_text()
 
     assert f"PPid:\t{launcher.process_id}\n" in status
@@ -102,7 +102,7 @@ async def test_trainer_spawns_when_the_launcher_is_gone(tmp_path: Path, monkeypa
     monkeypatch.setenv(LAUNCHER_VARIABLE, str(tmp_path / "gone.sock"))
     async with AsyncExitStack() as stack:
         trainer = make_trainer(tmp_path / "run", worker_starter(), stack)
-        await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
+        await trainer.run(WarmUpJob())
         status = Path(f"/proc/{trainer.status().process_id}/status").read_text()
 
     assert f"PPid:\t{os.getpid()}\n" in status
@@ -115,17 +115,17 @@ import os, sys, trio
 from contextlib import AsyncExitStack
 from pathlib import Path
 from bflnode.node.workers.trainer import make_trainer
-from bflnode.node.workers.worker_protocol import InitialModelJob
+from bflnode.node.workers.worker_protocol import WarmUpJob
 from bflnode.node.workers.worker_start import worker_starter
 async def main():
     async with AsyncExitStack() as stack:
         trainer = make_trainer(Path(sys.argv[1]), worker_starter(), stack)
-        await trainer.run(InitialModelJob(sys.argv[2], 0, sys.argv[1] + "/initial"))
+        await trainer.run(WarmUpJob())
         print(os.getpriority(os.PRIO_PROCESS, trainer.status().process_id))
 trio.run(main)
 """
     # In a container, since root may raise priorities outside.
-    command = in_container("nice", "-n", "5", sys.executable, "-c", program, str(tmp_path), ARCHITECTURE)
+    command = in_container("nice", "-n", "5", sys.executable, "-c", program, str(tmp_path))
 
     done = subprocess.run(command, capture_output=True, text=True, check=False)
 

@@ -12,13 +12,13 @@ from bflnode.node.workers.process_messages import MAX_MESSAGE_BYTES, FrameReader
 from bflnode.node.workers.worker_protocol import (
     JOB_RESULTS,
     WORKER_MESSAGES,
+    EvaluateResult,
     Hello,
     Job,
     JobDone,
     JobWith,
     MatrixJob,
     Noise,
-    PredictResult,
     ProbeSamples,
     Progress,
     PublicProbe,
@@ -38,7 +38,7 @@ MESSAGES: list[WorkerMessage] = [
     RunJob(3, UnsettledJob(MatrixJob("mlp/1x8x8/10", ("/a", "/b"), ProbeSamples("/p", 32)), b"\x00\x01", 10)),
     JobDone(3, UnsettledResult(b"\x01")),
     Progress(2, 0.5, "half"),
-    JobDone(2, PredictResult((1, 0), ((0.25, 0.75), (1.0, 0.0)))),
+    JobDone(2, EvaluateResult(0.5, 0.25, 2, metrics=(("auc", 0.75), ("loss", 0.25)))),
 ]
 
 

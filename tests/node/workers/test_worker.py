@@ -18,24 +18,22 @@ from bflnode.fl.aggregate.prototypes import matrix_of_triangle, serialize_sample
 from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.loaders.datasets import load_digits
 from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.task_model import task_model
 from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.tensors.weights import parse, serialize
-from bflnode.fl.train.local import trainable
+from bflnode.fl.train.local import evaluate, trainable
 from bflnode.fl.train.momentum import looked_ahead
 from bflnode.node.workers import trainer as trainer_module
+from bflnode.node.workers.job_files import read_samples
 from bflnode.node.workers.trainer import JobError, Trainer, TrainerError, WorkerProcess, make_trainer
 from bflnode.node.workers.worker_protocol import (
-    MAX_PREDICTIONS,
     AggregateJob,
     AggregateResult,
     CoalitionsJob,
     EvaluateJob,
-    InitialModelJob,
-    InitialModelResult,
     LookAhead,
     MatrixJob,
     OwnProbeJob,
-    PredictJob,
     ProbeSamples,
     PublicProbe,
     RefusalReason,
@@ -43,6 +41,8 @@ from bflnode.node.workers.worker_protocol import (
     TrainJob,
     UpdateMatrixJob,
     ValuedClient,
+    WarmUpJob,
+    WarmUpResult,
 )
 from bflnode.node.workers.worker_start import SpawnedWorker, worker_starter
 from bflnode.storage.system_calls import pidfd_open
@@ -221,49 +221,11 @@ async def test_an_aggregators_probe_of_more_samples_than_the_task_says_is_bad_in
     assert refused.value.reason is RefusalReason.BAD_INPUT
 
 
-async def test_initial_model_is_that_of_its_seed(trainer: Trainer, tmp_path: Path) -> None:
-    result = await trainer.run(InitialModelJob(ARCHITECTURE, 7, str(tmp_path / "initial")))
-
-    assert result == InitialModelResult(CHOSEN.size_bytes)
-    assert (tmp_path / "initial").read_bytes() == CHOSEN.initial_weights(7)
-
-
-async def test_prediction_gives_a_label_and_probabilities_for_each_sample(
-    trainer: Trainer, files: Path, digits: Shard, tmp_path: Path
+async def test_a_result_that_cannot_be_written_is_the_disks_fault_and_says_what_to_do(
+    trainer: Trainer, files: Path
 ) -> None:
-    np.savez(tmp_path / "inputs.npz", inputs=digits.test.inputs[:3])
-    result = await trainer.run(PredictJob(ARCHITECTURE, str(files / "model-0"), str(tmp_path / "inputs.npz")))
-
-    assert result.labels == tuple(int(np.argmax(row)) for row in result.probabilities)
-    assert [len(row) for row in result.probabilities] == [10, 10, 10]
-    assert [sum(row) for row in result.probabilities] == pytest.approx([1.0, 1.0, 1.0])
-
-
-@pytest.mark.parametrize(
-    ("arrays", "cause"),
-    [
-        ({"images": np.zeros((1, 1, 8, 8))}, "no array 'inputs'"),
-        ({"inputs": np.zeros((1, 8, 8))}, "of shape (1, 8, 8), give numbers of shape (samples, 1, 8, 8)"),
-        ({"inputs": np.full((1, 1, 8, 8), "x")}, "inputs are <U1"),
-        ({"inputs": np.full((1, 1, 8, 8), np.nan)}, "NaN"),
-        ({"inputs": np.zeros((1, 1, 9, 8))}, "don't fit mlp/1x8x8/10"),
-        ({"inputs": np.zeros((MAX_PREDICTIONS + 1, 1, 8, 8))}, "at most 4096"),
-    ],
-)
-async def test_unusable_inputs_of_a_prediction_are_refused_with_the_cause(
-    trainer: Trainer, files: Path, tmp_path: Path, arrays: dict[str, np.ndarray], cause: str
-) -> None:
-    np.savez(tmp_path / "inputs.npz", **arrays)
-    with pytest.raises(JobError) as refused:
-        await trainer.run(PredictJob(ARCHITECTURE, str(files / "model-0"), str(tmp_path / "inputs.npz")))
-
-    assert refused.value.reason is RefusalReason.BAD_INPUT
-    assert cause in refused.value.explanation
-
-
-async def test_a_result_that_cannot_be_written_is_the_disks_fault_and_says_what_to_do(trainer: Trainer) -> None:
     with pytest.raises(JobError, match=r"/nowhere/model: writing the result of a job failed: .* Check that") as refused:
-        await trainer.run(InitialModelJob(ARCHITECTURE, 0, "/nowhere/model"))
+        await trainer.run(OwnProbeJob(str(files / "shard.npz"), bytes(32), 4, "/nowhere/model"))
     assert refused.value.reason is RefusalReason.DISK
 
 
@@ -299,7 +261,7 @@ async def test_bad_inputs_are_refused_by_name_and_the_worker_lives_on(
         "1 coalitions of 1 clients": replace(valued, coalitions=(bytes([0b10]),)),
         str(files / "shard.npz"): replace(valued, data_path=str(files / "shard.npz")),
     }
-    await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
+    await trainer.run(WarmUpJob())
     process_id = trainer.status().process_id
 
     for cause, job in bad_jobs.items():
@@ -330,7 +292,9 @@ async def test_losses_of_coalitions_count_steps_from_where_training_began(
     assert nobody == second != first == everybody
     sent = [(files / "model-1").read_bytes(), idle.read_bytes()]
     (tmp_path / "mean").write_bytes(serialize(mean([parse(model, CHOSEN.table) for model in sent], [1, 1])))
-    measured = await trainer.run(EvaluateJob(ARCHITECTURE, str(tmp_path / "mean"), job.data_path))
+    measured = evaluate(
+        CHOSEN, (tmp_path / "mean").read_bytes(), read_samples(Path(job.data_path), task_model(ARCHITECTURE))
+    )
     assert everybody == pytest.approx(measured.loss * 10**6, abs=1)
     assert (await trainer.run(replace(job, time_s=0))).losses == (nobody,)
 
@@ -380,15 +344,15 @@ async def test_cancelled_job_ends_the_process_and_the_next_gets_another(
     assert (await trainer.run(train_job(files, tmp_path / "trained"))).samples == 1438
 
 
-async def test_worker_that_ended_while_idle_is_replaced_unnoticed(trainer: Trainer, tmp_path: Path) -> None:
-    job = InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial"))
+async def test_worker_that_ended_while_idle_is_replaced_unnoticed(trainer: Trainer) -> None:
+    job = WarmUpJob()
     await trainer.run(job)
     killed = trainer.status().process_id
     assert killed is not None
     os.kill(killed, signal.SIGKILL)
     await wait_for_end(killed)
 
-    assert await trainer.run(job) == InitialModelResult(CHOSEN.size_bytes)
+    assert await trainer.run(job) == WarmUpResult()
     assert trainer.status().process_id != killed
 
 
@@ -398,7 +362,7 @@ async def test_jobs_run_in_the_order_in_which_they_were_asked_for(
     finished: list[int] = []
 
     async def make(number: int) -> None:
-        await trainer.run(InitialModelJob(ARCHITECTURE, number, str(tmp_path / f"initial-{number}")))
+        await trainer.run(WarmUpJob())
         finished.append(number)
 
     async with trio.open_nursery() as nursery:
@@ -426,7 +390,7 @@ async def test_worker_ends_with_its_trainer(tmp_path: Path) -> None:
     with forking():
         async with AsyncExitStack() as stack:
             trainer = make_trainer(tmp_path / "run", worker_starter(), stack)
-            await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
+            await trainer.run(WarmUpJob())
             process_id = trainer.status().process_id
 
     assert process_id is not None
@@ -478,7 +442,7 @@ async def test_worker_that_cannot_start_is_reported_with_its_log(tmp_path: Path)
     async with AsyncExitStack() as stack:
         trainer = make_trainer(tmp_path / "run", start, stack)
         with pytest.raises(TrainerError, match=r"didn't start \(exit status 1\)[^$]*this installation is broken"):
-            await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
+            await trainer.run(WarmUpJob())
 
 
 async def test_missing_program_is_reported(tmp_path: Path) -> None:
@@ -488,16 +452,16 @@ async def test_missing_program_is_reported(tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
         trainer = make_trainer(tmp_path / "run", start, stack)
         with pytest.raises(TrainerError, match=r"couldn't be started: .*/nowhere/python"):
-            await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
+            await trainer.run(WarmUpJob())
 
 
 async def test_run_directory_with_a_long_name_works(tmp_path: Path) -> None:
     with forking():
         async with AsyncExitStack() as stack:
             trainer = make_trainer(tmp_path / ("long" * 30), worker_starter(), stack)
-            result = await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
+            result = await trainer.run(WarmUpJob())
 
-    assert result == InitialModelResult(CHOSEN.size_bytes)
+    assert result == WarmUpResult()
 
 
 async def test_only_this_user_can_reach_the_socket(trainer: Trainer, tmp_path: Path) -> None:
@@ -511,10 +475,10 @@ async def test_large_log_is_moved_aside(tmp_path: Path) -> None:
     with forking():
         async with AsyncExitStack() as stack:
             trainer = make_trainer(tmp_path / "run", worker_starter(), stack)
-            await trainer.run(InitialModelJob(ARCHITECTURE, 0, str(tmp_path / "initial")))
+            await trainer.run(WarmUpJob())
 
     assert log.with_suffix(".log.1").stat().st_size == trainer_module.MAX_LOG_BYTES + 1
-    assert "InitialModelJob" in log.read_text()
+    assert "WarmUpJob" in log.read_text()
 
 
 def test_worker_without_a_node_says_so(tmp_path: Path) -> None:

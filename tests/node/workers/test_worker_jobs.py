@@ -10,8 +10,9 @@ from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes, save_
 from bflnode.fl.dp.accounting import CLIP
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.weights import parse
+from bflnode.fl.train.local import evaluate
 from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import EvaluateJob, EvaluateResult, Job, Noise, Result, TrainJob, TrainResult
+from bflnode.node.workers.worker_protocol import Job, Noise, Result, TrainJob, TrainResult
 
 LINEAR = architecture("linear/1x1x400/2")
 SAMPLES = 200
@@ -42,7 +43,6 @@ def test_a_client_trains_with_the_noise_that_its_task_asks_for_and_a_restarted_o
     assert np.isclose(np.std(weights[1] - weights[0]), expected, rtol=0.1)
     assert isinstance(bare, TrainResult)
     assert bare.samples == SAMPLES
-    measured = done(EvaluateJob(LINEAR.id, str(tmp_path / "again"), job.shard_path, job.shard_path, is_fitted=True))
-    assert isinstance(measured, EvaluateResult)
+    measured = evaluate(LINEAR, (tmp_path / "again").read_bytes(), rows, rows, is_fitted=True)
     assert isinstance(trained[1], TrainResult)
     assert measured.accuracy == trained[1].post_accuracy

@@ -10,15 +10,9 @@ from bflnode.consensus.chain.label_grades import MAX_GRADE, grade_of
 from bflnode.consensus.chain.screen_records import CONFUSED as CONFUSED
 from bflnode.consensus.chain.screen_records import NO_REPORT as NO_REPORT
 from bflnode.consensus.chain.task import LearningRound, Revealed
-from bflnode.consensus.chain.terms import SECOND_TRAINING_VERSION, Terms, training_version
 from bflnode.consensus.chain.transaction import CheckedReveal, Reveal
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
-
-
-def has_binary_label_reports(terms: Terms | None) -> bool:
-    """Whether a task's label check is one test of significance with a one-bit report, which operators can overrule."""
-    return training_version(terms) >= SECOND_TRAINING_VERSION
 
 
 def takes_label_reports(current: LearningRound | None) -> bool:

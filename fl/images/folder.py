@@ -86,19 +86,6 @@ def load_image_folder(
 
 
 def load_images(
-    path: Path, input_shape: tuple[int, int, int], progress: Progress = silent, *, intensity: Intensity | None = None
-) -> tuple[list[str], NDArray[np.uint8]]:
-    """Read a folder, an archive or one image without labels: the sorted paths, and (samples, channels, height, width).
-
-    Images that cannot be read are left out, and a warning names them.
-
-    Raises:
-        DatasetError: there is no readable image.
-    """
-    return load_images_with_notes(path, input_shape, progress, intensity=intensity)[:2]
-
-
-def load_images_with_notes(
     path: Path,
     input_shape: tuple[int, int, int],
     progress: Progress = silent,
@@ -106,7 +93,14 @@ def load_images_with_notes(
     intensity: Intensity | None = None,
     version: int = ANY_VERSION,
 ) -> tuple[list[str], NDArray[np.uint8], dict[int, tuple[str, ...]]]:
-    """Like `load_images`, with an input version, and with the `prediction_notes` of the images."""
+    """Read a folder, an archive or one image without labels. Unreadable images are left out, and a warning names them.
+
+    Returns:
+        The sorted paths, the pixels as (samples, channels, height, width), and the images' `prediction_notes`.
+
+    Raises:
+        DatasetError: there is no readable image.
+    """
     with _within_memory(path):
         listing = list_unlabelled(path)
         reader = ImageReader(listing, input_shape, intensity, version=version)

@@ -83,7 +83,7 @@ def check_recipe(
     elif all(np.array_equal(trained[name], retrained[name]) for name in trained):
         warnings.append(
             "a second round gave the same model: an unchanged model earns nothing, and the task ends as converged "
-            "once no site's model changes; before edition 5 it counts as a copy"
+            "once no site's model changes"
         )
     elif has_loss and after["loss"] >= before["loss"]:
         warnings.append("the test loss did not fall: try another learning rate")

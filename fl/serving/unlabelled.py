@@ -17,7 +17,7 @@ from bflnode.fl.data.text_flags import TextFlags, text_warnings
 from bflnode.fl.encoders import Encoder, load_encoder
 from bflnode.fl.images.file import decode_shrunk
 from bflnode.fl.images.file_tree import is_image_file
-from bflnode.fl.images.folder import load_images_with_notes
+from bflnode.fl.images.folder import load_images
 from bflnode.fl.images.formats import refuse_unsupported
 from bflnode.fl.images.intensity import Intensity
 from bflnode.fl.images.listing import list_unlabelled
@@ -141,7 +141,7 @@ def read_unlabelled(
             raise DatasetError(f"{path} holds embeddings, whose encoder cannot be verified: give the images")
         return Unlabelled("sample", range(len(pixels)), encoder.encode_images(pixels, progress))
     if has_images:
-        names, images, notes = load_images_with_notes(
+        names, images, notes = load_images(
             path, input_shape, progress, intensity=intensity, version=preprocessing.version
         )
         return Unlabelled("image", names, images, notes=notes)

@@ -17,18 +17,18 @@ MaskStream = Callable[[int, int], bytes]
 _ONE_ROW = (1).to_bytes(8, "little")
 
 
-def serialize_statistic(statistic: Statistic, max_weight: float = 1.0) -> bytes:
+def serialize_statistic(statistic: Statistic) -> bytes:
     """The number of rows (8 bytes), then the values and any sensitivities as rows of little-endian float64.
 
     Values that will get noise are clamped, which cannot raise their sensitivity. Failing on them would show other
     members, without noise, whether a sum exceeds the limit.
 
     Raises:
-        OutOfRangeError: with a weight up to `max_weight`, the values would not fit into the ring.
+        OutOfRangeError: the values would not fit into the ring.
     """
     if statistic.sensitivity is not None:
         statistic = Statistic(np.clip(statistic.values, -LIMIT / 2, LIMIT / 2), statistic.sensitivity)
-    _require_range(statistic.values, max_weight)
+    _require_range(statistic.values, 1.0)
     rows = [row for row in (statistic.values, statistic.sensitivity) if row is not None]
     return b"".join([len(rows).to_bytes(8, "little"), *(np.asarray(row, "<f8").tobytes() for row in rows)])
 

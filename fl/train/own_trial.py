@@ -40,7 +40,7 @@ from .own_site import OwnSite, Response
 
 TRIAL_SAMPLES = 8
 
-TRIAL_STEPS = MASK_TRIALS = 3
+TRIAL_STEPS = 3
 """A mask may alternate, and a moving average may change only in the second step."""
 
 PLANNED_EPOCHS = 100

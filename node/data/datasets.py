@@ -320,13 +320,13 @@ def kind_and_place(source: str, folder: Path = Path()) -> tuple[str, Path | None
     return kind_of(path), path
 
 
-def read_data(source: str, options: LoadOptions, folder: Path = Path()) -> Shard:
+def read_data(source: str, options: LoadOptions) -> Shard:
     """Read what a person names as data, as `kind_and_place` takes it.
 
     Raises:
         DatasetError: names the place, what is wrong and what to do.
     """
-    kind, path = kind_and_place(source, folder)
+    kind, path = kind_and_place(source)
     return load(kind, path, options)
 
 

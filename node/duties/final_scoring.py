@@ -41,7 +41,7 @@ from bflnode.node.privacy.outputs.final_scores import (
     site_files,
     site_task,
 )
-from bflnode.node.privacy.outputs.label_warnings import _DATASET_PREFIX, record_check, remedy_text
+from bflnode.node.privacy.outputs.label_warnings import _DATASET_PREFIX, record_warning, remedy_text
 from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
 from bflnode.node.privacy.outputs.personal_models import RESTORE_ADVICE, DamagedModelError, copy_model
 from bflnode.node.privacy.outputs.repeated_rows import has_repeated_rows, scores_without_verdict
@@ -268,7 +268,7 @@ class FinalScorer:
         """Only the operator is told: the task is over, and nothing that the node sends depends on the finding."""
         task, dataset, text = files.part.task, files.dataset, _DATASET_PREFIX.format(files.dataset) + finding
         slot = Slot(task.id, files.part.round, 0)
-        is_new = record_check(self._store.home, slot, files.version, text, dataset=dataset, is_urgent=True)
+        is_new = record_warning(self._store.home, slot, files.version, text, dataset=dataset)
         if is_new and not are_labels_confirmed(self._store, dataset, files.version):
             _log.warning("task %r: %s: %s", task.specification.name, text, remedy_text(dataset, task.id, self._store))
 

@@ -35,7 +35,7 @@ from bflnode.node.privacy.outputs.label_warnings import (
     LATER_UNPAID_RISK,
     UNPAID_RISK,
     clear_warning,
-    record_check,
+    record_warning,
     remedy_text,
 )
 from bflnode.node.state.privacy_ledger import Event
@@ -181,7 +181,7 @@ class LabelChecking(Work):
         elif takes_label_reports(self._round(duty.slot)):
             forecast = LATER_UNPAID_RISK
         home, dataset, slot = self._gate.store.home, plan.entry.dataset, duty.slot
-        if record_check(home, slot, version, text, dataset=dataset, is_urgent=True, forecast=forecast):
+        if record_warning(home, slot, version, text, dataset=dataset, forecast=forecast):
             remedy = remedy_text(dataset, slot.task, self._gate.store)
             text += forecast
             _log.warning("learning round %d of task %r: %s: %s", slot.number, duty.specification.name, text, remedy)

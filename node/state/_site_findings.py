@@ -144,10 +144,10 @@ def rounds_text(numbers: Sequence[int]) -> str:
     return f"round{'s' * (len(numbers) > 1)} {listed(parts)}"
 
 
-def history_text(findings: Sequence[SiteFinding], name: Callable[[str], str] = short) -> str:
+def history_text(findings: Sequence[SiteFinding]) -> str:
     """One site's findings: the rounds that left it out, and the details of the latest."""
     latest, numbers = of_last_round(findings), left_out_rounds(findings)
-    subject, number = latest[0].subject(name), latest[0].round
+    subject, number = latest[0].subject(short), latest[0].round
     if numbers in ([], [number]):
         return f"In round {number}, {subject} {predicate(latest)}."
     history = f"{subject[0].upper()}{subject[1:]} was left out in {rounds_text(numbers)}."

@@ -82,11 +82,11 @@ def triangle_among(triangle: bytes, kept: Sequence[bool]) -> bytes:
     return b"".join(triangle[2 * index : 2 * index + 2] for index, pair in pairs if all(pair))
 
 
-def needs_bases(specification: TaskSpecification, terms: Terms | None = None) -> bool:
-    """Whether decoding, comparing or aggregating takes the models that clients trained from."""
+def needs_bases(specification: TaskSpecification) -> bool:
+    """Whether comparing or aggregating takes the models that clients trained from."""
     from .worker_jobs import rule_of
 
-    return compresses(terms) or not needs_probe(specification) or rule_of(rule_settings(specification)).needs_received
+    return not needs_probe(specification) or rule_of(rule_settings(specification)).needs_received
 
 
 def needs_probe(specification: TaskSpecification) -> bool:

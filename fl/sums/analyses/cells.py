@@ -30,18 +30,17 @@ def mean_and_deviation(sums: Vector, rows: float, centre: float = 0.0, scale: fl
     return centre + scale * total / rows, scale * math.sqrt(max(0.0, squares - total * total / rows) / (rows - 1))
 
 
-def merged_ends(counts: Vector, least: float = MIN_CELL) -> list[int]:
-    """The exclusive ends of runs of adjacent cells that each hold at least `least`. A remainder joins the last run.
+def merged_ends(counts: Vector) -> list[int]:
+    """The exclusive ends of runs of adjacent cells that each hold at least `MIN_CELL`. A remainder joins the last.
 
     Args:
         counts: (cells,), or (series, cells) if every series must reach the minimum.
-        least: the minimum.
     """
     series = np.atleast_2d(counts)
     ends, pending = [], np.zeros(len(series))
     for end, cell in enumerate(series.T, 1):
         pending = pending + cell
-        if pending.min() >= least:
+        if pending.min() >= MIN_CELL:
             ends.append(end)
             pending = np.zeros(len(series))
     return [*ends[:-1], series.shape[1]]

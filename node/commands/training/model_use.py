@@ -49,8 +49,6 @@ def model_use(reference: str, clear: bool, home: "Home", as_json: bool) -> None:
             click.echo(f"? {error}", err=True)
             served = None
     choice = read_choice(home)
-    if choice and served is not None and served["task"] != choice:
-        raise CommandError("the choice is stored, but the running node is too old to follow it: restart the node")
     for caution in served["cautions"] if served else ():
         click.echo(f"? {caution}", err=True)
     emit({"is_chosen": bool(choice), "model": served}, as_json, _render)

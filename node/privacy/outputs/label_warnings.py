@@ -22,9 +22,6 @@ from bflnode.storage.errors import StorageError, disk_errors
 
 from ._image_advice import POLARITY_ADVICE, holds_images
 
-CLEAN_ROUNDS = 3
-"""In edition 7, the clean rounds that end a confirmed episode, so that a borderline site is warned only once."""
-
 _DATASET_PREFIX = "in dataset {}, "  # starts a stored warning's text
 
 UNPAID_RISK = ", so its updates can be left out unpaid"
@@ -67,7 +64,7 @@ class LabelWarning:
     version: str
     text: str
     is_confirmed: bool
-    """A second round has had a finding too. A single one often stems from another site's mistake in the model."""
+    """False only in a stored finding of edition 7, whose check needed a second round with one before it warned."""
     dataset: str = FIRST
     forecast: str = ", so its updates can be left out unpaid"
     """The ending of `text` that forecasts its effect. The default is for files of 0.7.0, which lack this field."""
@@ -118,33 +115,15 @@ def clear_warning(home: Home, task: Hash) -> None:
         path.unlink(missing_ok=True)
 
 
-def record_check(
-    home: Home,
-    slot: Slot,
-    version: str,
-    text: str,
-    *,
-    dataset: str = FIRST,
-    is_urgent: bool = False,
-    forecast: str = "",
+def record_warning(
+    home: Home, slot: Slot, version: str, text: str, *, dataset: str = FIRST, forecast: str = ""
 ) -> bool:
-    """Store a round's finding and the `forecast` of its effect, or with an empty text its absence.
-
-    Returns whether this confirms an episode, as the second finding does, and any that `is_urgent`.
-    """
+    """Store a round's finding and the `forecast` of its effect. Returns whether it begins an episode."""
     path, last = _path(home, slot.task), label_warning(home, slot.task)
-    if last is not None and last.version != version:
-        last = None
-    if text:
-        was_confirmed = last is not None and last.is_confirmed
-        is_confirmed = was_confirmed or is_urgent or (last is not None and last.round < slot.number)
-        warning = LabelWarning(slot.number, now_ms(), version, text + forecast, is_confirmed, dataset, forecast)
-        ensure_folder(path.parent)
-        HeldFiles(home).write(path, _WARNING.dump_json(warning))
-        return is_confirmed and not was_confirmed
-    if last is None or not last.is_confirmed or slot.number >= last.round + CLEAN_ROUNDS:
-        clear_warning(home, slot.task)
-    return False
+    warning = LabelWarning(slot.number, now_ms(), version, text + forecast, True, dataset, forecast)
+    ensure_folder(path.parent)
+    HeldFiles(home).write(path, _WARNING.dump_json(warning))
+    return last is None or last.version != version or not last.is_confirmed
 
 
 def _path(home: Home, task: Hash) -> Path:

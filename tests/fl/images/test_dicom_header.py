@@ -9,7 +9,7 @@ from pydicom import uid
 
 from bflnode.fl.images import dicom_header
 from bflnode.fl.images.file import UnreadableImage, decode_image
-from bflnode.fl.images.folder import load_image_folder, load_images_with_notes
+from bflnode.fl.images.folder import load_image_folder, load_images
 from tests.fl.images.test_folder import write_tree
 from tests.fl.scans import dicom
 
@@ -79,7 +79,7 @@ def test_objects_that_are_not_slices_are_counted_and_noted(tmp_path: Path, caplo
     for finding in ("1 of 7 images are localisers", "2 of 7 images are screenshots", "1 of 7 images are segmentations"):
         assert finding in caplog.text
     screen = ("a screenshot or dose report, not a slice",)
-    assert load_images_with_notes(tmp_path, (1, 1, 4))[2] == {
+    assert load_images(tmp_path, (1, 1, 4))[2] == {
         0: screen,
         1: ("a segmentation or dose map, not a slice",),
         2: ("a localiser, not a slice",),

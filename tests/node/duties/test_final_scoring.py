@@ -24,7 +24,7 @@ from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.duties import final_scoring, personalisation
 from bflnode.node.operations.local_models import own_data
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.outputs.label_warnings import record_check
+from bflnode.node.privacy.outputs.label_warnings import record_warning
 from bflnode.node.privacy.outputs.model_records import has_records
 from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.privacy.outputs.postponement import postpone
@@ -188,7 +188,7 @@ def test_the_advised_exports_predict_in_a_new_process_without_the_home(home):
 
 def test_a_round_s_label_finding_is_shown_with_every_model_until_the_labels_are_confirmed(home):
     task, finding = bytes.fromhex(read("task", "show", "0")["id"]), "it confuses 'cat' with 'dog'"
-    record_check(home, Slot(task, ROUNDS, 0), DatasetStore.of(home).recipe_version("shard"), finding, is_urgent=True)
+    record_warning(home, Slot(task, ROUNDS, 0), DatasetStore.of(home).recipe_version("shard"), finding)
 
     def are_warned():
         commands = [[], ["eval"], ["predict", "new.csv"], ["predict", "new.csv", "--which", "local-only"]]

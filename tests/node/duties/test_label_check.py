@@ -13,7 +13,7 @@ from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties.client import ClientWork
-from bflnode.node.privacy.outputs.label_warnings import label_warning, record_check
+from bflnode.node.privacy.outputs.label_warnings import label_warning, record_warning
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.rpc.vital_signs import vital_signs
 from bflnode.node.state.privacy_ledger import Event
@@ -220,9 +220,9 @@ async def test_without_reports_only_the_operator_reads_that_an_outcome_may_be_re
     assert caplog.text.count("may be reversed") == 1
 
 
-def test_an_episode_needs_two_findings_and_ends_after_three_clean_rounds(tmp_path):
+def test_an_episode_begins_with_the_first_finding_on_a_version_of_the_dataset(tmp_path):
     home, task = Home(tmp_path), bytes(32)
     home.own_models.parent.mkdir()
-    findings = enumerate(["a", "b", "", "", "a", "", "", "", "c", "", "c", "c"], 2)
-    assert [at for at, text in findings if record_check(home, Slot(task, at, 0), "version", text)] == [3, 13]
+    findings = enumerate([("old", "a"), ("old", "b"), ("new", "b"), ("new", "c")], 2)
+    assert [at for at, finding in findings if record_warning(home, Slot(task, at, 0), *finding)] == [2, 4]
     assert label_warning(home, task).text == "c"

@@ -11,7 +11,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.outputs.label_warnings import record_check, remedy_text
+from bflnode.node.privacy.outputs.label_warnings import record_warning, remedy_text
 from bflnode.node.privacy.owner.enrolment import usable_datasets
 from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.state.actors import system_user
@@ -31,7 +31,7 @@ DICTIONARY = f"""[schema]
 
 def warn(home, text, name="shard", task=TASK):
     version = DatasetStore.of(home).recipe_version(name)
-    record_check(home, Slot(task, 2, 0), version, text, dataset=name, is_urgent=True)
+    record_warning(home, Slot(task, 2, 0), version, text, dataset=name)
 
 
 def follow(home, text, **places):

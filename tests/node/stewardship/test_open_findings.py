@@ -9,7 +9,7 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.outputs.label_warnings import record_check
+from bflnode.node.privacy.outputs.label_warnings import record_warning
 from bflnode.node.state._round_findings import SUMS_NORM
 from bflnode.node.state._site_findings import SiteFinding, record_finding
 from bflnode.node.stewardship._approval_plan import ApprovalRequest, plan_approval
@@ -88,7 +88,7 @@ async def test_the_page_asks_until_the_labels_are_confirmed(tmp_path):
     async with stewarded(tmp_path) as (node, browser):
         await command(node, "task", "publish", tmp_path / "task.toml", "--yes")
         version = DatasetStore.of(node.home).recipe_version("shard")
-        record_check(node.home, Slot(b"e" * 32, 7, 0), version, REVERSED, is_urgent=True)
+        record_warning(node.home, Slot(b"e" * 32, 7, 0), version, REVERSED)
 
         async def is_shown_and_asked():
             page = (await browser(PROXY).get("/steward/tasks/1?data=")).text
@@ -105,7 +105,7 @@ async def test_a_terminal_asks_while_scripts_and_python_warn_and_go_on(tmp_path,
     monkeypatch.chdir(tmp_path)
     home, said = table_home(), []
     store = DatasetStore(home)
-    record_check(home, Slot(b"e" * 32, 7, 0), store.recipe_version("shard"), REVERSED, is_urgent=True)
+    record_warning(home, Slot(b"e" * 32, 7, 0), store.recipe_version("shard"), REVERSED)
     async with running([home], training={"control": False}) as [node]:
         code, screen = await at_terminal(node, "n\n", *TABLE, "--name", "own", "--approve")
         assert (code, REVERSED in screen, all_tasks(node.chain.tree)) == (DECLINED, True, ()), screen

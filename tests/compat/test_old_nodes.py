@@ -3,6 +3,7 @@
 import json
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -27,7 +28,6 @@ from tests.compat.test_frozen_consortium import (
 )
 from tests.e2e.network import DEADLINE_S, eventually
 from tests.node.command_line import read
-from tests.ready_python import ready_python
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(VERSION_0_12), reason="needs the repository's history")]
 
@@ -103,7 +103,7 @@ def update(home: Home, old: Released, folder: Path) -> None:
     page = (REPOSITORY / "docs" / "how-to/upgrading.md").read_text(encoding="utf-8")
     block = page.partition("## Updating a running network")[2].partition("```console\n")[2].partition("```")[0]
     programs = {
-        "bflnode": f'test -e {folder}/new && exec {ready_python()} -m bflnode.node.cli "$@"\n'
+        "bflnode": f'test -e {folder}/new && exec {sys.executable} -m bflnode.node.cli "$@"\n'
         f'PYTHONPATH={old.folder} exec {old.interpreter} -m bflnode.node.cli "$@"',
         "pip": f"touch {folder}/new",
         "sleep": "exec /bin/sleep 0.2",

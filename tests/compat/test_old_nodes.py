@@ -65,7 +65,7 @@ def test_a_network_is_updated_as_the_page_says_during_a_task_and_loses_no_round(
 
     rounds = [read("round", number, "--home", last.root) for number in range(1, status_of(last)["settled_rounds"] + 1)]
     assert len(rounds) > len(network.homes)
-    assert {client["exclusion"] for one in rounds for client in one["clients"]} == {"none"}
+    assert min(map(included_sites, rounds)) >= 3, "only the stopped node's update may be unavailable"
     assert {(one["attempt"], len(one["clients"])) for one in rounds} == {(0, 4)}
     verify = ("chain", "verify", "--reexecute", "--home")
     assert_reexecuted(read(*verify, first.root), 1)
@@ -92,10 +92,19 @@ def runs(release: Released, home: Home) -> bool:
     return bytes(release.folder) in Path(f"/proc/{processes.status_of(home).pid}/environ").read_bytes()
 
 
+def included_sites(settled: dict) -> int:
+    return sum(client["exclusion"] == "none" for client in settled["clients"])
+
+
 def wait_for_a_round(home: Home) -> None:
-    """Wait until the nodes, in their present versions, have settled a further round."""
-    settled = status_of(home)["settled_rounds"]
-    eventually("a round is settled", lambda: status_of(home)["settled_rounds"] > settled)
+    """Wait until the nodes, in their present versions, have settled a further round with all four updates."""
+    before = status_of(home)["settled_rounds"]
+
+    def is_complete() -> bool:
+        latest = status_of(home)["settled_rounds"]
+        return latest > before and included_sites(read("round", latest, "--home", home.root)) == 4
+
+    eventually("a complete round is settled", is_complete)
 
 
 def update(home: Home, old: Released, folder: Path) -> None:

@@ -17,8 +17,8 @@ from benchmarks.network import read_rounds
 from bflnode.node.config.home import write_seed
 from bflnode.node.tasks.task_file import nest
 from bflnode.node.testnets import processes
-from bflnode.node.testnets.folder import Testnet, TestnetOptions
-from bflnode.node.testnets.homes import SPARE_SHARDS, make_testnet, peer_address
+from bflnode.node.testnets.folder import SPARE_SHARDS, Testnet, TestnetOptions
+from bflnode.node.testnets.homes import make_testnet, peer_address
 from bflnode.node.testnets.recipe_failures import RecipeFailures
 from tests.partitions.namespaces import Machine
 

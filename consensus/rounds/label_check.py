@@ -7,8 +7,7 @@ bit, "leave me out". Nobody can verify a report, so the rule stops accidents, no
 from collections.abc import Sequence
 
 from bflnode.consensus.chain.label_grades import MAX_GRADE, grade_of
-from bflnode.consensus.chain.screen_records import CONFUSED as CONFUSED
-from bflnode.consensus.chain.screen_records import NO_REPORT as NO_REPORT
+from bflnode.consensus.chain.screen_records import CONFUSED, NO_REPORT
 from bflnode.consensus.chain.task import LearningRound, Revealed
 from bflnode.consensus.chain.transaction import CheckedReveal, Reveal
 from bflnode.consensus.codec.rejection import Reason, Rejection

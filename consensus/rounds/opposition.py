@@ -14,9 +14,7 @@ from statistics import median_high, median_low
 
 import numpy as np
 
-from bflnode.consensus.chain.screen_records import COSINE_SCALE, ScreenedUpdate, SiteContext
-
-from .label_check import CONFUSED
+from bflnode.consensus.chain.screen_records import CONFUSED, COSINE_SCALE, ScreenedUpdate, SiteContext
 
 MIN_COMPARED = 3
 """Two other updates are the fewest that can agree with each other."""

@@ -14,6 +14,7 @@ from statistics import median_high, median_low
 from bflnode.consensus.chain.label_grades import label_verdicts
 from bflnode.consensus.chain.screen_records import (
     MAX_NORM,
+    NO_REPORT,
     RECENT_ROUNDS,
     SKETCH_BYTES,
     ScreenContext,
@@ -41,7 +42,7 @@ from bflnode.consensus.store.workspace import Workspace
 
 from ._sum_bounds import judge_sums
 from .groups.bases import only_warned, previous_base
-from .label_check import NO_REPORT, failing_sites, label_report
+from .label_check import failing_sites, label_report
 from .opposition import AGREEING, is_learning, mark_opposed
 from .sums import previous_round
 

@@ -19,10 +19,7 @@ from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.node.formatting import MIN_PREFIX, SHORT_ID, hex_digits
 from bflnode.storage.durable import write_durably
 
-from .account_labels import ACCOUNT as ACCOUNT
-from .account_labels import account_label as account_label
-from .account_labels import named_account as named_account
-from .account_labels import with_names as with_names
+from .account_labels import ACCOUNT
 from .home import KEY_MODE, Home, HomeError
 from .toml_file import parse_table, read_bytes
 

@@ -19,7 +19,7 @@ from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.formatting import short
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.outputs.personal_models import RESTORE_ADVICE, DamagedModelError, stored_models
+from bflnode.node.privacy.outputs.stored_models import RESTORE_ADVICE, DamagedModelError, stored_models
 from bflnode.node.privacy.owner.findings import findings
 from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.state.journal import Journal

@@ -23,8 +23,9 @@ from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.fl.scoring.verdict import Measured, compare_with_alone
 from bflnode.node.api.comparison_text import verdict_text
-from bflnode.node.api.pending.work import FINAL_SCORES, WorkItem, work_item
+from bflnode.node.api.pending.work import FINAL_SCORES, work_item
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, PERSONALISED
+from bflnode.node.api.wait_types import WorkItem
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
@@ -43,9 +44,10 @@ from bflnode.node.privacy.outputs.final_scores import (
 )
 from bflnode.node.privacy.outputs.label_warnings import _DATASET_PREFIX, record_warning, remedy_text
 from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
-from bflnode.node.privacy.outputs.personal_models import RESTORE_ADVICE, DamagedModelError, copy_model
+from bflnode.node.privacy.outputs.personal_models import copy_model
 from bflnode.node.privacy.outputs.repeated_rows import has_repeated_rows, scores_without_verdict
 from bflnode.node.privacy.outputs.step_counts import with_steps
+from bflnode.node.privacy.outputs.stored_models import RESTORE_ADVICE, DamagedModelError
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.results import best_model, description_files
 from bflnode.node.state.served_task import has_stopped_training

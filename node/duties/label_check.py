@@ -12,16 +12,13 @@ from functools import partial
 
 import trio
 
+from bflnode.consensus.chain.screen_records import NO_REPORT
 from bflnode.consensus.chain.task import LearningRound
 from bflnode.consensus.chain.terms import checks_labels
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.rounds.duties import Train
-from bflnode.consensus.rounds.label_check import (
-    NO_REPORT,
-    heeds_label_report,
-    takes_label_reports,
-)
+from bflnode.consensus.rounds.label_check import heeds_label_report, takes_label_reports
 from bflnode.consensus.store.tables import SETTLED, round_of, settled_key
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.label_check import LabelCheck, finding_text

@@ -22,16 +22,18 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.scoring.comparison import Score
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
-from bflnode.node.api.pending.work import ROUND_SCORES, WorkItem, work_item
+from bflnode.node.api.pending.work import ROUND_SCORES, work_item
 from bflnode.node.api.site_model_types import PERSONALISED
+from bflnode.node.api.wait_types import WorkItem
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.datasets.rebuilt_home import load_origin
 from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
 from bflnode.node.privacy.outputs.final_scores import is_update_withdrawn
 from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
-from bflnode.node.privacy.outputs.personal_models import latest_model, personal_memory
+from bflnode.node.privacy.outputs.personal_models import personal_memory
 from bflnode.node.privacy.outputs.postponement import is_postponed
 from bflnode.node.privacy.outputs.repeated_rows import comparison_without_verdict, has_repeated_rows
+from bflnode.node.privacy.outputs.stored_models import latest_model
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK

@@ -17,7 +17,7 @@ from bflnode.node.api.errors import NOT_FOUND, InspectionError, RpcError, Unreac
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.pending.inferred_work import inferred_items, query_work
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
-from bflnode.node.api.pending.work import BASELINE, PERSONALISATION, ROUNDS, Kind, PendingWork, work_item
+from bflnode.node.api.pending.work import BASELINE, PERSONALISATION, ROUNDS, work_item
 from bflnode.node.api.site_model_text import (
     NEW_SPLIT_WARNING,
     UNSCORED_WARNING,
@@ -28,7 +28,7 @@ from bflnode.node.api.site_model_text import (
 )
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, PERSONALISED
 from bflnode.node.api.site_scores import awaits_baseline
-from bflnode.node.api.wait_types import download_text
+from bflnode.node.api.wait_types import Kind, PendingWork, download_text
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.data._site_inputs import site_warning
@@ -36,9 +36,7 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.data.model_files import task_model_of
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.outputs.personal_models import (
-    StoredModel,
-)
+from bflnode.node.privacy.outputs.stored_models import StoredModel
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.runtime.health import Cause
 from bflnode.node.state._dataset_choices import advance_choice

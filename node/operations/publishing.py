@@ -11,7 +11,8 @@ from bflnode.consensus.chain.transaction import TaskCancel, Transaction
 from bflnode.consensus.codec.types import Hash
 from bflnode.node.api.chain_types import Sent
 from bflnode.node.api.learning_types import ENDED, Task
-from bflnode.node.config.account_names import known_names, named_account
+from bflnode.node.config.account_labels import named_account
+from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.duties._auto_cancel import allow_cancellation
 from bflnode.node.duties.requester import SealKeys

@@ -23,8 +23,8 @@ from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.outputs.model_records import ModelRecord, has_records, save_records
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
 from bflnode.node.privacy.outputs.pending_personalisation import load_pending
-from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.privacy.outputs.postponement import is_postponed
+from bflnode.node.privacy.outputs.stored_models import stored_models
 from bflnode.node.privacy.outputs.task_files import WITH_SITE_RATES, described_kind
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.privacy_ledger import bound_dataset

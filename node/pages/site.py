@@ -41,7 +41,7 @@ from bflnode.node.api.named_metrics import (
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.api.site_model_types import Verdict
 from bflnode.node.api.wait_types import download_text, phase_text, wait_texts
-from bflnode.node.config.account_names import account_label, with_names
+from bflnode.node.config.account_labels import account_label, with_names
 from bflnode.node.reports import analysis_files
 from bflnode.node.reports._bars import bars_text
 from bflnode.node.reports.sections import report_sections

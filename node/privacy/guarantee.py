@@ -45,10 +45,7 @@ from bflnode.fl.sums.heads import budget as class_means_budget
 from bflnode.fl.sums.newton_budget import budget_share
 from bflnode.node.api.chain_types import PrivacyTold
 
-from .budget_text import MODEL_RISK as MODEL_RISK
-from .budget_text import RELATION, picks_text
-from .budget_text import SITE_FIGURES as SITE_FIGURES
-from .budget_text import budget_text as budget_text
+from .budget_text import RELATION, SITE_FIGURES, picks_text
 
 METRIC_SHARE = 0.2
 """The part of each round's privacy loss that pays for the report on its global model. Updates get 12 % more noise."""

@@ -23,7 +23,7 @@ from bflnode.node.api.errors import ParameterError
 from bflnode.node.api.member_types import ONLINE, MemberLine, Members, Outage, Pending
 from bflnode.node.api.wait_types import STEPS, Wait, progress_text
 from bflnode.node.clock import now_ms
-from bflnode.node.config.account_names import account_label, with_names
+from bflnode.node.config.account_labels import account_label, with_names
 from bflnode.node.formatting import natural_order
 from bflnode.node.p2p.protection.bans import FOR_EVER_MS, Ban, BanError, check_target
 from bflnode.node.runtime.connectivity import OutageRisk, Topology, outage_risk

@@ -6,7 +6,8 @@ from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.node.api.errors import InspectionError
-from bflnode.node.config.account_names import matching_accounts, named_account
+from bflnode.node.config.account_labels import named_account
+from bflnode.node.config.account_names import matching_accounts
 from bflnode.node.formatting import MIN_PREFIX, hex_digits, moment, short, task_label, task_title
 
 MAX_LISTED_TASKS = 4

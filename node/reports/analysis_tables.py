@@ -10,7 +10,6 @@ from . import noisy_tables
 from .cautions import notes_of
 from .result_table import Record, ResultTable, flat_record
 from .result_text import curve_label, effect_texts, number_text, p_text
-from .study_tables import plan_tables as plan_tables
 from .study_tables import study_tables
 
 _SINGULAR_UNITS = {"date": "day"} | {f"{unit}s": unit for unit in ("minute", "hour", "day", "week", "month", "year")}

@@ -23,8 +23,7 @@ from bflnode.node.api._private_findings import without_private_findings
 from bflnode.node.api.errors import DroppedError, ForbiddenError, InspectionError, ParameterError
 from bflnode.node.api.learning_types import Json
 from bflnode.node.api.member_types import Members
-from bflnode.node.api.pending.work import PendingWork
-from bflnode.node.api.wait_types import Wait
+from bflnode.node.api.wait_types import PendingWork, Wait
 from bflnode.node.bft.rejection_text import awaited_nonce
 from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import Names

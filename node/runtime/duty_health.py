@@ -30,7 +30,7 @@ from bflnode.consensus.store.tables import (
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.validators.staking import Standing, standing
 from bflnode.node.api.wait_types import duty_text
-from bflnode.node.config.account_names import named_account
+from bflnode.node.config.account_labels import named_account
 from bflnode.node.duties.failures import PERSISTENT_FAILURES, Failure, is_enrolled, is_learning
 from bflnode.node.duties.runner import late_training_remedy
 from bflnode.node.formatting import duration, moment

@@ -21,7 +21,8 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.tables import current_validators
 from bflnode.node.bft.driver import AgreementDriver
 from bflnode.node.clock import now_ms
-from bflnode.node.config.account_names import Names, stored_chain_names, with_names
+from bflnode.node.config.account_labels import with_names
+from bflnode.node.config.account_names import Names, stored_chain_names
 from bflnode.node.config.home import Home
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.formatting import duration

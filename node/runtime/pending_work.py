@@ -4,9 +4,10 @@ from dataclasses import dataclass
 
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.node.api.pending.work import BASELINE, PERSONALISATION, ROUNDS, WorkItem, work_item
+from bflnode.node.api.pending.work import BASELINE, PERSONALISATION, ROUNDS, work_item
 from bflnode.node.api.site_model_text import POSTPONED_WORK
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
+from bflnode.node.api.wait_types import WorkItem
 from bflnode.node.config.home import Home
 from bflnode.node.duties.baseline_schedule import BaselineSchedule
 from bflnode.node.duties.final_scoring import FinalScorer

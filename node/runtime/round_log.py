@@ -21,7 +21,7 @@ from bflnode.consensus.store.tables import SETTLED, TASKS, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.comparison_text import brief_verdict
 from bflnode.node.api.named_metrics import format_metric, metric_names
-from bflnode.node.config.account_names import account_label
+from bflnode.node.config.account_labels import account_label
 from bflnode.node.formatting import plain_tokens, printable
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.reports._bars import BAR_EFFECT, bar_reason

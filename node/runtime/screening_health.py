@@ -3,12 +3,13 @@
 import logging
 from collections.abc import Iterator, Sequence
 
+from bflnode.consensus.chain.screen_records import CONFUSED
 from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.scheduling import ENDED, open_tasks
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.rounds.label_check import CONFUSED, label_report
+from bflnode.consensus.rounds.label_check import label_report
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader

@@ -12,7 +12,8 @@ from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.governance.votes import gives_vote
 from bflnode.node.api.decision_types import Decision, Decisions, Member
 from bflnode.node.api.methods import Questions
-from bflnode.node.config.account_names import ChainNames, Names, namesakes, stored_chain_names, with_names
+from bflnode.node.config.account_labels import with_names
+from bflnode.node.config.account_names import ChainNames, Names, namesakes, stored_chain_names
 from bflnode.node.config.home import Home, HomeError, read_account, read_account_key
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.formatting import short

@@ -77,8 +77,9 @@ def outdated_notes(tasks: "list[learning_types.TaskLine]") -> list[str]:
 
 def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object]]:
     """A policy as lines, with its budget if the answer has it."""
-    from bflnode.node.config.account_names import known_names, with_names
-    from bflnode.node.privacy.guarantee import budget_text
+    from bflnode.node.config.account_labels import with_names
+    from bflnode.node.config.account_names import known_names
+    from bflnode.node.privacy.budget_text import budget_text
 
     rule = {
         True: "differential privacy is required",

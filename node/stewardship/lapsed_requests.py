@@ -7,7 +7,8 @@ from bflnode.consensus.chain.transaction import ActionKind
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import ChainId
 from bflnode.node.api.decision_types import Decisions
-from bflnode.node.config.account_names import known_names, namesakes, stored_chain_names, with_names
+from bflnode.node.config.account_labels import with_names
+from bflnode.node.config.account_names import known_names, namesakes, stored_chain_names
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import short
 from bflnode.node.state.decision_file import DecisionFile

@@ -85,7 +85,7 @@ def _facts(query: Query) -> Iterator[tuple[str, str]]:
         size = " to ".join(map(str, dict.fromkeys((cohort["minimum"], cohort["maximum"]))))
         members = ", ".join(cohort["members"]) or "nobody"
         yield "sites", f"{size}, collusion threshold {cohort['colluders']}; registered: {members}"
-    from bflnode.node.privacy.disclosure.consent import with_consents
+    from bflnode.node.privacy.disclosure.risks import with_consents
 
     risks = query.get("risks", [])
     yield from risk_facts(risks)

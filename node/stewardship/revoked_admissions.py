@@ -11,7 +11,7 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.governance.votes import decision_votes
 from bflnode.consensus.store.membership import DECISIONS, AppliedDecision, current_key, is_removed
 from bflnode.consensus.store.tree import StateReader
-from bflnode.node.config.account_names import account_label
+from bflnode.node.config.account_labels import account_label
 from bflnode.node.formatting import moment
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.decision_file import code_of

@@ -13,7 +13,8 @@ from bflnode.fl.data.samples import Shard
 from bflnode.fl.loaders.own_split import own_split
 from bflnode.fl.loaders.torch_datasets import is_loader
 from bflnode.node.api.pending.wait import BASELINE_SETTING
-from bflnode.node.config.account_names import account_label, known_names
+from bflnode.node.config.account_labels import account_label
+from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.testnets.site_data import Data, SiteDatasets

@@ -10,7 +10,8 @@ from bflnode.node.api.attendance_types import absence_groups
 from bflnode.node.api.errors import UnreachableError
 from bflnode.node.api.learning_types import ENDED, Task, TaskLine
 from bflnode.node.api.wait_types import phase_text
-from bflnode.node.config.account_names import known_names, named_account
+from bflnode.node.config.account_labels import named_account
+from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import printable, task_title
 from bflnode.node.operations.publishing import cancel_task

@@ -23,7 +23,8 @@ from bflnode.node.api.pending.work import FEDERATED_WORK
 from bflnode.node.api.selection_types import BEST
 from bflnode.node.api.site_scores import awaits_baseline, common_next_step, site_warnings, steps_cautions
 from bflnode.node.api.task_names import namesakes_of
-from bflnode.node.config.account_names import known_names, with_names
+from bflnode.node.config.account_labels import with_names
+from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.formatting import printable

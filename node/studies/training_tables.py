@@ -21,7 +21,7 @@ from bflnode.node.api.site_scores import (
     scores_by_model,
     site_warnings,
 )
-from bflnode.node.config.account_names import account_label
+from bflnode.node.config.account_labels import account_label
 from bflnode.node.formatting import listed, natural_order
 from bflnode.node.queries.reader import Reader
 from bflnode.node.reports.result_table import ResultTable, plain_table

@@ -11,7 +11,8 @@ from bflnode.fl.simulation.population import DIGITS_TEST_SHARE
 from bflnode.node.task_profile import profile_of
 
 from .demo import live_options
-from .homes import SPARE_SHARDS, samples_per_node
+from .folder import SPARE_SHARDS
+from .homes import samples_per_node
 
 
 def follows_series(genesis: Genesis) -> bool:

@@ -12,7 +12,7 @@ from bflnode.node.reports._bars import bars_text
 from bflnode.node.reports.statement import statement_table
 from bflnode.node.tasks.task_file import DEFAULTS, MICRO, flatten
 
-from .faulty_nodes import UPDATE_SCALE
+from .folder import UPDATE_SCALE
 
 Json: TypeAlias = Mapping[str, Any]
 

@@ -22,8 +22,7 @@ from bflnode.node.state._site_findings import Severity, SiteFinding, predicate
 from bflnode.node.task_profile import profile_of
 
 from .earnings import earnings_of
-from .folder import UPDATE_SCALE as UPDATE_SCALE
-from .folder import Testnet
+from .folder import UPDATE_SCALE, Testnet
 
 _log = logging.getLogger(__name__)
 

@@ -107,6 +107,7 @@ from .demo import FUNDED_TASKS, LIVE_BLOCK_INTERVAL_MS
 from .faulty_nodes import make_faulty
 from .folder import (
     PRIVATE_FOLDERS,
+    SPARE_SHARDS,
     SampleCounts,
     Testnet,
     TestnetOptions,
@@ -118,7 +119,6 @@ from .folder import (
     settings_to_look_at,
     warn_of_memory,
 )
-from .folder import SPARE_SHARDS as SPARE_SHARDS
 from .models import (
     approve_recipe,
     fetch_if_missing,

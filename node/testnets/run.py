@@ -20,7 +20,8 @@ from typing import Any, Protocol
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
-from bflnode.node.api.pending.work import ALL_WORK, PendingWork
+from bflnode.node.api.pending.work import ALL_WORK
+from bflnode.node.api.wait_types import PendingWork
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.testnet_notes import with_notes
 from bflnode.node.log_reading import LOG_TAIL_LINES, log_tail

@@ -22,7 +22,8 @@ from bflnode.consensus.governance.upgrade import upgrade_payload
 from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, all_tasks, current_round
 from bflnode.node import clock as node_clock
 from bflnode.node.api.pending.wait import wait_for_work
-from bflnode.node.api.pending.work import ALL_WORK, PERSONALISATION, Kind, PendingWork
+from bflnode.node.api.pending.work import ALL_WORK, PERSONALISATION
+from bflnode.node.api.wait_types import Kind, PendingWork
 from bflnode.node.bft import quorum_wait as gathering
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration

@@ -8,7 +8,14 @@ from random import Random
 from bflnode.consensus.chain import transaction as transactions
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.label_grades import encode_report
-from bflnode.consensus.chain.screen_records import MAX_NORM, OUTLYING_EXPONENT, SKETCH_BYTES, ScreenContext
+from bflnode.consensus.chain.screen_records import (
+    CONFUSED,
+    MAX_NORM,
+    NO_REPORT,
+    OUTLYING_EXPONENT,
+    SKETCH_BYTES,
+    ScreenContext,
+)
 from bflnode.consensus.chain.selection_terms import SelectionTerms
 from bflnode.consensus.chain.specification import Combination, Rule, Similarity, TaskSpecification
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
@@ -21,7 +28,7 @@ from bflnode.consensus.rounds.cluster_choice import round_history
 from bflnode.consensus.rounds.clustering import SIMILARITY_ONE, triangle_from_matrix
 from bflnode.consensus.rounds.groups.bases import allowed_clusters, offered_bases
 from bflnode.consensus.rounds.groups.roster import result_source, round_roster
-from bflnode.consensus.rounds.label_check import CONFUSED, NO_REPORT, takes_label_reports
+from bflnode.consensus.rounds.label_check import takes_label_reports
 from bflnode.consensus.rounds.screening import MIN_SITES, claimed_verdicts
 from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.consensus.store.tables import TASKS

@@ -6,9 +6,9 @@ from bflnode.node.api.methods import Questions
 from bflnode.node.api.site_model_text import POSTPONED_WORK
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED, SiteModels
 from bflnode.node.api.site_scores import awaits_baseline
-from bflnode.node.api.wait_types import FINAL_SCORING
+from bflnode.node.api.wait_types import FINAL_SCORING, PendingWork, WorkItem
 
-from .work import BASELINE, FINAL_SCORES, PERSONALISATION, ROUND_SCORES, ROUNDS, PendingWork, WorkItem, work_item
+from .work import BASELINE, FINAL_SCORES, PERSONALISATION, ROUND_SCORES, ROUNDS, work_item
 
 
 def query_work(node: Questions, task: str, start_baseline: bool) -> PendingWork:

@@ -6,11 +6,11 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 
 from bflnode.node.api.errors import ElsewhereError, UnreachableError
-from bflnode.node.api.wait_types import TaskProgress, phase_text
+from bflnode.node.api.wait_types import Kind, PendingWork, TaskProgress, WorkItem, phase_text
 from bflnode.node.formatting import printable
 from bflnode.node.wait_notices import NOTICE_S, RECONNECT_S, Notify, WaitLines
 
-from .work import BASELINE, FINAL_SCORES, PERSONALISATION, ROUND_SCORES, ROUNDS, Kind, PendingWork, WorkItem
+from .work import BASELINE, FINAL_SCORES, PERSONALISATION, ROUND_SCORES, ROUNDS
 
 FIRST_POLL_S, MAX_POLL_S = 0.05, 0.5
 """The pause doubles: most waits are short, and each query takes CPU time from the work."""

@@ -2,9 +2,7 @@
 
 from typing import Final
 
-from bflnode.node.api.wait_types import Kind as Kind
-from bflnode.node.api.wait_types import PendingWork as PendingWork
-from bflnode.node.api.wait_types import WorkItem as WorkItem
+from bflnode.node.api.wait_types import Kind, WorkItem
 
 PERSONALISATION: Final = "personalisation"
 """The personalised model of a settled round."""

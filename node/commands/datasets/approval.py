@@ -414,7 +414,8 @@ def pending_facts(home: "Home", status: "chain_types.Status") -> list[tuple[str,
 
 def offer_text(home: "Home", offer: "chain_types.PendingTask") -> str:
     """A task's requester, dataset, privacy cost and pay in one line."""
-    from bflnode.node.config.account_names import known_names, with_names
+    from bflnode.node.config.account_labels import with_names
+    from bflnode.node.config.account_names import known_names
     from bflnode.node.formatting import tokens_text
     from bflnode.node.privacy.budget_text import cost_text
 
@@ -482,7 +483,7 @@ def _open_task(reader: "Reader", context: "Context", reference: str) -> "TaskVie
 def _confirmed_namesake(reader: "Reader", reference: str) -> str:
     """The id of the only open task of a name that several members have used, once a person has seen its requester."""
     from bflnode.node.api._open_namesake import only_open_task, open_namesake
-    from bflnode.node.config.account_names import named_account
+    from bflnode.node.config.account_labels import named_account
 
     options = click.get_current_context().params
     if not has_terminal() or options.get("yes") or options.get("as_json") or open_namesake(reader, reference):

@@ -127,8 +127,8 @@ def _preparation_facts(row: dict[str, Any]) -> list[tuple[str, str]]:
 
 
 def _render_list(rows: list[dict[str, Any]]) -> None:
+    from bflnode.node.privacy.budget_text import budget_text
     from bflnode.node.privacy.datasets.rebuilt_home import hold_facts
-    from bflnode.node.privacy.guarantee import budget_text
 
     table(
         ["name", "shape", "classes", "training samples", "test samples", "size", "privacy required", "budget"],

@@ -99,7 +99,8 @@ def _verified(path: Path) -> dict[str, Any]:
 
 
 def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool = True) -> None:
-    from bflnode.node.config.account_names import known_names, with_names
+    from bflnode.node.config.account_labels import with_names
+    from bflnode.node.config.account_names import known_names
 
     report, names = document["report"], known_names(home)
     advised: Callable[[str], str] = with_home if is_own else str  # a verified report is about another node

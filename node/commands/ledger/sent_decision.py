@@ -119,7 +119,7 @@ def send_approved(home: "Home", file: "DecisionFile") -> dict[str, Any]:
 
 def await_outcome(home: "Home", file: "DecisionFile") -> dict[str, Any]:
     """The state of a decision that the node has, after waiting for a block if it has enough approvals."""
-    from bflnode.node.config.account_names import with_names
+    from bflnode.node.config.account_labels import with_names
     from bflnode.node.operations.waiting import WAIT_S, HaltWatch, on_interrupt
     from bflnode.node.stewardship.decisions import applied_as, described, member_names, next_steps
     from bflnode.node.stewardship.sent_decisions import APPLIED, MIN_CODE_DIGITS, SentDecision, SentDecisions
@@ -189,7 +189,7 @@ def address_notes(home: "Home", file: "DecisionFile") -> list[str]:
 def pending_json(home: "Home", chain: "Decisions", connected: Collection[str] = ()) -> list[dict[str, Any]]:
     """The decisions that are pending at this member. `connected` are the accounts of the node's peers."""
     from bflnode.consensus.codec.keys import account_text
-    from bflnode.node.config.account_names import with_names
+    from bflnode.node.config.account_labels import with_names
     from bflnode.node.stewardship.decisions import described, member_names, named_summary
     from bflnode.node.stewardship.pending_decisions import awaits_signature, only_admits, stored_decisions
 

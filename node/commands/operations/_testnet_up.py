@@ -258,7 +258,8 @@ def _require_new(directory: Path) -> None:
 def _make_live(directory: Path, values: Mapping[str, Any], address: str) -> None:
     from bflnode.fl.data.planted_groups import GROUPS
     from bflnode.node.testnets.demo import check_demo_size, founders_in, live_options
-    from bflnode.node.testnets.faulty_nodes import UPDATE_SCALE, faulty_names
+    from bflnode.node.testnets.faulty_nodes import faulty_names
+    from bflnode.node.testnets.folder import UPDATE_SCALE
     from bflnode.node.testnets.homes import make_testnet
 
     _require_new(directory)

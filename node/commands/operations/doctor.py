@@ -75,7 +75,8 @@ def _ask_running(
 
 
 def _render(answer: dict[str, Any], home: "Home", network: "chain_types.Network | None") -> None:
-    from bflnode.node.config.account_names import known_names, with_names
+    from bflnode.node.config.account_labels import with_names
+    from bflnode.node.config.account_names import known_names
     from bflnode.node.p2p.address_book import read_member_nodes
 
     names = known_names(home)

@@ -169,7 +169,8 @@ def _show_statuses(nodes: Sequence["NodeStatus"], *, is_full: bool) -> None:
         if node.error:
             click.echo(f"{node.name}: {node.error}", err=True)
         elif node.pid and node.status and node.status["advice"]:
-            from bflnode.node.config.account_names import known_names, with_names
+            from bflnode.node.config.account_labels import with_names
+            from bflnode.node.config.account_names import known_names
 
             click.echo(f"{node.name}: {with_names(node.status['advice'], known_names(Home(node.home)))}", err=True)
 

@@ -75,7 +75,8 @@ def wait_for_model(home: "Home", reference: str) -> str:
     Without a reference, this is the newest training task that the owner has published or approved.
     """
     from bflnode.node.api._private_findings import private_finding_texts
-    from bflnode.node.api.pending.work import BASELINE, FINAL_SCORES, PERSONALISATION, Kind
+    from bflnode.node.api.pending.work import BASELINE, FINAL_SCORES, PERSONALISATION
+    from bflnode.node.api.wait_types import Kind
     from bflnode.node.operations.local_models import wait_at_home
 
     with reading(home) as reader:

@@ -121,7 +121,7 @@ def task_result(
     An analysis has no model: its result is printed, and the proof reproduces that table. If the analysis failed, the
     command says why and exits with code 1. --csv and --figures write files for all analyses of a plan that finished.
     """
-    from bflnode.node.config.account_names import with_names
+    from bflnode.node.config.account_labels import with_names
     from bflnode.node.operations.local_models import recipe_cautions, wait_at_home
     from bflnode.node.queries.reader import open_reader
 

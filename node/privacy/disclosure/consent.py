@@ -10,16 +10,15 @@ from types import MappingProxyType
 
 from bflnode.consensus.chain.terms import selection_of
 from bflnode.fl.formulas.plan import Analysis
+from bflnode.node.privacy.budget_text import SITE_FIGURES
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.guarantee import SITE_FIGURES
 from bflnode.node.privacy.policy import Policy, PolicyError
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .filters import check_small_filters, filter_texts
 from .requests import Request, request_of
-from .risks import METRICS_CONSENTS, decisions
-from .risks import with_consents as with_consents
+from .risks import METRICS_CONSENTS, decisions, with_consents
 
 BLANKET_KINDS = frozenset({"describe", "linear", "logistic", "cox", "evaluate"})
 """The analyses of version 0.3.0. Never add to it: owners gave their consent before later analyses existed."""

@@ -37,8 +37,9 @@ from bflnode.storage.errors import disk_errors
 
 from .pending_baselines import pending_rounds
 from .pending_personalisation import load_pending
-from .personal_models import StoredModel, copy_model, latest_model, stored_models
+from .personal_models import copy_model
 from .postponement import is_postponed
+from .stored_models import StoredModel, latest_model, stored_models
 
 
 @dataclass(frozen=True, slots=True)

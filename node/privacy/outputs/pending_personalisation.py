@@ -29,8 +29,8 @@ from bflnode.node.workers.job_files import remove_results, repeat_result
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
-from .personal_models import latest_model
 from .postponement import is_postponed, postpone, resume
+from .stored_models import latest_model
 
 PendingFile = Literal["trained", "base", "earlier", "previous", "new-model", "new-average"]
 

@@ -28,12 +28,7 @@ from bflnode.node.workers.worker_protocol import Memory, PersonalFiles
 from bflnode.storage.durable import atomic_file, sync_folder
 from bflnode.storage.errors import disk_errors
 
-from .stored_models import RESTORE_ADVICE as RESTORE_ADVICE
-from .stored_models import DamagedModelError as DamagedModelError
-from .stored_models import StoredModel as StoredModel
-from .stored_models import latest_model as latest_model
-from .stored_models import model_path
-from .stored_models import stored_models as stored_models
+from .stored_models import latest_model, model_path, stored_models
 
 
 def personal_memory(home: Home, task: Hash) -> Memory | None:

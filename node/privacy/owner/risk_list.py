@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from bflnode.node.privacy.budget_text import SITE_FIGURES
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.disclosure._task_consents import CODE, NO_PRIVACY, TASK_CONSENTS, TaskConsentError
 from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, newcomer_warning
@@ -29,7 +30,6 @@ from bflnode.node.privacy.disclosure.risks import (
 )
 from bflnode.node.privacy.disclosure.site_intercepts import has_intercept_pair
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.guarantee import SITE_FIGURES
 from bflnode.node.state.privacy_ledger import Entry
 
 from .enrolment import Consent, approval_entry

@@ -3,7 +3,7 @@
 import pytest
 
 from bflnode.consensus.chain.label_grades import encode_report, label_verdicts
-from bflnode.consensus.rounds.label_check import NO_REPORT
+from bflnode.consensus.chain.screen_records import NO_REPORT
 from tests.consensus.economy.contract_harness import TERMS, ordered
 
 from .test_label_check import play_reports

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.codec.keys import SecretKey, account_text
-from bflnode.node.config.account_names import Names, add_names, read_names, with_names
+from bflnode.node.config.account_labels import with_names
+from bflnode.node.config.account_names import Names, add_names, read_names
 from bflnode.node.config.home import HomeError, make_home
 
 BOB, EVE = (account_text(SecretKey(bytes([seed]) * 32).account) for seed in (1, 2))

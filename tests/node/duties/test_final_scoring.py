@@ -26,8 +26,8 @@ from bflnode.node.operations.local_models import own_data
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.label_warnings import record_warning
 from bflnode.node.privacy.outputs.model_records import has_records
-from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.privacy.outputs.postponement import postpone
+from bflnode.node.privacy.outputs.stored_models import stored_models
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import encoded
 from bflnode.node.studies.training_tables import final_table

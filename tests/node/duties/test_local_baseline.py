@@ -30,7 +30,7 @@ from bflnode.node.duties import baseline_schedule, failures, local_baseline
 from bflnode.node.duties.local_baseline import Controls, Trained
 from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
-from bflnode.node.privacy.outputs.personal_models import stored_models
+from bflnode.node.privacy.outputs.stored_models import stored_models
 from bflnode.node.runtime.node import Node
 from bflnode.node.testnets.processes import poll
 from bflnode.node.workers.job_files import remove_results

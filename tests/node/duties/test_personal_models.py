@@ -21,7 +21,7 @@ from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.local import measure
 from bflnode.node.duties.client import training_job
-from bflnode.node.privacy.outputs.personal_models import stored_models
+from bflnode.node.privacy.outputs.stored_models import stored_models
 from bflnode.node.workers.worker_protocol import TrainJob
 from tests.fl.serving.test_export import run_onnx
 from tests.node.command_line import read, run

@@ -19,7 +19,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties import failures
 from bflnode.node.privacy.outputs.pending_personalisation import tasks_with_pending_files
-from bflnode.node.privacy.outputs.personal_models import stored_models
+from bflnode.node.privacy.outputs.stored_models import stored_models
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime.round_log import ROUND_LOGGER

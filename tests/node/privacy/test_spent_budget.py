@@ -4,7 +4,7 @@ import pytest
 
 from bflnode.node.privacy import gate
 from bflnode.node.privacy.accounting.recovery import recover
-from bflnode.node.privacy.guarantee import budget_text
+from bflnode.node.privacy.budget_text import budget_text
 
 from .sites import Site, patients
 

@@ -15,10 +15,10 @@ from bflnode.fl.sums.newton_budget import budget_share
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.ring import LIMIT, total
 from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic
-from bflnode.node.privacy.budget_text import cost_text
+from bflnode.node.privacy.budget_text import budget_text, cost_text
 from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.disclosure.analysed_rows import rows_used
-from bflnode.node.privacy.guarantee import budget_text, epsilons_told, privacy_text, unconditional_epsilon
+from bflnode.node.privacy.guarantee import epsilons_told, privacy_text, unconditional_epsilon
 from bflnode.node.privacy.held import HeldFiles, own_model_path
 from bflnode.node.privacy.owner.enrolment import Consent, approve, register
 from bflnode.node.privacy.owner.findings import findings

@@ -24,8 +24,8 @@ from bflnode.node.p2p.transport.listening import check_port_is_free
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.testnets import folder as testnet_folder
 from bflnode.node.testnets import homes as testnet_homes
-from bflnode.node.testnets.folder import free_ports, load_testnet
-from bflnode.node.testnets.homes import SPARE_SHARDS, add_node, make_testnet
+from bflnode.node.testnets.folder import SPARE_SHARDS, free_ports, load_testnet
+from bflnode.node.testnets.homes import add_node, make_testnet
 from bflnode.storage.blob_store import BlobStore
 from tests.node.command_line import run
 

@@ -9,7 +9,8 @@ from bflnode.fl.sums.analyses.layout import unpack
 from bflnode.fl.sums.analyses.staged.members import Stage
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.engine import UnsupportedTaskError
-from bflnode.node.reports.analysis_tables import plan_tables, result_tables
+from bflnode.node.reports.analysis_tables import result_tables
+from bflnode.node.reports.study_tables import plan_tables
 from tests.fl.sums.analyses.clinical import COLON, PlannedStudy, read
 from tests.fl.sums.analyses.comparisons.test_table_one import EXPECTED, with_categories
 

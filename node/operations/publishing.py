@@ -144,6 +144,11 @@ def cancel_task(reader: Reader, home: Home, reference: str, *, wait_s: float | N
     if found["requester"] != own["account"]:
         requester = named_account(found["requester"], known_names(home))
         raise OperationError(f"only its requester can cancel task {found['name']}: {requester}")
+    if found["is_cancelled"]:
+        raise OperationError(
+            f"task {found['name']} is already cancelled, and ends with its current round: `bflnode status` shows "
+            "what that round waits for"
+        )
     return send(reader, home, TaskCancel(Hash(bytes.fromhex(found["id"]))), account=own, wait_s=wait_s)
 
 

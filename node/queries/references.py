@@ -91,7 +91,14 @@ def find_task(
         if reference in _spellings(task) or (len(digits) >= MIN_PREFIX and task.id.hex().startswith(digits))
     ]
     if not found:
-        return by_id[by_prefix(reference, [task.id for task in tasks], "task", ", its name or its number").hex()]
+        return by_id[
+            by_prefix(
+                reference,
+                [task.id for task in tasks],
+                "task",
+                ", its name or its number, as `bflnode task list` shows them",
+            ).hex()
+        ]
     if all(task.repeats for task in found) and found[-1].specification.name == reference:
         return found[-1]
     is_name = all(task.specification.name == reference for task in found)

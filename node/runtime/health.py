@@ -227,7 +227,7 @@ def _no_peers(facts: Facts) -> Finding | None:
     if _has_lost_testnet(facts):
         remedy = "if it was stopped, run `bflnode testnet up` on its machine, or stop this node"
         return Finding(Cause.NO_PEERS, "the testnet's owner", "the testnet has disconnected", remedy)
-    remedy = "check p2p.persistent_peers or give `bflnode start` a --peer"
+    remedy = "unless it has just started, check p2p.persistent_peers or give `bflnode start` a --peer"
     if left := [voter for voter in facts.others if voter.has_left]:
         remedy = f"{_names(left)} disconnected. If a member has moved, run the `start --peer` command that it was shown"
     return Finding(Cause.NO_PEERS, "this node", "no peer is connected", remedy)

@@ -68,7 +68,7 @@ def outdated_remedy(state: StateReader, task: Task) -> str:
     if current_edition(state) < LATEST_EDITION:
         steps.append("upgrade the chain (see `bflnode chain upgrade status`)")
     if task.status in _UNFINISHED and task.terms is not None and task.terms.epsilon_milli:
-        steps.append(f"end the task, which reserves privacy budget ({_ways_to_end(task)})")
+        steps.append(f"free the privacy budget that the task has reserved ({_ways_to_end(task)})")
     source = 0 if task.repeats else task.number  # only a copy of the genesis task gets a reward that a member can pay
     steps.append(f"publish it again with `bflnode task publish {source}`, which names anything that it cannot copy")
     return ", then ".join(steps)
@@ -76,6 +76,7 @@ def outdated_remedy(state: StateReader, task: Task) -> str:
 
 def _ways_to_end(task: Task) -> str:
     """The requester of a founding task may have no key, so a decision is always named too."""
-    return (
-        f"`bflnode task cancel {task.number}` at its requester, or `bflnode decision draft --stop-task {task.number}`"
-    )
+    decision = f"end it at once with `bflnode decision draft --stop-task {task.number} --send`"
+    if task.is_cancelled:
+        return f"it is cancelled, so wait for its round's deadline, or {decision}"
+    return f"run `bflnode task cancel {task.number}` at its requester, or {decision}"

@@ -188,7 +188,7 @@ class Results:
 
     def contrast(self, weights: Mapping[str, float]) -> "Series":
         """A weighted sum of coefficients, with its standard error, 95 % interval, p-value and ratio."""
-        estimates = self._estimates({0: inference.contrast(self._with_covariance, weights)})
+        estimates = self._estimates({0: inference.contrast(self._with_covariance, dict(weights))})
         return estimates.iloc[0].rename(None)
 
     def with_reference(self, column: str, level: str) -> "DataFrame":

@@ -142,7 +142,12 @@ def test_a_private_task_is_not_trained_and_the_advice_gives_its_result_under_tod
         read("chain", "upgrade", "approve", "-o", folder / "alone.json", *north)
         assert "more than two thirds are required" in said("chain", "upgrade", "apply", folder / "alone.json", *north)
         assert upgrade(network.testnet, folder).exit_code == 0
-        assert "--stop-task 2" in reason
+        assert "`bflnode task cancel 2`" in reason
+        eventually("south has the upgrade", lambda: not read("chain", "upgrade", "status", *south)["corrections"])
+        read("task", "cancel", "2", *south)
+        assert "is already cancelled" in complaint(run("task", "cancel", "2", *south), 1)
+        reason = read("task", "show", "study", *south)["status_reason"]
+        assert re.search("it is cancelled, so wait .* `bflnode decision draft --stop-task 2 --send`", reason)
         stop_tasks(folder, sites, ["2"])
         assert read("status", *north)["privacy"]["epsilon"] == pytest.approx(spent)
         network.down("south")

@@ -238,7 +238,7 @@ def _render(answer: dict[str, Any], home: "Home", is_new: bool) -> None:
             "  bflnode invite NAME --replace  (if you are a member and have lost your home),\n"
             f"and run `bflnode start --join INVITATION --home {shlex.quote(answer['home'])}`.\n"
             "To add a new member by files instead, a member runs\n"
-            f"  bflnode decision draft --add-member NAME {answer['account']} 0\n"
+            f"  bflnode decision draft --add-member NAME {answer['account']} 0 --send\n"
             f"and, once it is applied, `bflnode keys admit --out admission.json {answer['account']}`.\n"
             f"Then run `bflnode keys accept admission.json --home {shlex.quote(answer['home'])}`."
         )

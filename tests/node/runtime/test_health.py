@@ -174,7 +174,7 @@ def test_a_node_that_fetches_blocks_says_that_and_accuses_nobody() -> None:
 def test_what_the_released_version_said_is_said_in_the_same_words() -> None:
     alone = with_others(replace(WELL, peers=0, shortage="the quota is used up", missing_blocks="no peer has it"))
     assert [str(finding) for finding in diagnose(alone)] == [
-        "no peer is connected: check p2p.persistent_peers or give `bflnode start` a --peer",
+        "no peer is connected: unless it has just started, check p2p.persistent_peers or give `bflnode start` a --peer",
         "no peer has it",
         "the quota is used up",
     ]

@@ -58,6 +58,7 @@ def test_results_are_pandas_objects_and_combine_by_label(results):
     assert [(fit.params * patient).sum(), (patient * fit.params).sum(), fit.params @ patient] == [
         pytest.approx(expected)
     ] * 3
+    assert fit.contrast(patient)["coef"] == pytest.approx(expected)
     assert fit.wald_test(pd.DataFrame([patient])) == fit.wald_test(patient.to_dict())
 
 

@@ -25,7 +25,7 @@ def test_a_variant_has_its_extras_and_the_validator_no_torch():
     def names(extras, validator_only):
         return {re.split(r"[<>=\[]", line)[0] for line in list_requirements(extras, validator_only=validator_only)}
 
-    assert names("dicom, parquet, stats", False) - names("", False) == {"pydicom", "pyreadstat"}
+    assert names("dicom, stats", False) - names("", False) == {"pydicom", "pyreadstat"}
     assert names("dicom", True) - names("", True) == {"pydicom"}
     assert {"torch", "torchvision"} <= names("", False) - names("", True)
 

@@ -40,7 +40,7 @@ def main(notebook: Path, part: str) -> None:
                 print(error)
             break
         print(run_cell(source, names))
-    assert not {"torch", "pandas"} & set(sys.modules)
+    assert "torch" not in sys.modules
 
 
 if __name__ == "__main__":

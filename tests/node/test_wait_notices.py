@@ -17,8 +17,9 @@ def test_a_wait_for_a_round_says_so_on_standard_error(monkeypatch, capsys):
     monkeypatch.setattr(wait_notices, "NOTICE_S", 0)
     monkeypatch.setattr(wait_notices, "with_elapsed", lambda *line: (with_elapsed(*line), due.set())[0])
     task = {"id": "t", "name": "digits", "rounds": 5, "round": 3, "status": "running"}
-    node = SimpleNamespace(task=lambda _: task, round=lambda *_: due.wait(DEADLINE_S) and {"status": "settled"})
-    assert Reader.wait_for_round(node, 2) == {"status": "settled"}
+    settled = {"status": "settled", "own": []}
+    node = SimpleNamespace(is_running=False, task=lambda _: task, round=lambda *_: due.wait(DEADLINE_S) and settled)
+    assert Reader.wait_for_round(node, 2) == settled
     output, errors = capsys.readouterr()
     assert (output, errors.partition(";")[0]) == ("", "waiting for round 2 of task digits, which is in round 3")
 

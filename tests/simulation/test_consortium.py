@@ -23,6 +23,6 @@ def test_a_key_replacement_evidence_and_a_settlement_in_one_block():
     ],
 )
 def test_a_planted_defect_is_found(name, defect, monkeypatch):
-    monkeypatch.setattr(f"bflnode.consensus.{name}", defect)
+    monkeypatch.setattr(f"bflnode.consensus.governance.{name}", defect)
     with pytest.raises(GovernanceError):
         list(map(simulate_consortium, range(1, 40)))

@@ -11,6 +11,7 @@ from bflnode.consensus.chain.terms import LocalTraining, Screen
 from bflnode.consensus.chain.transaction import Commit
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.fl.models.architectures import architecture
+from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties.client import ClientWork
 from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
@@ -131,7 +132,7 @@ async def test_a_private_task_gets_no_choice_whatever_its_other_terms_ask_for(tm
             body = await train(duty, None)
     assert [type(job) for job in jobs if not isinstance(job, WarmUpJob)] == [TrainJob]
     [job] = [job for job in jobs if isinstance(job, TrainJob)]
-    assert (type(body), job.noise.size > 0, job.training, job.personal) == (Commit, True, None, None)
+    assert (type(body), job.noise.size > 0, job.training, job.personal) == (Commit, True, SiteTraining(), None)
     for epsilon_milli, is_listed in ((2000, False), (0, True)):
         consent = kept_on_chain(replace(duty, terms=replace(terms, epsilon_milli=epsilon_milli)))
         assert ("group-choices" in [item["name"] for item in consent["items"]]) == is_listed

@@ -36,6 +36,7 @@ from bflnode.fl.dp.accounting import cost_at, delta_of
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.clock import now_ms
 from bflnode.node.duties import validator as limits
 from bflnode.node.duties.client import training_job
@@ -447,7 +448,7 @@ async def test_momentum_fades_with_the_number_of_the_learning_round(tmp_path: Pa
                 slot=slot,
             )
             ahead = LookAhead(str(at.node.blobs.path(last.base)), share)
-            await at.work._tools.trainer.run(replace(job, has_prior=True, ahead=ahead))
+            await at.work._tools.trainer.run(replace(job, training=SiteTraining(has_prior=True), ahead=ahead))
             revealed = at.node.journal.entry(slot).model
             assert revealed is not None
             assert again.read_bytes() == at.node.blobs.path(BlobId(bytes.fromhex(revealed))).read_bytes()

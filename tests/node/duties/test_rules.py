@@ -64,7 +64,7 @@ async def test_one_model_for_all_is_made_by_rows_and_an_aggregator_that_breaks_t
         shared_permille=1000,
         rounds=2,
         alpha=0.1,
-        clusters=2,
+        agreed={"clusters": 2},
     )
     async with opened(net.homes) as nodes:
         watcher = nodes[0]
@@ -142,11 +142,10 @@ async def test_clients_train_from_ahead_of_what_they_received(tmp_path: Path) ->
         validators=4,
         rounds=3,
         similarity="updates",
-        clusters=2,
         shared_permille=400,
         momentum_permille=700,
         alpha=0.1,
-        agreed={"local_training": "plain"},
+        agreed={"local_training": "plain", "clusters": 2},
     )
     async with running(net.homes) as nodes:
         await until_done(nodes)

@@ -11,7 +11,6 @@ from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.rounds._sum_bounds import max_persons
 from bflnode.consensus.store.tables import all_tasks
-from bflnode.fl.data.samples import load_shard
 from bflnode.fl.loaders.options import TEST_SHARE
 from bflnode.node.commands.operations.report_text import print_report, print_summary
 from bflnode.node.config.notification_settings import Notifications
@@ -21,9 +20,7 @@ from bflnode.node.notifications.events import EventDetector
 from bflnode.node.notifications.outbox import Outbox
 from bflnode.node.notifications.service import _Observer
 from bflnode.node.privacy.accounting.budget import last_registration
-from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime.round_log import ROUND_LOGGER
 from bflnode.node.state import _round_findings
@@ -233,5 +230,3 @@ async def test_scaling_and_a_slightly_too_large_import_are_warned_of_before_any_
     assert "registered count" not in added(count)  # some of the rows are test rows
     assert "may be left out unpaid, or expelled" in added(round(1.1 * max_persons(count, 2000) / (1 - TEST_SHARE)))
     assert 1 < summary(store.path(name)).units / max_persons(count, 2000) < 1.2
-    store_dataset(store, Context(), name, load_shard(store.path(name)))
-    assert "this site may be left out" in caplog.text

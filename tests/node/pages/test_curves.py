@@ -40,7 +40,8 @@ def found(tmp_path, monkeypatch):
     Path("schema").write_bytes(schema.to_bytes())
     answer = {"id": "ab" * 32, "task": "cd" * 32, "task_name": MARKUP, "round": 10, "origin": "global model"}
     answer |= {"architecture": network_of(schema).id, "is_initial": False, "needs_code_approval": False}
-    answer |= {"path": "model", "schema": "ef" * 32, "schema_path": "schema"}
+    answer |= {"path": "model", "schema": "ef" * 32, "schema_path": "schema", "input_version": 1}
+    answer |= {"omits_class_rates": False, "is_private": False, "is_finished": True}
     monkeypatch.setattr(_inspected_model, "find_model", lambda *_, **__: answer)
     return answer
 

@@ -179,7 +179,8 @@ def test_a_process_that_ignores_sigterm_is_killed() -> None:
     )
     assert os.read(read, 6) == b"ready\n"
 
-    assert processes.end_processes({"stubborn": pid}, 0.1) == ("stubborn",)
+    with processes.KnownProcess(pid) as process:
+        assert processes._end({"stubborn": process}, 0.1) == ("stubborn",)
 
     assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == -9
     os.close(read)

@@ -23,6 +23,7 @@ from bflnode.node.config.home import make_home
 from bflnode.node.state.journal import Journal
 from bflnode.node.testnets import homes as testnet_homes
 from bflnode.node.testnets.checks import Check, payout_fault, tokens_in, values_fault
+from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.report import Report, ReportError, main, make_report
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
@@ -46,7 +47,7 @@ def homes_of(directory: Path, chain: Path) -> testnet_homes.Testnet:
         shutil.copytree(chain / "blobs", home.blobs)
     options = testnet_homes.TestnetOptions(validators=CLIENTS, rounds=3)
     (directory / "testnet.json").write_text(json.dumps({"options": asdict(options), "nodes": names}))
-    return testnet_homes.load_testnet(directory)
+    return load_testnet(directory)
 
 
 @pytest.fixture(scope="session")

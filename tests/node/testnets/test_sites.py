@@ -16,6 +16,7 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.founding.sites import sites_in
 from bflnode.node.testnets import homes
+from bflnode.node.testnets.folder import load_testnet
 from bflnode.storage.blob_store import BlobStore
 from tests.node.command_line import complaint, run
 
@@ -44,7 +45,7 @@ def test_each_site_has_a_home_with_its_own_data_and_nothing_else_is_made_of_them
     task = testnet.homes[0].load_genesis().tasks[0]
 
     assert testnet.nodes == ("Zurich-2", "north")
-    assert homes.load_testnet(testnet.directory) == testnet
+    assert load_testnet(testnet.directory) == testnet
     assert (testnet.options.rounds, task.specification.rounds, task.specification.epochs) == (7, 7, 2)
     assert task.specification.architecture == "mlp/1x2x2/4"
     assert task.terms is not None
@@ -98,7 +99,7 @@ def test_tables_are_learnt_by_a_schema_that_fits_all_sites(hospitals: Path) -> N
     testnet = made_of_tables(hospitals)
     task = testnet.homes[0].load_genesis().tasks[0]
 
-    assert homes.load_testnet(testnet.directory) == testnet
+    assert load_testnet(testnet.directory) == testnet
     assert task.specification.architecture == "linear/1x1x2/2"
     assert task.terms.class_names == ("below 1", "from 1")
     assert len({load_shard(home.shard).schema for home in testnet.homes}) == 1
@@ -204,5 +205,5 @@ def test_what_spreads_one_data_set_is_refused_for_sites(folder: Path) -> None:
 def test_options_of_learning_say_what_the_networks_file_would(folder: Path) -> None:
     net = folder.parent / "net"
     assert run("testnet", "init", "-o", net, "--sites", folder, "--rounds", 7, "--consensus", "race").exit_code == 0
-    (task,) = homes.load_testnet(net).homes[0].load_genesis().tasks
+    (task,) = load_testnet(net).homes[0].load_genesis().tasks
     assert (task.specification.rounds, task.terms and task.terms.election) == (7, Election.RACE)

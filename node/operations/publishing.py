@@ -146,8 +146,8 @@ def cancel_task(reader: Reader, home: Home, reference: str, *, wait_s: float | N
         raise OperationError(f"only its requester can cancel task {found['name']}: {requester}")
     if found["is_cancelled"]:
         raise OperationError(
-            f"task {found['name']} is already cancelled, and ends with its current round: `bflnode status` shows "
-            "what that round waits for"
+            f"task {found['name']} is already cancelled, and ends with its current round. To end it sooner, ask the "
+            f"members with `bflnode decision draft --stop-task {found['number']} --send`"
         )
     return send(reader, home, TaskCancel(Hash(bytes.fromhex(found["id"]))), account=own, wait_s=wait_s)
 

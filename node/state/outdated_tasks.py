@@ -76,7 +76,7 @@ def outdated_remedy(state: StateReader, task: Task) -> str:
 
 def _ways_to_end(task: Task) -> str:
     """The requester of a founding task may have no key, so a decision is always named too."""
-    decision = f"end it at once with `bflnode decision draft --stop-task {task.number} --send`"
+    decision = f"ask the members to end it sooner with `bflnode decision draft --stop-task {task.number} --send`"
     if task.is_cancelled:
         return f"it is cancelled, so wait for its round's deadline, or {decision}"
     return f"run `bflnode task cancel {task.number}` at its requester, or {decision}"

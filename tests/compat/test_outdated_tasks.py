@@ -157,6 +157,7 @@ def test_a_private_task_is_not_trained_and_the_advice_gives_its_result_under_tod
     finally:
         network.down()
 
+    assert re.search(r"2 \(study\), cancelled .* 3 \(study\) ", said("reward", "audit", *south))
     verified = read("chain", "verify", "--reexecute", *south)
     assert [task["reexecuted"] for task in verified["reexecution"]] == [2, 1, 2, 4]
     assert read("chain", "upgrade", "status", *south)["edition"] == LATEST_EDITION

@@ -9,7 +9,7 @@ from click.core import ParameterSource
 
 from bflnode.node.api._private_findings import private_finding_texts
 from bflnode.node.commands.console.advice import with_home
-from bflnode.node.commands.console.members import Labels, chosen_task, labels_of
+from bflnode.node.commands.console.members import Labels, chosen_task, labels_of, task_labels
 from bflnode.node.commands.console.options import (
     CommandError,
     examples,
@@ -352,7 +352,8 @@ def reward_audit(home: "Home", as_json: bool) -> None:
     """
     with reading(home, is_state_checked=False) as reader, progress_bar("payouts") as progress:
         answer = reader.audit(progress)
-    emit(answer, as_json, _render_audit)
+        labels = task_labels(reader) if answer["is_valid"] and not as_json else {}
+    emit(answer, as_json, lambda _: _render_audit(answer, labels))
     require_valid(answer)
     if unchecked := answer["unchecked"]:
         raise CommandError(
@@ -362,7 +363,7 @@ def reward_audit(home: "Home", as_json: bool) -> None:
         )
 
 
-def _render_audit(answer: "chain_types.Audit") -> None:
+def _render_audit(answer: "chain_types.Audit", labels: dict[str, str]) -> None:
     from bflnode.node.formatting import plain_tokens
 
     blocks = f"{answer['verified'] - answer['base']} of {answer['tip'] - answer['base']} blocks"
@@ -376,12 +377,12 @@ def _render_audit(answer: "chain_types.Audit") -> None:
         paragraph(f"payouts before the snapshot at height {answer['base']} were checked only against the formula")
     if not answer["is_valid"]:
         return
-    tasks = answer["tasks"]
+    tasks = [(labels.get(one["task"], one["name"]), one) for one in answer["tasks"]]
     table(
         ["task", "rounds", "funded", "refunded", "escrow"],
         [
-            (one["name"], one["rounds"], *map(plain_tokens, (one["funded"], one["refunded"], one["held"])))
-            for one in tasks
+            (label, one["rounds"], *map(plain_tokens, (one["funded"], one["refunded"], one["held"])))
+            for label, one in tasks
         ],
         empty="no payouts yet",
     )
@@ -389,8 +390,8 @@ def _render_audit(answer: "chain_types.Audit") -> None:
         table(
             ["paid by task", "clients", "aggregators", "contribution", "centre"],
             [
-                (one["name"], *map(plain_tokens, (one["clients"], one["aggregators"], one["worth"], one["centre"])))
-                for one in tasks
+                (label, *map(plain_tokens, (one["clients"], one["aggregators"], one["worth"], one["centre"])))
+                for label, one in tasks
             ],
         )
     unchecked = answer["unchecked"]

@@ -133,7 +133,7 @@ def audit(fault: Fault, *, epsilon: float, trials: int, seed: int, has_units: bo
     with TemporaryDirectory() as name, without_syncing(), patch("secrets.token_bytes", random.Random(seed).randbytes):
         folder = Path(name)
         settings = {"name": "audit", "founders": ["site"], "schema": SCHEMA, "epsilon": epsilon, "rounds": len(ROUNDS)}
-        first = founding_task(NetworkFile.model_validate(settings), folder).body
+        first = founding_task(NetworkFile.model_validate(settings | {"solver": "gradient"}), folder).body
         task = TaskView(NO_TASK, first.specification, replace(first.terms, has_fixed_delta=True))
         shards = [read(path, fault, has_units=has_units) for path in write_neighbours(folder, has_units=has_units)]
         homes, stored = store_neighbours(folder, shards)

@@ -12,7 +12,6 @@ import trio
 from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.transaction import Available
 from bflnode.consensus.codec.bitmaps import bitmap
-from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.duties import validator
 from bflnode.node.duties.precomputation import Computed
 from bflnode.node.runtime.round_log import ROUND_LOGGER
@@ -183,15 +182,7 @@ async def slow_validators(directory, monkeypatch, **options):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "options",
-    [
-        {},
-        {"agreed": {"secure_aggregation": True}},
-        {"rule": "paa", "probe_mode": "aggregator", "validators": 1, "clusters": 1},
-    ],
-    ids=["screened", "masked", "without terms"],
-)
+@pytest.mark.parametrize("options", [{}, {"agreed": {"secure_aggregation": True}}], ids=["screened", "masked"])
 async def test_an_aggregation_that_outlasts_two_attempts_is_computed_once(tmp_path, monkeypatch, options):
     async with slow_validators(tmp_path, monkeypatch, **options) as (nodes, counts, may_finish):
         for attempt in range(2):
@@ -200,7 +191,6 @@ async def test_an_aggregation_that_outlasts_two_attempts_is_computed_once(tmp_pa
         may_finish.set()
         await until_done(nodes)
         assert settled_rounds(nodes[0])[0].slot.attempt == 2
-        assert (all_tasks(nodes[0].chain.tree)[0].terms is None) == ("probe_mode" in options)
         await eventually(lambda: not any(list(node.home.scratch.glob("expected*")) for node in nodes))
     kinds = (TrainJob, ScreenJob, UpdateMatrixJob, AggregateJob, SumJob)
     assert [max(count[kind] for kind in kinds) for count in counts] == [1] * len(nodes)
@@ -220,6 +210,16 @@ async def test_a_repeated_aggregation_is_shown_and_its_round_keeps_its_accuracy(
     assert "digits round 1: accuracy " in caplog.text
     [line] = make_report(load_testnet(tmp_path / "net")).rounds
     assert (trained.attempt, line.attempt, line.post_accuracy) == (0, 1, trained.post_accuracy)
+
+
+@pytest.mark.slow
+async def test_another_probe_in_the_next_attempt_is_compared_again(tmp_path, monkeypatch):
+    options = {"rule": "paa", "probe_mode": "aggregator", "validators": 1, "clusters": 1}
+    async with slow_validators(tmp_path, monkeypatch, **options) as ([node], [count], may_finish):
+        await miss_the_deadline([node], monkeypatch, 0)
+        await eventually(lambda: count[MatrixJob] == 2)
+        may_finish.set()
+        await until_done([node])
 
 
 @pytest.mark.slow

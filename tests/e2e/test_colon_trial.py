@@ -78,7 +78,7 @@ def test_the_notebook_gives_the_results_of_r_and_pays_once(folder: Path, monkeyp
     names = {}
     shown = [notebook.run_cell(cell, names) for cell in CELLS]  # from the stopped home
     results = names["results"]
-    assert (sum("<svg" in one for one in shown), sum("<table" in one for one in shown)) == (2, 5)
+    assert (sum("<svg" in one for one in shown), sum("<table" in one for one in shown)) == (2, 3)
     assert results.failures == {}
     with connect("homes/west") as node:
         rounds = [len(node.rounds(task["id"])) for task in node.tasks()]

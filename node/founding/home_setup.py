@@ -30,6 +30,7 @@ class HomeSetup:
         network_key: the pre-shared key of a private network.
         approval: the approval mode for later tasks; None for the network's default, or else the home's.
         requires_sandbox: whether recipes run in the sandbox by default, in any network.
+        has_public_data: whether the home has only a part of a published dataset, so that its queries need no token.
         accepts_task_epsilon: whether the privacy limit changes so that it allows the founding task.
         is_invited: whether the home joins by an invitation.
         is_rebuilt: whether its key is known to replace a member's.
@@ -41,6 +42,7 @@ class HomeSetup:
     network_key: bytes | None = None
     approval: Approval | None = None
     requires_sandbox: bool = False
+    has_public_data: bool = False
     accepts_task_epsilon: bool = False
     is_invited: bool = False
     is_rebuilt: bool = False
@@ -72,6 +74,8 @@ def set_up_home(home: Home, genesis_file: Path, setup: HomeSetup) -> None:
         replace_key_file(home.network_key_file, f"{setup.network_key.hex()}\n")
     rpc = {"rpc": {"local_metrics": "owner"}} if defaults.hides_metrics and not setup.is_testnet else {}
     change_settings(home, _settings(home, genesis, founding, setup) | rpc)
+    if setup.has_public_data:
+        change_settings(home, {"rpc": {"public_queries": True}})
     if setup.approval is not None:
         set_approval(home, setup.approval)
     if setup.approval is Approval.MANUAL and not is_on_hold(home):

@@ -30,7 +30,7 @@ from bflnode.storage.errors import disk_errors
 from ._reachable import invite_locally, limit_requesters
 from .demo import founders_in
 from .folder import Testnet, load_testnet
-from .homes import peer_addresses, share_names, spare_shard
+from .homes import has_public_data, peer_addresses, share_names, spare_shard
 from .models import approve_recipe
 
 
@@ -69,7 +69,12 @@ def add_guest(testnet: Testnet, wanted: NewHome, progress: Progress = silent) ->
             admission_key=None if testnet.options.address else _admission_key(testnet),
             blobs=first.blobs if testnet.options.is_founded else testnet.directory / "blobs",
             test_set=first.test_set if first.test_set.exists() else None,
-            setup=replace(setup, network_key=network_key, accepts_task_epsilon=spare is not None),
+            setup=replace(
+                setup,
+                network_key=network_key,
+                has_public_data=spare is not None and has_public_data(testnet.options),
+                accepts_task_epsilon=spare is not None,
+            ),
         )
         done = initialise(complete, progress) if spare else _with_own_data(testnet, complete, progress)
         testnet.guest_folder.mkdir(exist_ok=True)

@@ -229,7 +229,7 @@ def _anchors(data: bytes, checked: "CheckedProof") -> dict[str, Any]:
     unbonding_ms = _unbonding_ms(decode_proof(data), Trust(trusted.height, trusted.id))
     period_ms = DEFAULT_TRUSTING_PERIOD_MS if unbonding_ms is None else trusting_period_ms(unbonding_ms)
     lasting, expires_ms = f"{header.height}:{header.id.hex()}", trusted.time_ms + period_ms
-    if not checked.verified.steps or expires_ms <= time.time_ns() // 1_000_000:
+    if not checked.verified.steps or expires_ms <= max(header.time_ms, time.time_ns() // 1_000_000):
         return {"trust": lasting, "trust_expires_ms": None, "lasting_trust": lasting}
     start = trusted.chain_id.hex() if trusted.height == 0 else f"{trusted.height}:{trusted.id.hex()}"
     return {"trust": start, "trust_expires_ms": expires_ms, "lasting_trust": lasting}
@@ -392,7 +392,11 @@ def _unbonding_ms(body: "Body", trust: "Trust") -> int | None:
 
 
 def _checked_by_its_start(data: bytes) -> "CheckedProof":
-    """Check a proof as somebody would who trusts its start: what a node answers may be wrong."""
+    """Check a proof as somebody would who trusts its start: what a node answers may be wrong.
+
+    This machine's clock plays no part. A wrong clock can date a valid block in the future, and the start is the
+    node's own choice, so a limit on either date would prove nothing.
+    """
     from bflnode.consensus.chain.genesis import MAX_GENESIS_BYTES, Genesis
     from bflnode.consensus.codec.rejection import Rejection
     from bflnode.consensus.codec.types import BlockId
@@ -407,7 +411,7 @@ def _checked_by_its_start(data: bytes) -> "CheckedProof":
         else:
             genesis = Genesis.from_bytes(body.chain.genesis, max_bytes=MAX_GENESIS_BYTES)
             trust = Trust(0, BlockId(genesis.chain_id))
-        return check_proof(body, trust, Clock(time.time_ns() // 1_000_000, ANY_AGE_MS))
+        return check_proof(body, trust, Clock(ANY_AGE_MS, ANY_AGE_MS))
     except Rejection as rejection:
         raise CommandError(
             f"the node's proof is invalid ({rejection}): see `bflnode chain verify`, or ask another node",

@@ -21,7 +21,7 @@ from bflnode.consensus.lightclient.proof_file import (
     ProvenResult,
     ProvenTransaction,
 )
-from bflnode.node.formatting import tokens_text
+from bflnode.node.formatting import moment, tokens_text
 from bflnode.node.queries.sum_tasks import strategy_text
 from bflnode.node.state.result_groups import group_cautions, kept_result_cautions, result_groups
 from bflnode.node.state.results import has_cluster_models, result_cautions
@@ -39,7 +39,6 @@ REMEDIES = {
     Reason.WRONG_CHAIN: "the proof is for another chain, or does not start from the genesis",
     Reason.WRONG_HASH: "the proof's blocks, validators or files differ from those that you trust",
     Reason.WRONG_HEIGHT: "ask for a proof made with --from and the height that you trust",
-    Reason.WRONG_TIME: "check this machine's clock",
 }
 
 
@@ -48,6 +47,11 @@ def refusal_text(rejection: Rejection) -> str:
     remedy = REMEDIES.get(rejection.reason)
     if rejection.reason is Reason.MALFORMED and "unknown_fields" in rejection.values:
         remedy = "a newer version of bflnode has probably made it: update this installation, and check it again"
+    if "now_ms" in rejection.values and isinstance(time_ms := rejection.values.get("time_ms"), int):
+        remedy = (
+            f"the block is dated {moment(time_ms)}, in the future: check this machine's clock. If it is right, the "
+            "validators' clocks were ahead, and the proof can be checked after that time"
+        )
     return str(rejection) if remedy is None else f"{rejection}; {remedy}"
 
 

@@ -160,7 +160,7 @@ def _parsed(genesis: Genesis, content: Any) -> FoundingFile:
     if manifest and manifest_of([manifest]).id != manifest_id(_first_terms(genesis)):
         raise ValueError("the manifest is not the network's")
     schema, document = _schema(genesis, content.get("schema")), content.get("dictionary")
-    dictionary = None if document is None else Schema.from_bytes(_canonical(document))
+    dictionary = None if document is None else Schema.from_json(document)
     file = FoundingFile(genesis, members, keys, schema, manifest, dictionary)
     if not _has_own_dictionary(file):
         raise ValueError("the data dictionary is not the network's")
@@ -186,18 +186,13 @@ def _first_terms(genesis: Genesis) -> Terms | None:
     return next((task.terms for task in genesis.founding_tasks), None)
 
 
-def _canonical(document: object) -> bytes:
-    return json.dumps(document, ensure_ascii=False, separators=(",", ":")).encode()
-
-
-def _schema(genesis: Genesis, document: object) -> "Schema | None":
+def _schema(genesis: Genesis, document: Any) -> "Schema | None":
     """The schema that the first task names."""
     from bflnode.fl.tables.schemas.schema import Schema
 
     if document is None:
         return None
-    content = _canonical(document)
-    terms = _first_terms(genesis)
-    if terms is None or terms.schema != manifest_of([content]).id:
+    schema, terms = Schema.from_json(document), _first_terms(genesis)
+    if terms is None or terms.schema != manifest_of([schema.to_bytes()]).id:
         raise ValueError("the schema is not the network's")
-    return Schema.from_bytes(content)
+    return schema

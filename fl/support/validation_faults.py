@@ -27,8 +27,10 @@ _REMEDIES: Mapping[str, str] = {
     "less_than_equal": "give at most {le}",
     "literal_error": "give {expected}",
     "too_short": "give at least one",
+    "too_long": "give at most {max_length} items",
+    "string_too_long": "give at most {max_length} characters",
 }
-"""What to give where pydantic refuses a value, as people call it; with the bounds that it names."""
+"""The advice for each type of pydantic error. The error's context fills in the bounds."""
 
 
 def fault_text(error: "ErrorDetails", shown: Callable[[str], str]) -> str:

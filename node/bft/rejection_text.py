@@ -8,6 +8,11 @@ def refusal_message(rejection: Rejection) -> str:
     """The message for a refused transaction. Like the rejection's own, it starts with the reason code."""
     if rejection.reason is Reason.INSUFFICIENT_FUNDS:
         return f"{rejection}. {MORE_TOKENS}"
+    if rejection.reason is Reason.LAST_VALIDATOR and "minimum" in rejection.values:
+        return (
+            "last-validator: this is the only validator, and without its minimum stake nobody could make blocks: "
+            "unbond less, or wait until another member validates"
+        )
     return _task_limit(rejection) or str(rejection)
 
 

@@ -40,6 +40,7 @@ class Cause(StrEnum):
     NO_QUORUM = "no-quorum"
     CLOCKS = "clocks"
     DATE = "date"
+    FUTURE_BLOCK = "future-block"
     STANDSTILL = "standstill"
     DUTY = "duty"
     TRAINING_LATE = "training-late"
@@ -158,6 +159,7 @@ class Facts:
         silent_s: for how long that has been so.
         signer: why the signer that has this node's key doesn't answer, and what to do; None while it does.
         peers: how many are connected.
+        bans: the peers and addresses that this node bans.
         is_syncing: whether peers have blocks that this node still fetches.
         missing_blocks: why it can't fetch them; None while it can.
         shortage: why a model could not be stored; None while there is room.
@@ -178,6 +180,7 @@ class Facts:
     silent_s: float = 0.0
     signer: str | None = None
     peers: int = 1
+    bans: tuple[str, ...] = ()
     is_syncing: bool = False
     missing_blocks: str | None = None
     shortage: str | None = None
@@ -216,6 +219,25 @@ def single_relay(name: str) -> Finding:
     return Finding(Cause.SINGLE_RELAY, "the operators of the validators", text, OWN_ADDRESSES)
 
 
+def future_block(ahead_ms: int) -> Finding:
+    """The warning about a last block that is dated too far ahead for a light client."""
+    text = (
+        f"the last block is dated {duration(ahead_ms)} in the future, so a clock is or was wrong, and `bflnode proof "
+        "check` refuses new proofs until their time has come"
+    )
+    goes_on = "with correct clocks, block time advances more slowly until it agrees"
+    return Finding(Cause.FUTURE_BLOCK, "this machine, or the operators of the validators", text, USE_NTP, goes_on)
+
+
+def _isolation_by_bans(facts: Facts) -> tuple[str, str] | None:
+    """The cause and the remedy if this node has no peers while it bans some."""
+    if facts.peers or not facts.bans:
+        return None
+    more = f" and {len(facts.bans) - 1} more" if len(facts.bans) > 1 else ""
+    text = f"no peer is connected, and this node bans {facts.bans[0]}{more}"
+    return text, f"`bflnode peers unban {facts.bans[0]}` lifts that ban"
+
+
 def _has_lost_testnet(facts: Facts) -> bool:
     """Whether this is a testnet's guest whose peers have all left, as after `testnet down`."""
     return facts.is_testnet and not (facts.stake or facts.peers) and any(voter.has_left for voter in facts.others)
@@ -224,6 +246,8 @@ def _has_lost_testnet(facts: Facts) -> bool:
 def _no_peers(facts: Facts) -> Finding | None:
     if facts.peers or not facts.others:
         return None
+    if isolation := _isolation_by_bans(facts):
+        return Finding(Cause.NO_PEERS, "this node", *isolation)
     if _has_lost_testnet(facts):
         remedy = "if it was stopped, run `bflnode testnet up` on its machine, or stop this node"
         return Finding(Cause.NO_PEERS, "the testnet's owner", "the testnet has disconnected", remedy)
@@ -352,6 +376,8 @@ def _no_quorum(facts: Facts, since: str) -> Finding | None:
     present = _voting_stake(facts)
     if is_quorum(present, facts.total_stake):
         return None
+    if missing and (isolation := _isolation_by_bans(facts)):
+        return Finding(Cause.NO_QUORUM, "this node", f"no blocks arrive here, since {isolation[0]}", isolation[1])
     if _has_lost_testnet(facts):
         return Finding(Cause.NO_QUORUM, "the testnet's owner", "no blocks arrive without the testnet's validators")
     states = [f"{voter.name} ({_share(voter.stake, facts)}, {voter.state})" for voter in _largest(missing)]

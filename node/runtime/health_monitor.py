@@ -18,6 +18,7 @@ import trio
 from bflnode.consensus.chain.genesis import Parameters
 from bflnode.consensus.codec.keys import AccountKey, account_text
 from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.lightclient.verifier import CLOCK_DRIFT_MS
 from bflnode.consensus.store.tables import current_validators
 from bflnode.node.bft.driver import AgreementDriver
 from bflnode.node.clock import now_ms
@@ -53,7 +54,7 @@ from .duty_health import (
     task_findings,
     with_label_findings,
 )
-from .health import HALTS, Cause, Facts, Finding, Voter, diagnose, single_relay
+from .health import HALTS, Cause, Facts, Finding, Voter, diagnose, future_block, single_relay
 from .presence import Presence
 from .round_log import RoundLog
 from .screening_health import ScreeningLog, owner_findings
@@ -196,6 +197,8 @@ class Watch:
         yield from self._handler_findings()
         if node.synchroniser.is_far_behind or self._is_shut_out():
             return
+        if (ahead_ms := chain.tip_time_ms - now_ms()) > CLOCK_DRIFT_MS:
+            yield Rated(future_block(ahead_ms))
         for one in node.decisions.revoked_admissions:
             yield Rated(Finding(Cause.REVOKED_ADMISSION, "the network's members", one.text, one.remedy, one.goes_on))
         yield from (Rated(single_relay(relay.hex()[:12])) for relay in self.presence.critical_relays())
@@ -366,6 +369,7 @@ class Watch:
             silent_s=0.0 if self._silent_s is None else now_s - self._silent_s,
             signer=node.key_watch.problem,
             peers=len(node.peers.all()),
+            bans=tuple(ban.target for ban in node.network.banned()),
             is_syncing=node.synchroniser.is_syncing,
             missing_blocks=node.synchroniser.problem,
             shortage=node.blobs.shortage,

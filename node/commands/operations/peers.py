@@ -23,6 +23,7 @@ from bflnode.node.formatting import moment
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types
+    from bflnode.node.api.client import RpcClient
     from bflnode.node.config.home import Home
     from bflnode.node.p2p.protection.bans import Bans
 
@@ -78,7 +79,7 @@ def peers_list(home: "Home", as_json: bool, banned: bool) -> None:
         "bflnode peers ban 192.0.2.7 --for 2h --reason 'floods us'",
     ),
 )
-@click.argument("target", metavar="PEER_ID|ADDRESS")
+@click.argument("target", metavar="NAME|PEER_ID|ADDRESS")
 @click.option(
     "--for", "duration", metavar="TIME", help="Duration of the ban, such as 90s, 30m, 12h or 7d; default: permanent."
 )
@@ -87,19 +88,19 @@ def peers_list(home: "Home", as_json: bool, banned: bool) -> None:
 def peers_ban(target: str, duration: str | None, reason: str, home: "Home", as_json: bool) -> None:
     """Ban a peer or an IP address, and close its connections.
 
-    Bans persist across restarts. Also works while the node is stopped.
+    NAME is a connected member, as `bflnode peers` lists it. Bans persist across
+    restarts. Also works while the node is stopped.
     """
     from bflnode.node.queries.peers import ban_line
 
     seconds = None if duration is None else _seconds(duration)
-    target = _target(target)
     with asking(home) as client:
         if client is not None:
-            answer = client.ban(target=target, seconds=seconds, reason=reason)
+            answer = client.ban(target=_target(_peer_id(client, target)), seconds=seconds, reason=reason)
         else:
             with _stored_bans(home) as bans:
                 duration_ms = None if seconds is None else seconds * 1000
-                answer = ban_line(bans.ban(target, duration_ms=duration_ms, reason=reason))
+                answer = ban_line(bans.ban(_target(target), duration_ms=duration_ms, reason=reason))
     emit(answer, as_json, lambda ban: facts([("banned", ban["target"]), ("until", _until(ban["until_ms"]))]))
 
 
@@ -118,6 +119,15 @@ def peers_unban(target: str, home: "Home", as_json: bool) -> None:
     if not answer["was_banned"]:
         raise CommandError(f"{target} is not banned: `bflnode peers list --banned` lists the bans")
     emit(answer, as_json, lambda found: facts([("unbanned", found["target"])]))
+
+
+def _peer_id(client: "RpcClient", text: str) -> str:
+    """The peer id of the connected member with this name; any other text unchanged."""
+    label = labels_of(client)
+    found = [peer["node_id"] for peer in client.net_info()["peers"] if label(peer["account"]) == text]
+    if len(found) > 1:
+        raise CommandError(f"{text} has {len(found)} connected nodes: give one of their ids, {', '.join(found)}")
+    return found[0] if found else text
 
 
 def _target(text: str) -> str:
@@ -160,6 +170,9 @@ def _list_connected(home: "Home", as_json: bool) -> None:
 
 
 def _render_peers(answer: "chain_types.Network", label: Labels) -> None:
+    advice = "add one with `bflnode start --peer MULTIADDR`; `bflnode doctor` diagnoses connection problems"
+    if answer["bans"]:
+        advice = "this node bans some, which `bflnode peers list --banned` lists"
     table(
         ["member", "height", "validator", "blocks", "version", "clock skew"],
         [
@@ -173,7 +186,7 @@ def _render_peers(answer: "chain_types.Network", label: Labels) -> None:
             )
             for peer in answer["peers"]
         ],
-        empty="no peers: add one with `bflnode start --peer MULTIADDR`; `bflnode doctor` diagnoses connection problems",
+        empty=f"no peers: {advice}",
     )
     facts((label(peer["account"]), f"{peer['node_id']} at {_address(peer)}") for peer in answer["peers"])
     if any(peer["is_source"] or peer["is_follower"] for peer in answer["peers"]):

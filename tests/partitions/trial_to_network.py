@@ -141,7 +141,7 @@ class Consortium:
     def check_models(self, number):
         task = self.founder.ask(f"task show {number}")
         assert (task["status"], task["clients"]) == ("done", 1 + len(self.sites)), task
-        awaited = re.search(r"waiting for ([\w, ]+): each runs", self.outputs["north", "task publish"])[1]
+        awaited = re.search(r"not registered yet: ([\w, ]+)\. ", self.outputs["north", "task publish"])[1]
         assert set(awaited.split(", ")) >= {site.name for site in self.sites}
         for party in (self.founder, *self.sites):
             assert f"({task['id'][:12]})" in self.outputs[party.name, "model export"]

@@ -19,9 +19,10 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, notify, table
 from bflnode.node.commands.console.sending import emit_sent, new_option, require_running, send, sending_options
+from bflnode.node.commands.console.staleness import warn_if_stale
 from bflnode.node.formatting import title_of_task_in
 
-from .round_text import STOPPED, task_command
+from .round_text import task_command
 
 if TYPE_CHECKING:
     from bflnode.consensus.codec.types import AccountId
@@ -176,11 +177,13 @@ def account(account_id: str, show_all: bool, home: "Home", as_json: bool) -> Non
     if show_all or account_id == "list":
         with reading(home) as reader:
             accounts = reader.accounts()
+            warn_if_stale(reader, as_json)
             label = labels_of(reader)
         emit(accounts, as_json, partial(_render_accounts, label=label))
     else:
         with reading(home) as reader:
             found = reader.account(reference=account_id)
+            warn_if_stale(reader, as_json)
             label = labels_of(reader)
         emit(found, as_json, partial(_render_account, label=label))
 
@@ -243,8 +246,8 @@ def queue(home: "Home", as_json: bool, task: str = "") -> None:
         answer = reader.queue(task)
         label = labels_of(reader)
         title = task_labels(reader).get(answer["task"] or "")
-        is_stale = not reader.is_running
-    emit(answer, as_json, partial(_render_queue, label=label, task=title, is_stale=is_stale))
+        warn_if_stale(reader, as_json)
+    emit(answer, as_json, partial(_render_queue, label=label, task=title))
 
 
 def _election_facts(answer: "chain_types.Queue", label: Labels) -> list[tuple[str, object]]:
@@ -271,13 +274,12 @@ def _election_facts(answer: "chain_types.Queue", label: Labels) -> list[tuple[st
     ]
 
 
-def _render_queue(answer: "chain_types.Queue", label: Labels, task: str | None, *, is_stale: bool) -> None:
+def _render_queue(answer: "chain_types.Queue", label: Labels, task: str | None) -> None:
     from bflnode.node.formatting import plain_tokens
 
     facts(
         [
             ("task", task),
-            *[STOPPED] * is_stale,
             *_election_facts(answer, label),
             ("aggregator", label(answer["aggregator"])),
             ("failover order", label.listed(answer["line"][1:]) or "-"),

@@ -1,5 +1,6 @@
 """The verbs about the chain: blocks, transactions, learning rounds, clusters, verification."""
 
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -17,7 +18,8 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import Facts, emit, facts, notify, paragraph, table
 from bflnode.node.commands.console.spellings import round_selector
-from bflnode.node.formatting import duration, moment, plain_tokens, short, title_of_task_in
+from bflnode.node.commands.console.staleness import warn_if_stale
+from bflnode.node.formatting import MIN_PREFIX, duration, moment, plain_tokens, short, title_of_task_in
 from bflnode.node.wait_notices import long_step
 
 from .block_lines import follow_blocks, render_blocks
@@ -28,6 +30,7 @@ if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types
     from bflnode.node.api.round_view import BlockRound, RoundView
     from bflnode.node.config.home import Home
+    from bflnode.node.queries.reader import Reader
 
 LISTED_ENTRIES = 20
 """The default length of `tx list`."""
@@ -171,8 +174,22 @@ def block(reference: str, home: "Home", as_json: bool, is_full: bool = False) ->
         return
     with reading(home) as reader:
         answer = reader.block(reference=reference)
+        if reference.isdecimal() and len(reference) >= MIN_PREFIX:
+            _explain_digits(reader, reference, answer["height"])
         label = labels_of(reader)
     emit(answer, as_json, partial(_render_block, label=label, is_full=is_full))
+
+
+def _explain_digits(reader: "Reader", digits: str, height: int) -> None:
+    """Say which reading was taken, where digits can be a height or the beginning of an id."""
+    from bflnode.node.api.errors import InspectionError, RpcError
+
+    if height != int(digits):
+        notify(f"? {digits} is not a height of this chain, but begins the id of block {height}")
+        return
+    with suppress(InspectionError, RpcError):  # no single id begins with them
+        if (other := reader.block(reference=f"0x{digits}")["height"]) != height:
+            notify(f"? {digits} is read as a height. It also begins the id of block {other}: write 0x{digits} for that")
 
 
 def _render_block(answer: "chain_types.Block", label: Labels, is_full: bool) -> None:
@@ -317,8 +334,9 @@ def learning_round(number: str, home: "Home", as_json: bool, task: str, is_full:
     with reading(home) as reader:
         answer = reader.round(number=number, task=task)
         label = labels_of(reader)
-        is_stale = not reader.is_running and (number in ("current", "latest") or answer["status"] == "running")
-    emit(answer, as_json, partial(render_round, label=label, is_full=is_full, is_stale=is_stale))
+        if number in ("current", "latest") or answer["status"] == "running":
+            warn_if_stale(reader, as_json)
+    emit(answer, as_json, partial(render_round, label=label, is_full=is_full))
 
 
 @click.command("rounds", epilog=examples("bflnode rounds", "bflnode rounds --json"))

@@ -21,6 +21,7 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, grid_lines, paragraph, progress_bar, table, terminal_width
 from bflnode.node.commands.console.spellings import round_selector
+from bflnode.node.commands.console.staleness import warn_if_stale
 from bflnode.node.formatting import natural_order, short, task_title
 from bflnode.node.reports._bars import bars_text
 
@@ -152,6 +153,7 @@ def reward_income(home: "Home", as_json: bool) -> None:
     """
     with reading(home) as reader:
         tasks = reader.tasks()
+        warn_if_stale(reader, as_json)
         members: dict[str, dict[str, int]] = {}
         for site in (site for task in tasks for site in reader.statement(task["id"])["sites"]):
             sums = members.setdefault(site["account"], dict.fromkeys(_INCOME, 0))

@@ -34,13 +34,11 @@ if TYPE_CHECKING:
 COMMITMENT_DIGITS = 8
 """No command takes a commitment, so its column can be narrower than an id's."""
 
-STOPPED: tuple[str, object] = ("node", "stopped, so the network may be further on")
 
-
-def render_round(answer: "Round", label: Labels, *, is_full: bool, is_stale: bool = False) -> None:
-    """Print a round on one screen, or with all details. `is_stale` adds that the node is stopped."""
+def render_round(answer: "Round", label: Labels, *, is_full: bool) -> None:
+    """Print a round on one screen, or with all details."""
     view = answer["view"]
-    heading, expelled = [*_heading_facts(answer), *[STOPPED] * is_stale], _expulsion_facts(answer, label)
+    heading, expelled = _heading_facts(answer), _expulsion_facts(answer, label)
     details = _detail_facts(answer, label) if is_full else []
     private: Facts = [(PRIVATE_TOPIC, label.in_text(text)) for text in private_finding_texts(answer)]
     render_view(view, label, heading, private + expelled + details)

@@ -1,5 +1,6 @@
 """The verbs about stake: validators, bonding and unbonding, leaving jail, evidence."""
 
+import sys
 import time
 from functools import partial
 from typing import TYPE_CHECKING
@@ -17,6 +18,7 @@ from bflnode.node.commands.console.sending import (
     sending_options,
     wait_for_block,
 )
+from bflnode.node.commands.console.staleness import warn_if_stale
 from bflnode.node.formatting import moment, percent, short
 
 if TYPE_CHECKING:
@@ -40,6 +42,7 @@ def list_validators(home: "Home", as_json: bool) -> None:
     """List the active validators and other accounts with stake."""
     with reading(home) as reader:
         answer = reader.validators()
+        warn_if_stale(reader, as_json)
         label = labels_of(reader)
     emit(answer, as_json, partial(_render_list, label=label))
 
@@ -125,8 +128,28 @@ def bond(amount: str, wait: bool, home: "Home", as_json: bool, is_new: bool = Fa
             raise CommandError(
                 f"insufficient-funds: {free} are available, the bond needs {wanted}: bond less. {MORE_TOKENS}"
             )
+        if own["balance"] >= micro_tokens and (warning := _dependence_warning(reader.validators(), micro_tokens)):
+            click.echo(f"warning: {warning}", err=True)
+            if sys.stdin.isatty() and not as_json:
+                click.confirm("Bond these tokens?", abort=True, err=True)
         answer = send(reader, home, Bond(micro_tokens), own, wait=wait, is_new=is_new)
     emit_sent(answer, as_json, f"bond of {plain_tokens(micro_tokens)} tokens")
+
+
+def _dependence_warning(validators: "list[chain_types.ValidatorLine]", micro_tokens: int) -> str:
+    """A warning if the other validators have a quorum without this node before a bond, and not after it."""
+    from bflnode.consensus.chain.quorum import is_quorum
+    from bflnode.node.formatting import tokens_text
+
+    others = sum(one["stake"] for one in validators if one["index"] is not None and not one["is_own"])
+    own = sum(one["stake"] for one in validators if one["is_own"])
+    total = others + own + micro_tokens
+    if is_quorum(others, total) or not is_quorum(others, others + own):
+        return ""
+    return (
+        f"this node will hold {percent(1 - others / total)} of the voting power, so the chain halts whenever it stops. "
+        f"To prevent that, keep its stake below {tokens_text(others // 2)}"
+    )
 
 
 @validator.command(epilog=examples("bflnode validator unbond 2.5", "bflnode validator unbond all --json"))

@@ -363,7 +363,7 @@ def test_the_hash_check_counts_the_missing_reveals_and_a_stopped_node_says_so(tm
 
     assert "3 of 3 match their commitments; no reveal from 1 of 4 clients" in shown(home, "round")
     for line in ("round current", "round 2", "round latest", "queue"):
-        assert "node stopped, so the network may be further on" in shown(home, line)
+        assert "the node is stopped, so the network may be further on" in shown(home, line)
     assert "stopped" not in shown(home, "round 1")
 
 
@@ -414,7 +414,7 @@ def test_the_finished_task_stays_the_default_and_a_newer_cancelled_one_is_announ
     assert read("task", "show", "--home", home.root)["name"] == "order"
     for line in ("round latest", "reward explain", "task show"):
         assert "the newest (task 2) was cancelled" in run(*line.split(), "--home", home.root).stderr
-    assert run("round", "--task", "2", "--home", home.root).stderr == ""
+    assert "cancelled" not in run("round", "--task", "2", "--home", home.root).stderr
 
 
 def test_a_task_without_clusters_is_paid_in_equal_shares_in_every_command(tmp_path):

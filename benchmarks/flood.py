@@ -34,7 +34,6 @@ from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId, ChainId
 from bflnode.consensus.tendermint.messages import AgreementStatus, Step
-from bflnode.node.api.client import RpcClient
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import read_genesis
 from bflnode.node.config.settings import load_configuration
@@ -55,6 +54,7 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, TransportError, open_network
 from bflnode.node.p2p.transport.streams import framed
+from bflnode.node.queries.reader import client_at
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import Testnet, TestnetOptions
 from bflnode.node.testnets.homes import make_testnet, peer_address
@@ -340,7 +340,7 @@ class Field:
         seconds = []
         address = processes.status_of(self.testnet.homes[0]).rpc
         assert address is not None, "the first node answers"
-        with RpcClient(address) as rpc:
+        with client_at(self.testnet.homes[0], address) as rpc:
             for _ in range(transfers):
                 nonce = rpc.call("account", timeout_s=DEADLINE_S)["nonce"]
                 transaction = sign_transaction(self._key, self.chain_id, Transfer(self._other, 1), nonce=nonce)

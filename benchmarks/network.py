@@ -35,8 +35,8 @@ from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.ledger import execute, genesis_state
 from bflnode.consensus.store.tables import SETTLED
 from bflnode.consensus.store.workspace import BlockContext, EventKind
-from bflnode.node.api.client import RpcClient
 from bflnode.node.config.home import Home
+from bflnode.node.queries.reader import client_at
 from bflnode.node.state.journal import Journal
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import Testnet, TestnetOptions
@@ -196,7 +196,7 @@ def _transfer_latency(testnet: Testnet, transfers: int) -> tuple[float, float]:
     key, receiver = home.load_account_key(), other.load_account_key().account
     chain_id = home.load_genesis().chain_id
     seconds = []
-    with RpcClient(_rpc(home)) as rpc:
+    with client_at(home, _rpc(home)) as rpc:
         for _ in range(transfers):
             nonce = rpc.call("account")["nonce"]
             transaction = sign_transaction(key, chain_id, Transfer(receiver, TOKEN // 1000), nonce=nonce)

@@ -2,7 +2,7 @@
 
     from bflnode.client import column, connect
 
-    with connect("http://127.0.0.1:26657") as node:  # or its home, also while the node is stopped
+    with connect("net/node0") as node:  # a home, running or stopped; or a URL with `token_file`
         measured, paid = node.journal(), node.payouts()
     plot(column(measured, "number"), column(measured, "post_accuracy"))
 

@@ -3,7 +3,7 @@
 import re
 from typing import Any
 
-from .client import TIMEOUT_S, RpcClient
+from .client import TIMEOUT_S, RpcClient, TokenSource
 from .errors import OutdatedNodeError
 
 OLDEST_NODE_VERSION = (0, 12)
@@ -13,12 +13,12 @@ OLDEST_NODE_VERSION = (0, 12)
 class CheckedClient(RpcClient):
     """An `RpcClient` that checks the node's version before its first request."""
 
-    def __init__(self, url: str, token: str | None = None, *, version: str | None = None, remedy: str = "") -> None:
+    def __init__(self, url: str, token: TokenSource = None, *, version: str | None = None, remedy: str = "") -> None:
         """Prepare the connection; nothing is sent yet.
 
         Args:
             url: of the node's RPC.
-            token: the home's RPC token.
+            token: the node's RPC token.
             version: the node's version if it is known, which saves a `status` request.
             remedy: how to restart a node whose home is on this machine.
         """

@@ -12,7 +12,6 @@ from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.record_json import parse_record
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.models.architectures import UnknownArchitecture
-from bflnode.node.api.client import fetch_model
 from bflnode.node.api.errors import NOT_FOUND, InspectionError, RpcError, UnreachableError
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.pending.inferred_work import inferred_items, query_work
@@ -37,7 +36,7 @@ from bflnode.node.data.model_files import task_model_of
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.stored_models import StoredModel
-from bflnode.node.queries.reader import Reader, open_reader
+from bflnode.node.queries.reader import LiveReader, Reader, open_reader
 from bflnode.node.runtime.health import Cause
 from bflnode.node.state._dataset_choices import advance_choice
 from bflnode.node.state.privacy_ledger import bound_dataset
@@ -87,9 +86,9 @@ def recipe_cautions(home: Home, found: Model | Task, task: str) -> list[str]:
 
 def ask_peers(reader: Reader, found: Model) -> None:
     """Have a running node fetch a model from its peers. `stored_path` reports a failure."""
-    if url := reader.status()["rpc"]:
+    if isinstance(reader, LiveReader):
         with suppress(InspectionError):
-            fetch_model(url, identifier=found["id"], task=found["task"])
+            reader.model_file(identifier=found["id"], task=found["task"])
 
 
 def stored_path(found: Model) -> str:

@@ -5,12 +5,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from bflnode.fl.recipes.declaration import logged_alerts
-from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.log_reading import LOG_TAIL_LINES
-from bflnode.node.queries.reader import open_reader
+from bflnode.node.queries.reader import client_at, open_reader
 from bflnode.storage.home_lock import running_pid
 
 from .folder import Testnet
@@ -96,7 +95,7 @@ def _training_obstacle(node: NodeStatus) -> str:
     if node.rpc is None or node.status is None or node.status["phase"] not in ("commit", "idle"):
         return ""
     try:
-        with RpcClient(node.rpc) as client:
+        with client_at(Home(node.home), node.rpc) as client:
             failing = {(one["duty"], one["round"], one["error_type"]) for one in client.health().get("duties", ())}
             has_failed = failing & {("Train", node.status["round"], "JobError"), ("Register", 0, "RecipeUnusableError")}
             return client.tasks()[0]["obstacle"] if has_failed else ""

@@ -2,8 +2,9 @@
 
 from collections.abc import Sequence
 
-from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
+from bflnode.node.config.home import Home
+from bflnode.node.queries.reader import client_at
 
 from .processes import NodeStatus, TestnetError
 
@@ -25,7 +26,7 @@ def _refusal(node: NodeStatus) -> str:
     if node.rpc is None or node.status is None or node.status["phase"] not in ("idle", "commit"):
         return ""
     try:
-        with RpcClient(node.rpc) as client:
+        with client_at(Home(node.home), node.rpc) as client:
             return client.tasks()[0].get("obstacle") or ""
     except (UnreachableError, RpcError):
         return ""

@@ -17,17 +17,16 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
-from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
 from bflnode.node.api.pending.work import ALL_WORK
 from bflnode.node.api.wait_types import PendingWork
-from bflnode.node.config.home import HomeError
+from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.testnet_notes import with_notes
 from bflnode.node.log_reading import LOG_TAIL_LINES, log_tail
 from bflnode.node.operations.local_models import HomeWork
 from bflnode.node.privacy.guarantee import is_of_table
-from bflnode.node.queries.reader import open_reader
+from bflnode.node.queries.reader import client_at, open_reader
 from bflnode.node.state.outdated_tasks import OUTDATED
 from bflnode.node.task_profile import TaskProfile, profile_of
 from bflnode.node.wait_notices import long_step
@@ -301,7 +300,7 @@ def _has_ended(found: NodeStatus, tasks: int) -> bool:
     if found.rpc is None or found.status is None or found.status["phase"] != "idle":
         return False
     try:
-        with RpcClient(found.rpc) as client:
+        with client_at(Home(found.home), found.rpc) as client:
             known = client.tasks()
             return len(known) >= tasks and all(task["status"] in ENDED for task in known)
     except (UnreachableError, RpcError):

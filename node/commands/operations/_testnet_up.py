@@ -79,6 +79,8 @@ def up(directory: Path, name: str | None, address: str | None = None, **values: 
 
     Returns once the nodes respond to RPC requests.
     """
+    from bflnode.node.config.home import Home
+    from bflnode.node.config.settings import load_configuration
     from bflnode.node.keys.private_files import NO_PERMISSIONS, lacks_permissions
     from bflnode.node.testnets import processes
     from bflnode.node.testnets.folder import remember_testnet
@@ -120,13 +122,16 @@ def up(directory: Path, name: str | None, address: str | None = None, **values: 
             upgrade_chain(loaded, paragraph)
         keep_publishing(loaded)
     quoted = shlex.quote(str(directory))
+    home = shlex.quote(str(found[0].home))
+    is_public = load_configuration(Home(found[0].home)).rpc.public_queries
+    browser = f"in a browser {found[0].rpc}/" if is_public else f"for the dashboard bflnode page --home {home}"
     invite = f"bflnode invite NAME --home {quoted}"
     if is_new:
         step = invite if address else f"bflnode start --join {quoted}"
-        click.echo(f"next: {step}, or in a browser {found[0].rpc}/")
+        click.echo(f"next: {step}, or {browser}")
         return
     table(("node", "pid", "rpc", "height"), ((node.name, node.pid, node.rpc, _height(node)) for node in found))
-    click.echo(f"next: bflnode testnet status {quoted}, or in a browser {found[0].rpc}/")
+    click.echo(f"next: bflnode testnet status {quoted}, or {browser}")
     facts(
         [
             ("  join it", f"bflnode start --join {quoted}" + " --data PATH" * loaded.options.is_founded),

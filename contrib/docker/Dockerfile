@@ -29,12 +29,13 @@ RUN pip install --no-deps .
 
 FROM ${BASE_IMAGE}
 # `--user` may name any user: all can enter /home/node, and a new volume is writable for group 0, which such a user gets.
+# bubblewrap is the recipe sandbox; docs/how-to/deployment.md#containers has the options that let it start.
 RUN apt-get update \
- && apt-get install -y --no-install-recommends libgmp10 libleveldb1d \
+ && apt-get install -y --no-install-recommends bubblewrap libgmp10 libleveldb1d \
  && rm -rf /var/lib/apt/lists/* \
  && useradd --uid 1000 --home-dir /home/node --create-home node \
  && chmod 755 /home/node \
- && install -d -o node -g 0 -m 775 /home/node/bflnode
+ && install -d -o node -g 0 -m 770 /home/node/bflnode
 COPY --from=build /opt/bflnode /opt/bflnode
 # All state is in the volume: the home, the installed encoders, the embedding cache and the caches of libraries.
 ENV PATH=/opt/bflnode/bin:$PATH PYTHONDONTWRITEBYTECODE=1 \

@@ -32,6 +32,18 @@ _GPU_DEVICES = ("nvidia*", "kfd", "dri/renderD*", "dxg")
 
 _GPU_FILES = ("/sys", "/opt/rocm")
 
+DOCKER_OPTIONS = (
+    "--security-opt seccomp=contrib/docker/seccomp.json --security-opt apparmor=unconfined "
+    "--security-opt systempaths=unconfined"
+)
+"""Docker's defaults forbid the sandbox's namespaces, its mounts and its /proc, in this order."""
+
+_CONTAINER_MARKERS = (Path("/.dockerenv"), Path("/run/.containerenv"))
+"""The files by which Docker and Podman mark a container."""
+
+_USER_NAMESPACES = {"user.max_user_namespaces": 10_000, "kernel.unprivileged_userns_clone": 1}
+"""The kernel settings that forbid user namespaces when they are 0, with values that allow them."""
+
 _WAY_OUT = "To trust a recipe with the node's rights instead, give `recipe add` or `recipe check` --no-sandbox"
 
 
@@ -135,12 +147,35 @@ def _try_out(program: str) -> None:
     except (OSError, subprocess.SubprocessError) as error:
         output = (getattr(error, "stderr", None) or b"").decode(errors="replace")
         reason = " ".join(output.split()) or "bubblewrap did not start"
-        raise RecipeError(
-            f"this system forbids the recipe sandbox ({reason}): allow unprivileged user namespaces. Where AppArmor "
-            f"restricts them, as on Ubuntu 24.04, run `{apparmor_command(program)}`. The systemd service also needs "
-            "the drop-in sandbox.conf, from the source tree or offline bundle that has its unit file. "
-            f"{_WAY_OUT}"
-        ) from error
+        remedies = "; ".join(_remedies(program))
+        raise RecipeError(f"this system forbids the recipe sandbox ({reason}): {remedies}. {_WAY_OUT}") from error
+
+
+def _remedies(program: str) -> Iterator[str]:
+    """The steps that let the sandbox start where this process runs."""
+    is_contained = True
+    if "KUBERNETES_SERVICE_HOST" in os.environ:
+        yield "upgrade the Helm release with --set sandbox.enabled=true"
+    elif any(marker.exists() for marker in _CONTAINER_MARKERS):
+        yield f"start the container with `{DOCKER_OPTIONS}`"
+    else:
+        is_contained = False
+        if "INVOCATION_ID" in os.environ:
+            yield "if the node is a systemd service, install this release's bflnode.service and restart it"
+    host = "on the host, " * is_contained
+    if _kernel_setting("kernel.apparmor_restrict_unprivileged_userns") == "1":
+        yield f"{host}give bubblewrap an AppArmor profile with `{apparmor_command(program)}`"
+    elif closed := [f"{name}={value}" for name, value in _USER_NAMESPACES.items() if _kernel_setting(name) == "0"]:
+        yield f"{host}run `sudo sysctl {' '.join(closed)}`, and keep that setting in /etc/sysctl.d"
+    elif not is_contained:
+        yield "allow this user to create user namespaces, and to mount /proc in them"
+
+
+def _kernel_setting(name: str) -> str | None:
+    try:
+        return Path("/proc/sys", *name.split(".")).read_text(encoding="ascii").strip()
+    except OSError:
+        return None
 
 
 def apparmor_command(program: str) -> str:

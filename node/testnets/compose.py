@@ -26,7 +26,8 @@ x-node: &node
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]
-  security_opt: ["no-new-privileges:true"]
+  # The last three let the recipe sandbox create its namespaces and its /proc, as it can under `bflnode testnet up`.
+  security_opt: ["no-new-privileges:true", "seccomp=unconfined", "apparmor=unconfined", "systempaths=unconfined"]
 services:
 """
 

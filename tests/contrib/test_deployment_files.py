@@ -12,6 +12,7 @@ import pytest
 
 from bflnode.fl.encoders import STORE_VARIABLE
 from bflnode.fl.encoders.cache import CACHE_VARIABLE
+from bflnode.fl.recipes.sandbox import DOCKER_OPTIONS
 from bflnode.node.config.settings import Configuration
 
 ROOT = Path(__file__).parents[2]
@@ -45,6 +46,15 @@ def test_the_image_and_the_chart_keep_all_state_in_one_volume():
     for name in ("BFLNODE_HOME", STORE_VARIABLE, CACHE_VARIABLE):
         assert Path(variables[name]).is_relative_to(volume)
     assert f"{{name: home, mountPath: {volume}}}" in (CHART / "templates/_helpers.tpl").read_text()
+
+
+@pytest.mark.parametrize("name", ["README.md", "docs/how-to/installation.md", "contrib/docker/Dockerfile"])
+def test_each_installation_has_the_recipe_sandbox(name):
+    assert "bubblewrap" in re.findall(r"apt(?:-get)? install .*", (ROOT / name).read_text())[-1]
+
+
+def test_the_guide_starts_a_container_with_the_options_that_the_sandbox_asks_for():
+    assert DOCKER_OPTIONS in (ROOT / "docs/how-to/deployment.md").read_text()
 
 
 def test_the_image_and_the_bundle_take_all_source_folders():

@@ -19,8 +19,11 @@ from tests.node.stored_homes import home_with
 from tests.waiting import DEADLINE_S
 
 UNIT = Path(__file__).parent.parent.parent / "contrib" / "systemd" / "bflnode.service"
-MAX_EXPOSURE = 20
-"""Of 100, as `systemd-analyze security` counts: a service without any protection has 96."""
+MAX_EXPOSURE = {"bflnode.service": 32, "bflnode-signer.service": 20}
+"""Of 100, as `systemd-analyze security` counts: a service without any protection has 96.
+
+The node's figure includes the namespaces and mounts of the recipe sandbox.
+"""
 
 READ_ONLY = """
 mount --bind "$1" "$1" && mount -o remount,bind,ro / && ! touch "$2" 2>/dev/null &&
@@ -30,21 +33,31 @@ exec env -i BFLNODE_HOME="$1" "$3" -P -m bflnode.node.cli start
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze (package systemd) isn't installed")
-@pytest.mark.parametrize("name", ["bflnode.service", "bflnode-signer.service"])
+@pytest.mark.parametrize("name", MAX_EXPOSURE)
 def test_systemd_accepts_the_unit_and_finds_it_hardened(tmp_path: Path, name: str) -> None:
     for file in UNIT.parent.iterdir():
         text = file.read_text(encoding="utf-8").replace("/opt/bflnode/bin/bflnode", sys.executable)
         (tmp_path / file.name).write_text(text)
     unit = tmp_path / name
-    security = ("security", "--offline=true", f"--threshold={MAX_EXPOSURE}", "--no-pager")
+    security = ("security", "--offline=true", f"--threshold={MAX_EXPOSURE[name]}", "--no-pager")
     for verb in (("verify",), security):
         done = subprocess.run(["systemd-analyze", *verb, str(unit)], capture_output=True, text=True, check=False)
         assert (done.returncode, done.stderr) == (0, ""), done.stdout
 
 
+def test_the_unit_allows_what_the_recipe_sandbox_needs() -> None:
+    """`tests/deployment/check_systemd.py` starts the sandbox under a real systemd."""
+    lines = UNIT.read_text(encoding="utf-8").splitlines()
+    settings = dict(line.split("=", 1) for line in lines if "=" in line and not line.startswith("#"))
+    assert not {"ProtectHostname", "ProtectKernelLogs", "ProtectKernelTunables", "RestrictSUIDSGID"} & set(settings)
+    assert settings["RestrictNamespaces"] == "user mnt pid net ipc uts cgroup"
+    assert settings["SystemCallFilter"] == "@mount capset", "a later line could forbid these again"
+
+
 def test_a_compose_file_has_each_home_in_a_container(tmp_path: Path) -> None:
     text = write_compose_file(Testnet(tmp_path, TestnetOptions(), ("node0", "101"))).read_text(encoding="utf-8")
     assert text.count("<<: *node") == 2
+    assert '"seccomp=unconfined", "apparmor=unconfined", "systempaths=unconfined"' in text
     assert '  "101":\n    <<: *node\n    volumes: ["./101:/home/node/bflnode"]\n' in text
 
 

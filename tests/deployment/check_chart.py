@@ -144,6 +144,7 @@ def test_an_api_server_admits_every_variant_and_refuses_a_weakened_pod(cluster):
         ("p2p.service.type=NodePort", "set p2p.service.nodePort"),
         ("p2p.externalPort=443", "needs p2p.externalHost"),
         ("secrets.passphraseKey=passphrase", "secrets.files"),
+        ("sandbox.seccompProfile=bflnode.json", "needs sandbox.enabled"),
         ("ingress.enabled=true", "set ingress.host"),
         ("ingress.enabled=true,ingress.host=node.example.org", "networkPolicy.rpcFrom"),
     ],
@@ -152,6 +153,17 @@ def test_unknown_and_contradictory_values_are_refused(option, message):
     require("helm")
     done = attempt("helm", "template", "north", CHART, "--values=-", f"--set={option}", input=json.dumps(MINIMAL))
     assert (done.returncode, message in done.stderr) == (1, True), done.stderr
+
+
+@pytest.mark.parametrize(
+    ("profile", "expected"),
+    [("", {"type": "Unconfined"}), ("bflnode.json", {"type": "Localhost", "localhostProfile": "bflnode.json"})],
+)
+def test_the_recipe_sandbox_gets_its_namespaces_and_no_capability(profile, expected):
+    spec = pod_spec(MINIMAL | {"sandbox": {"enabled": True, "seccompProfile": profile}})
+    loosened = {"procMount": "Unmasked", "appArmorProfile": {"type": "Unconfined"}, "seccompProfile": expected}
+    assert spec["hostUsers"] is False
+    assert spec["containers"][0]["securityContext"] == pod_spec(MINIMAL)["containers"][0]["securityContext"] | loosened
 
 
 def test_a_gpu_is_requested_and_required():

@@ -40,7 +40,7 @@ def found(container):
 def test_the_image_has_one_volume_and_a_numeric_user_and_no_compiler(image):
     assert (list(image.config["Volumes"]), image.config["User"]) == ([VOLUME], "1000")
     assert str(UNKNOWN_USER) not in (image.root / "etc/passwd").read_text()
-    assert not os.path.lexists(image.root / "usr/bin/gcc")
+    assert [os.path.lexists(image.root / "usr/bin" / name) for name in ("gcc", "bwrap")] == [False, True]
 
 
 def test_a_node_trains_stops_by_a_signal_and_continues_in_a_new_container(image, container, tmp_path):

@@ -49,8 +49,7 @@ p2p:
     nodePort: null
     annotations: {}
 
-# The dashboard and JSON-RPC, at the root of a host name. Everybody who reaches them can read the chain and the models:
-# require a login, or restrict the clients, with your controller's annotations.
+# The dashboard and JSON-RPC, at the root of a host name.
 ingress:
   enabled: false
   host: ""
@@ -78,6 +77,14 @@ gpu:
   count: 0
   resource: nvidia.com/gpu
   runtimeClassName: ""
+
+# Lets the recipe sandbox start; without it, the node refuses to run recipes. The pod then has its own user namespace,
+# an unmasked /proc and no AppArmor profile. That needs Kubernetes 1.33, volumes with ID-mapped mounts (not NFS), and a
+# namespace whose Pod Security level is "privileged".
+sandbox:
+  enabled: false
+  # The path of contrib/docker/seccomp.json in the kubelet's seccomp folder. Empty for no system call filter.
+  seccompProfile: ""
 
 resources:
   requests: {cpu: "1", memory: 2Gi}

@@ -148,11 +148,11 @@ def test_protected_paths_cannot_be_named(site):
     assert "leave out --no-sandbox" in refused(*words, site.folder, "--no-sandbox")
 
 
-@pytest.mark.parametrize("reason", ["needs bubblewrap", "allow unprivileged user namespaces. Where AppArmor"])
+@pytest.mark.parametrize("reason", ["needs bubblewrap", "forbids the recipe sandbox"])
 def test_without_a_working_sandbox_nothing_runs(site, monkeypatch, reason):
     folder = code(site)
     add(site, folder, "--sandbox", "--samples", 9)
-    if "namespaces" in reason:
+    if "forbids" in reason:
         (site.folder / "bwrap").symlink_to(shutil.which("false"))
     monkeypatch.setenv("PATH", str(site.folder))
     for command in ("add", "check"):

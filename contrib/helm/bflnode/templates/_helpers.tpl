@@ -35,6 +35,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- if and .Values.init.args (not .Values.init.genesisConfigMap) -}}
 {{- fail "init.args needs init.genesisConfigMap" -}}
 {{- end -}}
+{{- if and (.Values.sandbox).seccompProfile (not (.Values.sandbox).enabled) -}}
+{{- fail "sandbox.seccompProfile needs sandbox.enabled" -}}
+{{- end -}}
 {{- if and .Values.ingress.enabled (not .Values.ingress.host) -}}
 {{- fail "the Ingress needs a host name: set ingress.host" -}}
 {{- end -}}
@@ -102,6 +105,15 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+{{- if (.Values.sandbox).enabled }}
+  procMount: Unmasked
+  appArmorProfile: {type: Unconfined}
+  {{- with .Values.sandbox.seccompProfile }}
+  seccompProfile: {type: Localhost, localhostProfile: {{ quote . }}}
+  {{- else }}
+  seccompProfile: {type: Unconfined}
+  {{- end }}
+{{- end }}
 {{- $resources := deepCopy .Values.resources }}
 {{- if .Values.gpu.count }}
 {{- $resources = mergeOverwrite $resources (dict "limits" (dict .Values.gpu.resource .Values.gpu.count)) }}

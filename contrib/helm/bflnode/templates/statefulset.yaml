@@ -21,6 +21,10 @@ spec:
       # A Service's variables, such as BFLNODE_RPC_PORT, would have the prefix of the node's settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 60
+      {{- if (.Values.sandbox).enabled }}
+      # Kubernetes unmasks /proc only in a user namespace.
+      hostUsers: false
+      {{- end }}
       securityContext:
         runAsNonRoot: true
         seccompProfile: {type: RuntimeDefault}

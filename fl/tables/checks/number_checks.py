@@ -102,11 +102,18 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
     if not len(numbers):
         return
     about_unit, is_training = list[Finding](), answers.column.get(schema.target) != ""
+    # One value in many rows to predict was chosen, as by `partial_dependence`: it is no sample of measurements.
+    is_grid = table.reading.for_prediction and len(numbers) >= guessing.FEW and numbers.min() == numbers.max()
+    sample = numbers[:1] if is_grid else numbers
     if name not in answers.factor and name not in answers.offset:
-        about_unit += _check_unit(column, numbers, stated_unit(table.column(own.name)), schema, is_training=is_training)
+        stated = stated_unit(table.column(own.name))
+        about_unit += _check_unit(column, sample, stated, schema, is_training=is_training)
+        about_unit = [one for one in about_unit if one.is_serious or stated or not is_grid]
         yield from about_unit
-    elif (finding := _check_conversion(column, numbers, answers, is_training=is_training)) is not None:
-        yield finding
+    elif (misfit := _check_conversion(column, sample, answers, is_training=is_training)) is not None and (
+        misfit.is_serious or not is_grid
+    ):
+        yield misfit
         return
     low, high = column.clipping_range(schema.clip)
     clipped = int(np.count_nonzero((numbers < low) | (numbers > high)))

@@ -90,6 +90,15 @@ def test_the_model_keeps_its_order_and_names_the_estimator_once(caplog):
     assert caplog.text.count("bflnode.models.SklearnEstimator(model)") == 1
 
 
+def test_the_grid_of_a_partial_dependence_is_not_taken_for_another_unit(caplog):
+    estimator = SklearnEstimator(twins(("ill", "well"))[0])
+    partial_dependence(estimator, X.assign(age=np.linspace(20, 100, len(X))), ["age"], grid_resolution=3)
+    assert "unit" not in caplog.text
+
+    estimator.predict_proba(X.assign(age=X["age"] + 35))
+    assert "another unit" in caplog.text
+
+
 def test_the_estimator_refuses_to_be_refitted():
     model, _, y = twins(("well", "ill"))
     with pytest.raises(ValueError, match="cannot be refitted"):

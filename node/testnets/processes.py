@@ -9,6 +9,7 @@ works from any terminal, and a testnet outlives the command that started it. The
 """
 
 import contextlib
+import shlex
 import signal
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -122,12 +123,21 @@ def run_child(client: LauncherClient, request: StartProcess) -> None:
 
 
 def ensure_launcher(testnet: "Testnet") -> LauncherClient:
-    """The testnet's launcher; a new one if there is none.
+    """The testnet's launcher; a new one if there is none, or if it has other code than is installed.
 
     Raises:
         LauncherError: it can't be started.
+        TestnetError: it has other code, and replacing it would stop nodes.
     """
     client = launcher_client(testnet)
+    if client.is_alive() and not client.has_installed_code():
+        if is_up(testnet):
+            folder = shlex.quote(str(testnet.directory))
+            raise TestnetError(
+                f"{testnet.directory} still runs another version of bflnode, as after an update: run "
+                f"`bflnode testnet down {folder}`, then `bflnode testnet up {folder}`"
+            )
+        stop_launcher(testnet)
     if not client.is_alive():
         client = start_launcher(testnet.run).client
     return client
@@ -143,7 +153,8 @@ def up(
     Raises:
         HomeError: there is no node of that name.
         LauncherError: no process can be started.
-        TestnetError: the task needs torch and it is missing; a port is taken; a node ended, or did not respond in time.
+        TestnetError: the task needs torch and it is missing; a port is taken; the running nodes have other code; a
+            node ended, or did not respond in time.
     """
     homes = [testnet.home(name) for name in names] or list(testnet.homes)
     close_to_others(testnet.private)

@@ -37,6 +37,7 @@ from typing import NoReturn
 from bflnode.fl import runtime
 from bflnode.storage.home_lock import is_same_file
 
+from .code_stamp import code_stamp
 from .launcher_messages import (
     LAUNCHER_MESSAGES,
     NODES_DEADLINE_S,
@@ -46,6 +47,7 @@ from .launcher_messages import (
     LauncherError,
     LauncherMessage,
     LauncherRefused,
+    LoadedCode,
     PreloadBoosting,
     Started,
     StartProcess,
@@ -104,6 +106,7 @@ class _Server:
         listener: where requests come in.
         wake: where signals' numbers arrive.
         has_socket_file: whether the listener can still be reached by its path.
+        code: what was installed when the launcher started.
         tie: a descriptor that is readable once the process to which the launcher is tied has ended.
         children: what was asked for, by process id.
         is_stopping: whether this is the end.
@@ -112,6 +115,7 @@ class _Server:
     listener: socket.socket
     wake: socket.socket
     has_socket_file: Callable[[], bool]
+    code: LoadedCode
     tie: int | None = None
     children: dict[int, StartProcess] = field(default_factory=dict)
     is_stopping: bool = False
@@ -162,6 +166,8 @@ class _Server:
             case PreloadBoosting():
                 runtime.preload_boosting()
                 return request
+            case LoadedCode():
+                return self.code
             case Stop():
                 self.is_stopping = True
                 return Stopped(self._end_children())
@@ -242,6 +248,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except (LauncherError, OSError) as error:
         _log.error("%s", error)
         return 1
+    code = LoadedCode(code_stamp())
     runtime.preload()  # leaves the collector enabled
     gc.disable()  # importing makes little garbage, and looks for it again and again
     for name in PRELOADED_MODULES:
@@ -266,7 +273,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     os.write(sys.stdout.fileno(), READY_LINE)
     forked_for: StartProcess | None = None
     try:
-        _Server(listener, wake, is_reachable, sys.stdin.fileno() if options.tied else None).serve()
+        _Server(listener, wake, is_reachable, code, sys.stdin.fileno() if options.tied else None).serve()
     except _ChildExit as child:
         forked_for = child.request
     if forked_for is not None:  # not above: it would be the context of each exception that the child logs

@@ -13,6 +13,7 @@ from pathlib import Path
 from bflnode.storage.known_process import KnownProcess
 
 from ._sockets import ADDRESS_FILE, new_launcher_socket
+from .code_stamp import code_stamp
 from .launcher_messages import (
     LAUNCHER_MESSAGES,
     NODE_ENTRY,
@@ -24,6 +25,7 @@ from .launcher_messages import (
     LauncherError,
     LauncherMessage,
     LauncherRefused,
+    LoadedCode,
     PreloadBoosting,
     Started,
     StartProcess,
@@ -79,6 +81,16 @@ class LauncherClient:
     def preload_boosting(self) -> None:
         """Spare each later worker the import for a table's baseline; raises `LauncherError` if the launcher is gone."""
         self._ask(PreloadBoosting(), READY_DEADLINE_S)
+
+    def has_installed_code(self) -> bool:
+        """Whether the launcher runs the code that is installed here now; raises `LauncherError` if it is gone."""
+        installed = LoadedCode(code_stamp())
+        try:
+            return self._ask(installed, REQUEST_DEADLINE_S) == installed
+        except LauncherError as error:
+            if isinstance(error.__cause__, ProcessMessageError):  # another release does not know the request
+                return False
+            raise
 
     def is_alive(self) -> bool:
         """Whether a launcher listens."""

@@ -50,6 +50,13 @@ class PreloadBoosting:
 
 
 @dataclass(frozen=True, slots=True)
+class LoadedCode:
+    """The `code_stamp` of the sender. The launcher answers with the one that it had when it started."""
+
+    stamp: str
+
+
+@dataclass(frozen=True, slots=True)
 class Started:
     """The child's process id."""
 
@@ -74,7 +81,7 @@ class LauncherRefused:
     explanation: str
 
 
-LauncherMessage = StartProcess | Stop | Started | Stopped | LauncherRefused | PreloadBoosting
+LauncherMessage = StartProcess | Stop | Started | Stopped | LauncherRefused | PreloadBoosting | LoadedCode
 
 LAUNCHER_MESSAGES: ProcessMessages[LauncherMessage] = ProcessMessages(*get_args(LauncherMessage))
 

@@ -17,9 +17,10 @@ import trio
 from bflnode.fl.support.cores import core_limit
 from bflnode.storage.known_process import KnownProcess
 
+from .code_stamp import REPLACED, RESTART, code_stamp
 from .launcher_client import LAUNCHER_VARIABLE, LauncherClient
 from .launcher_messages import LauncherError
-from .trainer import StartWorker, WorkerProcess
+from .trainer import StartWorker, TrainerError, WorkerProcess
 
 _log = logging.getLogger(__name__)
 
@@ -82,10 +83,14 @@ def worker_starter(threads: int = 1, niceness: int = 0) -> StartWorker:
     """What `trainer.open_trainer` needs: starts workers whose torch uses so many threads, with a priority.
 
     The launcher is the one named by the environment variable `LAUNCHER_VARIABLE`; if it is gone, workers
-    are spawned. Workers inherit this process's `core_limit`.
+    are spawned. Workers inherit this process's `core_limit`. After an update in place, no worker starts: its code
+    would differ from the node's.
     """
+    loaded = code_stamp()
 
     async def start(socket_path: Path, log_path: Path) -> WorkerProcess:
+        if code_stamp() != loaded:
+            raise TrainerError(f"{REPLACED}, so it starts no trainer process: {RESTART}")
         worker = await start_anyhow(socket_path, log_path)
         # It may have ended, which its trainer will notice, or belong to a launcher with more privileges than this node.
         with contextlib.suppress(ProcessLookupError, PermissionError):

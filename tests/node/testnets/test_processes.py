@@ -13,10 +13,12 @@ from bflnode.node.config.settings import load_configuration
 from bflnode.node.testnets import homes as testnet_homes
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import free_ports
-from bflnode.node.workers import _sockets
+from bflnode.node.workers import _sockets, launcher_client
 from bflnode.node.workers.launcher import LauncherError, StartProcess
 from bflnode.storage.home_lock import HomeLock, running_pid
+from tests.fork_server import fork_launcher
 from tests.ready_python import starting_at_once
+from tests.waiting import eventually
 
 OPTIONS = testnet_homes.TestnetOptions(validators=1, rounds=2, clusters=1, control=False)
 
@@ -160,6 +162,24 @@ def test_stopping_everything_ends_the_launcher_and_starting_needs_a_new_one(tmp_
     assert not client.is_alive()
     with pytest.raises(LauncherError, match="no launcher answers"):
         client.start_node(testnet.homes[0].root, (), testnet.homes[0].log_file)
+
+
+def test_a_launcher_with_other_code_starts_no_node(testnet, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    processes.up(testnet)
+    idle = replace(testnet, directory=tmp_path, nodes=())
+    old = fork_launcher(idle.run)
+    monkeypatch.setattr(launcher_client, "code_stamp", lambda: "updated")
+
+    with pytest.raises(processes.TestnetError, match=f"another version .* `bflnode testnet down {testnet.directory}`"):
+        processes.ensure_launcher(testnet)
+    assert processes.is_up(testnet)
+
+    try:
+        assert processes.ensure_launcher(idle).is_alive()
+        with pytest.raises(ProcessLookupError):
+            eventually("the old launcher has ended", lambda: os.kill(old.process_id, 0))
+    finally:
+        processes.stop_launcher(idle)
 
 
 def test_polling_ends_with_what_is_found_or_at_the_deadline() -> None:

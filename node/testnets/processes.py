@@ -20,12 +20,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from bflnode.fl.support.dependencies import is_installed
 from bflnode.node.api.chain_types import Status
-from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import ElsewhereError, RpcError, UnreachableError
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.keys.private_files import close_to_others, warn_of_open_disks
 from bflnode.node.log_reading import log_tail
-from bflnode.node.queries.reader import RunningNode, find_node, find_running, open_reader
+from bflnode.node.queries.reader import RunningNode, client_at, find_node, find_running, open_reader
 from bflnode.node.workers._sockets import launcher_socket
 from bflnode.node.workers.launcher_client import LauncherClient, start_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
@@ -234,7 +233,7 @@ def _find_node(home: Home) -> RunningNode | None:
 def _ask(home: Home, running: RunningNode) -> NodeStatus:
     known = (home.root.name, home.root, running.pid, running.rpc)
     try:
-        with RpcClient(running.rpc) as client:
+        with client_at(home, running.rpc) as client:
             return NodeStatus(*known, client.call("status", timeout_s=STATUS_TIMEOUT_S))
     except (UnreachableError, RpcError) as error:
         return NodeStatus(*known, None, str(error))

@@ -62,6 +62,7 @@ class Cause(StrEnum):
     PEER_ABSENT = "peer-absent"
     NOTIFICATIONS = "notifications"
     HANDLER = "handler"
+    RESTART_NEEDED = "restart-needed"
     SINGLE_RELAY = "single-relay"
     REVOKED_ADMISSION = "revoked-admission"
 

@@ -41,6 +41,7 @@ from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.stewardship.decision_relay import DecisionRelay
 from bflnode.node.sync.following import Follower
 from bflnode.node.sync.synchroniser import Synchroniser
+from bflnode.node.workers.code_stamp import REPLACED, RESTART, code_stamp
 from bflnode.storage._free_space import free_bytes
 from bflnode.storage.blob_store import BlobStore
 
@@ -74,6 +75,9 @@ is longer by as much: blocks are late as well where machines are busy, and quest
 
 LONGEST_PAUSE_S = 60.0
 """What those pauses grow to."""
+
+CODE_CHECK_S = 30.0
+"""How often the installed files are compared with those of the node's start, which takes about 10 ms."""
 
 MAX_ASKED = 16
 """Validators at a time, drawn anew: the middle of their clocks is what counts."""
@@ -148,6 +152,8 @@ class Watch:
         self._clocks_ms: dict[AccountId, int] = {}
         self._task_findings: tuple[int, tuple[Rated, ...]] = (-1, ())
         self._known_names: Names | None = None
+        self._loaded_code = self._installed_code = code_stamp()
+        self._code_checked_ms = now_ms()
         self.warning_sources: list[Callable[[bool], Iterable[Finding]]] = []
         """Services beside the node add theirs; each is told whether the owner asks."""
 
@@ -195,6 +201,7 @@ class Watch:
         genesis, state = chain.genesis, chain.tree
         yield from self._account_findings()
         yield from self._handler_findings()
+        yield from self._code_findings()
         if node.synchroniser.is_far_behind or self._is_shut_out():
             return
         if (ahead_ms := chain.tip_time_ms - now_ms()) > CLOCK_DRIFT_MS:
@@ -252,6 +259,13 @@ class Watch:
             goes_on = f"this clears when the handler succeeds, or {EXPIRY_S / 60:.0f} minutes after its last error"
             is_problem = validators.exceeds_third(validators.weight_of(affected))
             yield Rated(Finding(Cause.HANDLER, "this node", text, remedy, goes_on), is_problem)
+
+    def _code_findings(self) -> Iterator[Rated]:
+        if abs(now_ms() - self._code_checked_ms) >= 1000 * CODE_CHECK_S:
+            self._installed_code, self._code_checked_ms = code_stamp(), now_ms()
+        if self._installed_code != self._loaded_code:
+            text = f"{REPLACED}, so it may run a mixture of two releases"
+            yield Rated(Finding(Cause.RESTART_NEEDED, "this node", text, RESTART))
 
     def _present(self) -> set[AccountId]:
         """The accounts whose nodes are known to run. Only validators connect to all sites, so other nodes ask them."""

@@ -9,7 +9,9 @@ from tests.node.stored_homes import home_of
 
 async def test_health_asks_for_a_restart_after_an_update_in_place(tmp_path, monkeypatch):
     monkeypatch.setattr(health_monitor, "CODE_CHECK_S", 0)
-    async with opened([home_of(tmp_path / "home", Harness())]) as [node]:
+    harness = Harness()
+    harness.block()
+    async with opened([home_of(tmp_path / "home", harness)]) as [node]:
         assert Cause.RESTART_NEEDED not in {one.cause for one in node.watch.warnings()}
         monkeypatch.setattr(health_monitor, "code_stamp", lambda: "updated")
         assert Cause.RESTART_NEEDED in {one.cause for one in node.watch.warnings()}

@@ -1,7 +1,7 @@
 """Tells a testnet's own homes from those of members, and gives the advice that applies only to them."""
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -38,6 +38,12 @@ def is_testnet_key(path: Path) -> bool:
     if path.name == "admission.key":
         return path.parent in _being_made or (path.parent / "testnet.json").is_file()
     return is_testnet_home(path.parent.parent)
+
+
+def has_public_data(options: Mapping[str, Any]) -> bool:
+    """Whether a testnet with these options partitions a published dataset, and not the user's data."""
+    is_own = options.get("sites") or options.get("data") or options.get("dataset") in ("imagefolder", "npz", "table")
+    return not is_own
 
 
 def repair_advice(root: Path) -> str:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Self
 
 from bflnode.consensus.codec.types import AccountId, Signature
 from bflnode.fl.support.text_file import TextFileError, read_text
+from bflnode.node.keys.home_access import foreign_parent, make_top_folder, other_owner, refusal_text
 from bflnode.node.keys.private_files import (
     NO_PERMISSIONS,
     closing_advice,
@@ -86,11 +87,12 @@ class Home(HomeLayout):
         return f"start it with `bflnode start --home {shlex.quote(str(self.root))}`"
 
     def require(self) -> Self:
-        """Check that this is an initialised home.
+        """Check that this is an initialised home of this user.
 
         Raises:
             HomeError: it is not.
         """
+        require_owner(self.root)
         if not self.genesis_file.is_file():
             if self.network_file.is_file():
                 raise HomeError(
@@ -277,10 +279,22 @@ def _read_admission(path: Path) -> tuple[AccountId, Signature, bytes | None]:
     return account, Signature(credential), sealed
 
 
+def require_owner(root: Path) -> None:
+    """Raise `HomeError` if a home, a testnet's folder or an existing folder for one belongs to another user."""
+    if (owner := other_owner(root)) is not None:
+        raise HomeError(refusal_text(root, owner))
+
+
 def require_private_disk(root: Path) -> None:
-    """Raise `HomeError` if a new home would be on a disk without permissions, unless it is a testnet's own."""
+    """Raise `HomeError` if a new home would be in another user's folder, or on a disk without permissions.
+
+    A testnet's own home may be on such a disk.
+    """
+    require_owner(root)
     if is_testnet_home(root):
         return
+    if not os.path.lexists(root) and (parent := foreign_parent(root)) is not None:
+        raise HomeError(refusal_text(*parent))
     for place in (root, root / "config", root / "data"):  # a folder may be a link or a mount
         if lacks_permissions(place):
             raise HomeError(
@@ -305,12 +319,13 @@ def make_home(root: Path, *, account_seed: bytes | None = None, remote_key: "Rem
     from bflnode.consensus.codec.keys import SecretKey
 
     home = Home(root)
+    require_owner(root)
     if home.genesis_file.exists():
         raise HomeError(f"{root} already holds a node's keys: use another --home, or continue with this one")
     require_private_disk(root)
     try:
-        home.configuration_file.parent.mkdir(parents=True, exist_ok=True)
-        for folder in (home.rounds.parent, home.run):
+        make_top_folder(root)
+        for folder in (home.configuration_file.parent, home.rounds.parent, home.run):
             make_private_folder(folder)
         home.rounds.mkdir(exist_ok=True)
         if not home.account_key_file.exists():

@@ -264,9 +264,10 @@ class HomeLayout:
 
     @property
     def private(self) -> tuple[Path, ...]:
-        """What is for the owner only: keys, the credential, and folders with all that is in them.
+        """What is for the owner only, even if the top folder is shared: keys, the credential, and whole folders.
 
-        In `data` are the own data, models trained on them, the journal and the signer's log; in `run` sockets and logs.
+        `config` has settings and passwords; `data` the own data, models trained on them, the journal and the signer's
+        log; `run` sockets and logs.
         """
         keys = (self.account_key_file, self.peer_key_file, self.network_key_file, self.data_key_file)
-        return (*keys, self.admission_file, self.root / "data", self.run)
+        return (*keys, self.admission_file, self.root / "config", self.root / "data", self.run, self.drafts)

@@ -43,7 +43,7 @@ def make_private_folder(path: Path) -> None:
     close_to_others([path])
 
 
-def close_to_others(paths: Iterable[Path]) -> None:
+def close_to_others(paths: Iterable[Path], *, is_logged: bool = True) -> None:
     """Take the rights of all but the owner from what every user may open, and say so in the log.
 
     What everybody may open was made so by the umask. A group that may and others that may not is somebody's intention
@@ -61,7 +61,7 @@ def close_to_others(paths: Iterable[Path]) -> None:
                 closed.append(str(path))
             else:
                 warn_of_open_disks([path])
-    if closed:
+    if closed and is_logged:
         _log.warning("every user of this machine could open %s: now only the owner can", ", ".join(closed))
 
 

@@ -20,6 +20,7 @@ from bflnode.node.config.home import (
     replace_key_file,
     require_private_disk,
 )
+from bflnode.node.keys.home_access import make_top_folder
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.p2p.messages import hello_payload
@@ -63,6 +64,7 @@ def move_key(node: Home, signer: Home, socket: Path | None = None) -> RemoteKey:
         if wal.is_new and node.chain.exists():
             raise HomeError(f"{node.signer_wal} is missing: start the node, which creates a new one, and stop it again")
         try:
+            make_top_folder(signer.root)
             for folder in (signer.account_key_file.parent, signer.signer_wal.parent, signer.run):
                 make_private_folder(folder)
             write_durably(signer.account_key_file, text.encode(), mode=KEY_MODE)

@@ -27,7 +27,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_analysis, is_masked
 from bflnode.consensus.codec.record_json import parse_record, record_to_json
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, AtMost, Hash, Unsigned
-from bflnode.consensus.store.archive import SUMMARIES, TaskSummary
+from bflnode.consensus.store.archive import SUMMARIES, TaskSummary, registrations
 from bflnode.consensus.store.membership import current_key, governance, lineage
 from bflnode.consensus.store.tables import (
     ABSTENTIONS,
@@ -77,7 +77,7 @@ class TaskView(Record):
     revealed: Annotated[tuple[Unsigned, ...], AtMost(1_000_000)] = ()
     """Rounds of a private task in which this account has, or may have, revealed a model."""
     members: Annotated[tuple[AccountId, ...], AtMost(MAX_CLIENTS)] = ()
-    """The present participants of an open masked task."""
+    """The present participants of an open masked task; without masks and noise, those that may have sent an update."""
     cohort: Annotated[tuple[AccountId, ...], AtMost(1_000_000)] = ()
     """The accounts of all masked sums that contain, or may contain, an update of this account."""
     refusal: Annotated[str, AtMost(500)] = ""
@@ -347,6 +347,9 @@ class ContextReader:
             refusal=registration_refusal(state, task, self._account),
             pinned=tuple(current_key(state, account) for account in task.cohort),
         )
+        if view.has_plain_updates:
+            senders = (one for one in registrations(state, task.id) if one.included or not one.is_leaving)
+            view = replace(view, members=tuple(current_key(state, one.account) for one in senders))
         if (summary := SUMMARIES.get(state, task.id)) is not None:
             return self._archived_view(view, task, summary)
         if view.is_masked:

@@ -558,9 +558,13 @@ def _classes(
             f"--cut {text_of(_round_number(abs(float(np.nanmedian(target.numbers))) or 1.0))}, or give --regression"
         )
     if len(names) < 2 or len(names) > MAX_CLASSES:
+        remedy = "draft from a site that has all classes"
+        if len(names) > MAX_CLASSES:
+            example = f'value.{toml_key(target.name)}.{toml_key(names[-1])} = "GROUP"'
+            remedy = f"group its values in the column mapping file, with lines such as {printable(example)}"
         raise DatasetError(
             f"{table.path}: {target.name} has {len(names)} values with {min_persons} or more persons each, but only "
-            f"2 to {MAX_CLASSES} can be classes: name another --outcome, or draft from a site that has all classes"
+            f"2 to {MAX_CLASSES} can be classes: name another --outcome, or {remedy}"
         )
     if counts[counts >= MIN_ROWS].sum() < counts.sum() / 2:
         raise DatasetError(

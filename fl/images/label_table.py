@@ -2,11 +2,12 @@
 
 import tempfile
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
 
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.support.anonymous_file import anonymous_file
 from bflnode.fl.tables.loading import _load_mapping
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.mapping import Answers, answers_beside
@@ -58,7 +59,7 @@ def read_label_member(
     if path.is_dir():
         return read_label_table(path / name, options)
     mapping = mapping_name(name)
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         copy = Path(folder, f"labels{full_suffix(name)}")
         copies = {name: copy} | ({mapping: answers_beside(copy)} if mapping in others else {})
         for file in read_files(path, set(copies)):
@@ -66,7 +67,7 @@ def read_label_member(
                 raise DatasetError(
                     f"{path}: {examples([file.path])} is damaged or too large: unpack it, and give it with --labels"
                 )
-            copies[file.path].write_bytes(file.content)
+            stack.enter_context(anonymous_file(copies[file.path])).write_bytes(file.content)
         try:
             table, answers = read_label_table(copy, options)
         except DatasetError as error:

@@ -20,6 +20,7 @@ from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.memory import MemoryData, in_common_form, load_memory, read_memory, with_common_class_labels
 from bflnode.fl.loaders.options import FILE_SPLIT_ADVICE, RANDOM_SPLIT, LoadOptions
 from bflnode.fl.loaders.own_split import own_split
+from bflnode.fl.support.anonymous_file import anonymous_file
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.node.data._examples import explicit_source, split_source
 from bflnode.node.data.datasets import FOLDER, TABLE, kind_and_place, shown
@@ -177,8 +178,7 @@ def _read_frame(frame: Any, options: LoadOptions) -> Shard:
             'name the target of the DataFrame with outcome="COLUMN", or give its `dictionary`; for data without a '
             "target, give frame.to_numpy()"
         )
-    with TemporaryDirectory(prefix="bflnode-") as folder:
-        file = Path(folder, "DataFrame.csv")
+    with TemporaryDirectory(prefix="bflnode-") as folder, anonymous_file(Path(folder, "DataFrame.csv")) as file:
         frame.to_csv(file, index=any(name is not None and name not in frame.columns for name in frame.index.names))
         return load(TABLE, file, options)
 

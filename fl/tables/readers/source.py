@@ -6,7 +6,6 @@ import io
 import lzma
 import re
 import shutil
-import tempfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
@@ -18,6 +17,7 @@ from typing import Any, BinaryIO
 
 import numpy as np
 
+from bflnode.fl.support.anonymous_file import anonymous_file
 from bflnode.fl.tables.values.table import UnreadableTable
 
 from . import limits
@@ -56,14 +56,14 @@ class Source:
 
     @contextmanager
     def on_disk(self) -> Iterator[Path]:
-        """Provide an uncompressed file for random access; a temporary copy is readable only by the user."""
+        """Provide an uncompressed file for random access; a temporary copy ends with the process."""
         if self.decompress is None:
             yield self.path
             return
-        with tempfile.NamedTemporaryFile(prefix="bflnode-table-") as copy, self.open() as file:
-            shutil.copyfileobj(file, copy)
-            copy.flush()
-            yield Path(copy.name)
+        with anonymous_file() as path:
+            with self.open() as file, path.open("wb") as copy:
+                shutil.copyfileobj(file, copy)
+            yield path
 
     def count_lines(self) -> int:
         """Count line ends; raise `UnreadableTable` as soon as there are too many, or a line is too long."""

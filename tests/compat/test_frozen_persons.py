@@ -50,7 +50,7 @@ def north(tmp_path):
 
 
 def test_the_record_and_the_spent_budget_of_a_released_home_are_read_as_they_are(north):
-    record = {file: file.read_bytes() for file in north.root.glob("data/privacy/used*")}
+    record = {file: file.read_bytes() for file in north.root.glob("data/privacy/used-*")}
     [before] = recorded(north.root.parent, "north")["data list"]
 
     [now] = read("data", "list", "--home", north.root)
@@ -60,7 +60,7 @@ def test_the_record_and_the_spent_budget_of_a_released_home_are_read_as_they_are
     assert now["privacy"]["epsilon"] == pytest.approx(2)
     assert (warnings, lost_exports(store, context)) == ([], [])
     assert len(json.loads((north.root / "data/privacy/used.json").read_text())["recorded"]) == 1
-    assert {file: file.read_bytes() for file in north.root.glob("data/privacy/used*")} == record
+    assert {file: file.read_bytes() for file in north.root.glob("data/privacy/used-*")} == record
 
 
 def test_the_persons_in_a_released_record_get_no_second_budget(north):

@@ -1,4 +1,4 @@
-"""The tasks whose persons a restored home does not know, and the gate's check of a dataset's persons.
+"""The tasks whose persons a restored or damaged home does not know, and the gate's check of a dataset's persons.
 
 The chain commits to the content that each task registered. If the home has neither recorded nor stored that content,
 anybody in a later export may have been in it, so no other budget can take further persons. The owner ends that hold by
@@ -8,7 +8,6 @@ importing the export again, or by confirming its loss. Functions raise as `Datas
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 
 from bflnode.fl.data.overlap import fingerprints, shared_records, shared_units, without_known
 from bflnode.fl.data.samples import DatasetError, Shard
@@ -20,7 +19,7 @@ from bflnode.node.privacy.context import NO_TASK, Context, TaskView
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event
 
-from ._used_persons import Use, use_of
+from ._used_persons import Use, file_state, use_of
 from .store import DatasetStore, budget_name
 from .used_data import may_lack_tasks, predates_ledger
 from .withdrawal_checks import identified_keys, withdrawals
@@ -89,7 +88,7 @@ def used_elsewhere(store: DatasetStore, name: str, budget: str, version: str = "
     others = {other: path for other, path in used.files().items() if other != budget}
     if not others or (path := store.files(name).get(version or store.version(name))) is None:
         return None
-    state = tuple(map(_file_state, (path, *others.values()))), used.key()
+    state = tuple(map(file_state, (path, *others.values()))), used.key()
     with suppress(KeyError):  # another thread may clear the results at any time
         return _overlaps[state]
     own, known = used.fingerprints_of(path), used.by_budget()
@@ -98,11 +97,6 @@ def used_elsewhere(store: DatasetStore, name: str, budget: str, version: str = "
         _overlaps.clear()
     _overlaps[state] = overlap = next(found, None)
     return overlap
-
-
-def _file_state(path: Path) -> tuple[Path, int, int, int]:
-    status = path.stat()
-    return path, status.st_ino, status.st_mtime_ns, status.st_size
 
 
 def lost_exports(store: DatasetStore, context: Context) -> list[LostExport]:

@@ -1,12 +1,17 @@
 """The persons whom tasks have used, by privacy budget. A person belongs to the first budget that uses them, for good.
 
     data/privacy/used-BUDGET.fingerprints   keyed hashes of their identifiers and rows; see `fl.data.overlap`
-    data/privacy/used.json                  the dataset versions that those files cover
+    data/privacy/used.json                  the hash of each of those files, and the dataset versions that it covers
 
 The gate records a dataset version before its first release. Versions up to 0.11.0 recorded a used dataset only when it
 was replaced or removed, and a restored home learns of some uses from the chain. `complete` records both kinds.
+
+A file with another hash covers nothing. `complete` then records the stored datasets again, and the other uses count as
+lost exports, which keep other budgets from taking further persons.
 """
 
+import hashlib
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -19,13 +24,25 @@ from pydantic import TypeAdapter, ValidationError
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.folder_dataset import stored_folder
-from bflnode.fl.data.overlap import fingerprints, has_units, merged, units_of_shared_rows
+from bflnode.fl.data.overlap import (
+    count_missing_datasets,
+    fingerprints,
+    has_units,
+    largest_row_count,
+    merged,
+    readable_part,
+    unit_fingerprints,
+    units_of_shared_rows,
+    without_identified,
+)
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.data.splitting import light_records
+from bflnode.fl.dp.former_people import Former
 from bflnode.fl.dp.row_matching import without_rows
 from bflnode.fl.tables.schemas.persons import identifiers_of
 from bflnode.fl.tables.values.table import Table
 from bflnode.node.config.home import KEY_MODE, HomeError
+from bflnode.node.data.datasets import MAX_REMEMBERED
 from bflnode.node.formatting import listed, printable
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event, Ledger
@@ -49,6 +66,9 @@ class Datasets(Protocol):
     def files(self, name: str) -> dict[str, Path]:
         """A dataset's file and its copies, by version."""
 
+    def former(self, name: str) -> tuple[Former, ...]:
+        """The fingerprints of the datasets that were replaced or removed under a name."""
+
     def comparable(self, shard: Shard) -> Shard:
         """A dataset with unkeyed hashes of its identifiers."""
 
@@ -64,11 +84,19 @@ class _Index:
         key_check: a hash of the fingerprints' key. Under another key they match nobody, and cover nothing.
         recorded: the uses whose persons are in the fingerprints.
         lost: task id and budget of the uses whose export the owner has confirmed as lost.
+        hashes: by budget, the SHA-256 of the file for which `recorded` and `lost` hold; while the file is being
+            replaced, also that of the next one. None from versions up to 0.12.0, which ignore and drop this key.
     """
 
     key_check: str = ""
     recorded: tuple[Use, ...] = ()
     lost: tuple[tuple[str, str | None], ...] = ()
+    hashes: dict[str, tuple[str, ...]] | None = None
+
+    def of_budgets(self, hashes: dict[str, tuple[str, ...]]) -> "_Index":
+        """The entries of only these budgets, with the hashes of their files."""
+        recorded = tuple(use for use in self.recorded if use[1] in hashes)
+        return _Index(self.key_check, recorded, tuple(one for one in self.lost if (one[1] or "") in hashes), hashes)
 
 
 _INDEX = TypeAdapter(_Index)
@@ -79,8 +107,10 @@ class _LedgerUses:
 
     Attributes:
         current: by dataset, the uses since its file was stored. Formats 1 to 3 recorded no version, and some no name.
-        retired: the uses of files that were replaced or removed since, which every release has recorded then.
-        missing: releases from files that a restore has lost, and registrations that were recovered from the chain.
+        retired: the uses of files that were replaced or removed since.
+        missing: releases from those files and from files that a restore has lost, and registrations that were
+            recovered from the chain.
+        imported: by dataset, the versions that were stored.
         stored_names: the datasets that were stored since the last use without a name.
         budgets: those with a release.
         without_identifiers: name and budget of the datasets that had no privacy unit in a release.
@@ -90,6 +120,7 @@ class _LedgerUses:
         self.current: dict[str, dict[Use, Entry]] = {}
         self.retired: set[Use] = set()
         self.missing: list[Entry] = []
+        self.imported: dict[str, set[str]] = defaultdict(set)
         self.stored_names: set[str] = set()
         self.budgets: set[str] = set()
         self.without_identifiers: set[tuple[str, str]] = set()
@@ -98,10 +129,10 @@ class _LedgerUses:
         if entry.event in (Event.ADDED, Event.REMOVED):
             uses = self.current.pop(entry.dataset, {})
             self.stored_names.add(entry.dataset)
-            if entry.event is Event.REMOVED or entry.note:
+            self.imported[entry.dataset].update(filter(None, [entry.version]))
+            self.missing += (one for one in uses.values() if one.version)
+            if entry.event is Event.REMOVED or entry.note:  # an import without a note found no file to replace
                 self.retired.update(use for use, one in uses.items() if one.version)
-            else:  # an import without a note found no file to replace
-                self.missing += (one for one in uses.values() if one.version)
         elif entry.event in RELEASES:
             self.budgets.add(entry.budget)
             if entry.version and not entry.unit:
@@ -112,6 +143,11 @@ class _LedgerUses:
             self.current.setdefault(entry.dataset, {}).setdefault(use_of(entry), entry)
             if not entry.dataset:
                 self.stored_names.clear()
+
+    def releases(self) -> list[Entry]:
+        """One release for each use of a known version."""
+        entries = (*self.missing, *(one for own in self.current.values() for one in own.values()))
+        return [one for one in entries if one.version]
 
     def of_file(self, name: str) -> list[Use]:
         """The uses that the stored file of this name has had, or may have had."""
@@ -127,15 +163,17 @@ class UsedPersons:
         self._store, self.key = store, key
         self._folder = store.ledger.path.parent
         self._index_file = self._folder / "used.json"
+        self._migrated: tuple[object, _Index] | None = None
 
     def files(self) -> dict[str, Path]:
         """By budget, the file with the fingerprints of its persons."""
-        return {path.stem.removeprefix("used-"): path for path in sorted(self._folder.glob("used-*.fingerprints"))}
+        with disk_errors(self._folder, "listing fingerprints of datasets"):  # `glob` would hide a disk error
+            paths = sorted(self._folder.iterdir()) if is_present(self._folder) else []
+        return {path.stem.removeprefix("used-"): path for path in paths if path.match("used-*.fingerprints")}
 
     def by_budget(self) -> dict[str, bytes]:
         """The fingerprints of each budget's persons."""
-        with disk_errors(self._folder, "reading fingerprints of a dataset"):
-            return {budget: path.read_bytes() for budget, path in self.files().items()}
+        return {budget: readable_part(self._content(budget)) for budget in self.files()}
 
     def used_budgets(self) -> set[str]:
         """The budgets under which something has left the node."""
@@ -199,17 +237,31 @@ class UsedPersons:
 
     def complete(self) -> None:
         """Record the stored datasets that the ledger shows as used, and that the gate has not recorded."""
-        for path, budget, versions in list(self._unrecorded_files()) if self.key() else ():
+        if not self.key():
+            return
+        if self._stored_index().hashes is None and self.files():
+            self._save(self._index())
+        for path, budget, versions in list(self._unrecorded_files()):
             with suppress(DatasetError):  # a damaged file must stay replaceable
                 self.add(budget, self.fingerprints_of(path), versions)
 
+    def identify(self, shard: Shard, budget: str) -> None:
+        """Record the identifiers of a dataset's persons whose rows this budget has used without identifiers."""
+        if shard.train.units is not None and (known := without_identified(readable_part(self._content(budget)))):
+            units = units_of_shared_rows(self._store.comparable(shard), self.key(), known)
+            self.add(budget, unit_fingerprints(units, self.key()))
+
     def add(self, budget: str, persons: bytes, versions: Collection[str] = ()) -> None:
         """Add fingerprints to a budget, and then the versions that they cover: a crash in between only repeats this."""
-        path = self._folder / f"used-{budget}.fingerprints"
+        index, path, before = self._index(), self._path(budget), self._content(budget)
+        content, hashes = merged(readable_part(before), persons), index.hashes or {}
+        digest = hashlib.sha256(content).hexdigest()
+        if budget in hashes and content != before:
+            self._save(replace(index, hashes=hashes | {budget: (*hashes[budget], digest)}))
         with disk_errors(path, "writing fingerprints of a dataset"):
-            write_durably(path, merged(path.read_bytes() if is_present(path) else b"", persons), mode=KEY_MODE)
-        index = self._index()
-        self._save(replace(index, recorded=tuple(sorted({*index.recorded, *((one, budget) for one in versions)}))))
+            write_durably(path, content, mode=KEY_MODE)
+        recorded = tuple(sorted({*index.recorded, *((one, budget) for one in versions)}))
+        self._save(replace(index, recorded=recorded, hashes=hashes | {budget: (digest,)}))
 
     def known_uses(self) -> set[Use]:
         """The uses that are recorded, or that `complete` would record."""
@@ -220,8 +272,7 @@ class UsedPersons:
         """One release of each dataset version that the ledger has, and whose persons are not known."""
         known = self.known_uses()
         with self._store.ledger.tally(_LedgerUses) as uses:
-            entries = [*uses.missing, *(one for own in uses.current.values() for one in own.values())]
-        return [one for one in entries if one.version and use_of(one) not in known]
+            return [one for one in uses.releases() if use_of(one) not in known]
 
     def confirmed_losses(self) -> set[tuple[str, str | None]]:
         """Task id and budget of the uses whose export the owner has confirmed as lost."""
@@ -233,15 +284,15 @@ class UsedPersons:
         self._save(replace(index, lost=tuple(dict.fromkeys((*index.lost, *losses)))))
 
     def _recorded(self) -> set[Use]:
-        with self._store.ledger.tally(_LedgerUses) as uses:
-            return {*uses.retired, *self._index().recorded}
+        return set(self._index().recorded)
 
     def _unrecorded_files(self) -> Iterator[tuple[Path, str, set[str]]]:
         """The stored files that a budget has used and not recorded, with all versions that they stand for."""
         recorded = self._recorded()
         for name in self._store.names():
             with self._store.ledger.tally(_LedgerUses) as uses:
-                own, missing = [use for use in uses.of_file(name) if use not in recorded], list(uses.missing)
+                own = [use for use in uses.of_file(name) if use not in recorded]
+                missing = [one for one in uses.missing if not one.version or use_of(one) not in recorded]
             files = self._store.files(name) if own or missing else {}
             for version, path in files.items():
                 unrecorded = (one for one in missing if (version, one.budget) not in recorded)
@@ -257,12 +308,68 @@ class UsedPersons:
         task, commitment = (Hash(bytes.fromhex(text)) for text in (release.task, release.commitment))
         return self._store.commits_to(task, commitment, version)
 
+    def _path(self, budget: str) -> Path:
+        return self._folder / f"used-{budget}.fingerprints"
+
+    def _content(self, budget: str) -> bytes:
+        path = self._path(budget)
+        with disk_errors(path, "reading fingerprints of a dataset"):
+            return path.read_bytes() if is_present(path) else b""
+
     def _index(self) -> _Index:
+        """The entries of `used.json` that hold for today's files."""
+        stored = self._stored_index()
+        with disk_errors(self._folder, "reading fingerprints of a dataset"):
+            found = {budget: (_file_hash(path, file_state(path)),) for budget, path in self.files().items()}
+        if stored.hashes is not None:
+            return stored.of_budgets(
+                {name: one for name, one in found.items() if one[0] in stored.hashes.get(name, ())}
+            )
+        state = (stored, found, len(self._store.ledger.entries("")))
+        if self._migrated is None or self._migrated[0] != state:
+            self._migrated = state, self._with_hashes(stored, found)
+        return self._migrated[1]
+
+    def _with_hashes(self, index: _Index, found: dict[str, tuple[str, ...]]) -> _Index:
+        """Migrate an index that has no hashes, or is missing. Every version has recorded a use when its file went.
+
+        The stored datasets are left for `complete` to record again, which is exact.
+        """
+        stored = {version for name in self._store.names() for version in self._store.files(name)} if found else set()
+        with self._store.ledger.tally(_LedgerUses) as uses:
+            claimed = {*uses.retired, *index.recorded}
+            releases = uses.releases()
+            imported = {name: versions - stored for name, versions in uses.imported.items()}
+        gone = {use for use in claimed if use[0] not in stored}
+        intact = {
+            budget: digest
+            for budget, digest in found.items()
+            if self._seems_complete(budget, [one for one in releases if use_of(one) in gone], imported)
+        }
+        return replace(index, recorded=tuple(sorted(gone))).of_budgets(intact)
+
+    def _seems_complete(self, budget: str, releases: list[Entry], imported: dict[str, set[str]]) -> bool:
+        """Whether a file without a recorded hash has the datasets of these releases, by the evidence that remains.
+
+        The fingerprints of a name's former datasets do not say which were used, but the ledger says how many were not.
+        """
+        content, own = self._content(budget), [one for one in releases if one.budget == budget]
+        if readable_part(content) != content or max((one.rows for one in own), default=0) > largest_row_count(content):
+            return False
+        for name in {one.dataset for one in own}:
+            unused = imported.get(name, set()) - {use_of(one)[0] for one in own}
+            with suppress(DatasetError):
+                former = b"".join(one.records for one in self._store.former(name))
+                if count_missing_datasets(former, content) > len(unused):
+                    return False
+        return True
+
+    def _stored_index(self) -> _Index:
         with disk_errors(self._index_file, "reading the list of used datasets"):
             if not is_present(self._index_file):
                 return _Index()
             index = _parsed(self._index_file, self._index_file.read_bytes())
-        return index if index.key_check == self._key_check() else _Index()
+        return index if index.key_check == self._key_check() else _Index(hashes={})
 
     def _save(self, index: _Index) -> None:
         with disk_errors(self._index_file, "writing the list of used datasets"):
@@ -276,6 +383,18 @@ class UsedPersons:
 def use_of(release: Entry) -> Use:
     """The version and budget of a release. A folder dataset's version ends with the time of its import."""
     return release.version.partition("-")[0], release.budget
+
+
+def file_state(path: Path) -> tuple[Path, int, int, int]:
+    """A key for cached results about a file. Unlike the time of modification, a copy cannot keep the time of change."""
+    status = path.stat()
+    return path, status.st_ino, status.st_ctime_ns, status.st_size
+
+
+@lru_cache(maxsize=MAX_REMEMBERED)
+def _file_hash(path: Path, _state: object) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 @lru_cache(maxsize=4)

@@ -1,6 +1,6 @@
 """A person belongs to the first privacy budget that uses them, also after a restore."""
 
-import shutil
+import json
 
 import pytest
 
@@ -12,10 +12,13 @@ from bflnode.node.privacy.owner._binding import choose_dataset
 from bflnode.node.privacy.owner.enrolment import approve
 from bflnode.node.privacy.owner.findings import findings
 from bflnode.node.privacy.policy import PolicyError
+from bflnode.storage.durable import write_durably
 from tests.node.command_line import run
 
 from .exports import Hospital, persons, showing_the_chain
 from .sites import Site, patients
+
+RECORD = ("used-.fingerprints", "used.json")
 
 
 @pytest.fixture
@@ -344,15 +347,13 @@ def test_the_used_dataset_of_an_earlier_release_is_recorded_and_its_unused_one_i
     assert (site.stored("later"), lost(site)) == (persons(3, 3), [])
 
 
-def test_persons_whom_an_earlier_release_gave_two_budgets_are_reported_and_used_by_neither(site):
-    backup = site.backup()
+def test_persons_whom_an_earlier_release_gave_two_budgets_are_reported_and_used_by_neither(site, monkeypatch):
     site.add("later", 2, "--new-persons")
     site.add("shard", 2)
     site.learn("later")
-    record = site.home.privacy_ledger.with_name("used-later.fingerprints")
-    shutil.move(record, backup)
-    site.learn("shard")
-    shutil.move(backup / record.name, record)
+    with monkeypatch.context() as old:
+        old.setattr("bflnode.node.privacy.gate.check_persons", lambda *_: None)
+        site.learn("shard")
     assert {one.kind for one in findings(site.gate, site.context)} == {"weaker-policy"}
     for name in ("shard", "later"):
         with pytest.raises(PolicyError, match="has persons that"):
@@ -367,3 +368,98 @@ def test_a_damaged_list_of_used_datasets_stops_releases_and_can_be_deleted(site)
     index.unlink()
     site.learn("shard")
     assert (index.exists(), lost(site)) == (True, [])
+
+
+def spoil(site, earlier, fingerprints, index):
+    """Damage the two files of the record. `earlier` has their older content."""
+    record, listed = (site.home.privacy_ledger.with_name(name) for name in RECORD)
+    content = record.read_bytes()
+    record.unlink()
+    if fingerprints != "deleted":
+        record.write_bytes({"intact": content, "truncated": content[:-5], "older": earlier[0]}[fingerprints])
+    if index == "deleted":
+        listed.unlink()
+    elif index == "older":
+        listed.write_bytes(earlier[1])
+    elif index == "without hashes":  # as versions up to 0.12.0 write it
+        listed.write_text(
+            json.dumps({key: one for key, one in json.loads(listed.read_text()).items() if key != "hashes"})
+        )
+
+
+def record_of(site):
+    return [site.home.privacy_ledger.with_name(name).read_bytes() for name in RECORD]
+
+
+@pytest.mark.parametrize(
+    ("fingerprints", "index"),
+    [("deleted", "intact"), ("truncated", "intact"), ("older", "older"), ("deleted", "without hashes")],
+)
+def test_a_spoilt_record_of_a_stored_dataset_is_written_again(site, fingerprints, index):
+    earlier = record_of(site)
+    site.add("shard", 2)
+    site.learn("shard")
+    spoil(site, earlier, fingerprints, index)
+    site.add("later", 3, "--new-persons")
+    assert site.stored("later") == persons(3, 3)
+
+
+@pytest.mark.parametrize(
+    ("fingerprints", "index"),
+    [
+        ("deleted", "intact"),
+        ("truncated", "deleted"),
+        ("older", "intact"),
+        ("older", "older"),
+        ("older", "deleted"),
+        ("older", "without hashes"),
+    ],
+)
+def test_a_spoilt_record_of_a_replaced_dataset_holds_new_budgets_until_its_export_returns(site, fingerprints, index):
+    earlier = record_of(site)
+    site.add("shard", 2, first=2)
+    site.learn("shard")
+    site.add("shard", 1)
+    spoil(site, earlier, fingerprints, index)
+    site.add("later", 3, "--new-persons")
+    with pytest.raises(PolicyError, match="does not know the persons.*`bflnode data add shard FILE --force`"):
+        site.learn("later")
+
+    site.command("data", "add", "shard", site.folder / "north.csv", "--force")  # the member file has counted it
+    site.add("shard", 2, first=2)
+    site.add("later", 3, "--new-persons")
+    site.learn("later")
+    assert {len(budgets) for budgets in site.budgets().values()} == {1}
+
+
+@pytest.mark.parametrize("index", ["deleted", "without hashes"])
+def test_intact_fingerprints_without_a_recorded_hash_hold_nothing(site, index):
+    site.add("shard", 2, first=2)
+    site.add("shard", 3, first=3)
+    spoil(site, record_of(site), "intact", index)
+    site.add("later", 2, "--new-persons")
+    assert (site.stored("later"), lost(site)) == (persons(2, 2), [])
+
+
+def test_a_confirmed_loss_is_void_without_its_fingerprints(site):
+    site.add("shard", 2, first=2)
+    for _ in range(2):
+        spoil(site, record_of(site), "deleted", "intact")
+        assert lost(site)
+        site.add("shard", 2, "--confirm-lost", first=2)
+        assert lost(site) == []
+    assert site.add("later", 3, "--new-persons")["known_persons"] == 60
+
+
+def test_a_crash_after_writing_fingerprints_loses_no_earlier_use(site, monkeypatch):
+    def crashing(path, content, mode):
+        write_durably(path, content, mode=mode)
+        if path.suffix == ".fingerprints":
+            raise KeyboardInterrupt
+
+    site.add("shard", 2, first=2)
+    with monkeypatch.context() as patch:
+        patch.setattr("bflnode.node.privacy.datasets._used_persons.write_durably", crashing)
+        with pytest.raises(KeyboardInterrupt):
+            site.learn("shard")
+    assert lost(site) == []

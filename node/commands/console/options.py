@@ -272,33 +272,32 @@ def local_options(function: Function) -> Function:
 
 
 def reading_options(function: Function) -> Function:
-    """What every verb that reads a node has; `--rpc` is not handed to the verb, `reading` finds it."""
-    return click.option(
-        "--rpc",
-        metavar="URL",
-        expose_value=False,
-        callback=_note_rpc,
-        help="JSON-RPC URL of a node to use instead of the node in --home.",
-    )(local_options(function))
-
-
-def _note_rpc(context: click.Context, _parameter: click.Parameter, value: str | None) -> None:
-    if value is not None and not value.startswith(("http://", "https://")):
-        raise click.BadParameter(f"{without_password(value)!r} is not a URL: give one like http://127.0.0.1:26657")
-    context.meta[RPC_URL] = value
-
-
-def writing_options(function: Function) -> Function:
-    """What every verb has that changes a running node without a transaction; `asking` finds it."""
-    return click.option(
+    """What every verb that asks a node has; `reading` and `asking` find `--rpc` and its token, not the verb."""
+    with_token = click.option(
         "--rpc-token-file",
         type=OwnPath(),
         envvar="BFLNODE_RPC_TOKEN_FILE",
         show_envvar=True,
         expose_value=False,
         callback=_note_token_file,
-        help="Access token for --rpc to another machine: a copy of run/rpc.token from that node's home.",
-    )(reading_options(function))
+        help="File with the RPC token for --rpc: a copy of run/rpc.token from that node's home.",
+    )(local_options(function))
+    return click.option(
+        "--rpc",
+        metavar="URL",
+        expose_value=False,
+        callback=_note_rpc,
+        help="JSON-RPC URL of a node to use instead of the node in --home.",
+    )(with_token)
+
+
+writing_options = reading_options
+
+
+def _note_rpc(context: click.Context, _parameter: click.Parameter, value: str | None) -> None:
+    if value is not None and not value.startswith(("http://", "https://")):
+        raise click.BadParameter(f"{without_password(value)!r} is not a URL: give one like http://127.0.0.1:26657")
+    context.meta[RPC_URL] = value
 
 
 def _note_token_file(context: click.Context, _parameter: click.Parameter, value: Path | None) -> None:
@@ -310,6 +309,12 @@ def rpc_url() -> str | None:
     context = click.get_current_context(silent=True)
     url: str | None = None if context is None else context.meta.get(RPC_URL)
     return url
+
+
+def rpc_token_file() -> Path | None:
+    """The value of `--rpc-token-file`."""
+    path: Path | None = click.get_current_context().meta.get(TOKEN_FILE)
+    return path
 
 
 def require_options_after_verb(context: click.Context) -> None:
@@ -332,7 +337,11 @@ def reading(home: "Home", *, is_state_checked: bool = True) -> Iterator["Reader"
     from bflnode.node.queries.reader import connect, open_reader
 
     url = rpc_url()
-    with connect(url) if url is not None else open_reader(home, is_state_checked=is_state_checked) as reader:
+    with (
+        open_reader(home, is_state_checked=is_state_checked)
+        if url is None
+        else connect(url, token_file=rpc_token_file())
+    ) as reader:
         advice = announce_task(reader)
         try:
             yield reader
@@ -346,17 +355,15 @@ def reading(home: "Home", *, is_state_checked: bool = True) -> Iterator["Reader"
 @contextmanager
 def asking(home: "Home") -> Iterator["RpcClient | None"]:
     """The node at `--rpc`, else the one that runs on the home, which lets its own commands change it; None without."""
+    from bflnode.node.api.token import token_for_url
     from bflnode.node.api.version_check import CheckedClient
     from bflnode.node.queries.reader import client_for, find_running
-    from bflnode.node.rpc.access import read_token
 
     if (url := rpc_url()) is not None:
-        path = click.get_current_context().meta.get(TOKEN_FILE)
-        with CheckedClient(url, None if path is None else read_token(path)) as client:
+        with CheckedClient(url, token_for_url(rpc_token_file())) as client:
             yield client
     elif (running := find_running(home.require())) is not None:
-        token = read_token(home.rpc_token_file) if home.rpc_token_file.is_file() else None
-        with client_for(home, running, token) as local:
+        with client_for(home, running) as local:
             yield local
     else:
         yield None

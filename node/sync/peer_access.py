@@ -17,6 +17,8 @@ from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportEr
 from bflnode.node.p2p.peers import HELLO_TIMEOUT_S, Peers
 from bflnode.node.state.chain import Chain
 
+from .file_guard import FileGuard
+
 _log = logging.getLogger(__name__)
 
 MAX_REQUEST_BYTES = 128
@@ -33,9 +35,12 @@ class PeerAccess:
         chain: has the state.
         network: closes connections.
         peers: the greeted peers.
-        is_private: whether the network has a pre-shared key. An open network serves everybody.
+        is_private: whether the network has a pre-shared key. An open network serves every peer.
         credential: this node's admission credential, if any.
         is_invited: whether this node joins by invitation, which implies a network that serves only members.
+
+    Attributes:
+        files: decides which files a served peer gets, also in an open network.
     """
 
     def __init__(
@@ -48,6 +53,7 @@ class PeerAccess:
         credential: Signature | None,
         is_invited: bool = False,
     ) -> None:
+        self.files = FileGuard(chain, network, peers)
         self._chain = chain
         self._network = network
         self._peers = peers

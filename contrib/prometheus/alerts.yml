@@ -10,7 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: the node is not responding"
-          description: The process has exited, or its host is down or unreachable. A validator that stays offline is jailed.
+          description: The process has exited, its host is down or unreachable, or it refuses Prometheus' token. A validator that stays offline is jailed.
           runbook: docs/how-to/troubleshooting.md#a-node-is-down
           runbook_url: '{{ or $externalLabels.bflnode_docs "http://127.0.0.1:8000" }}/how-to/troubleshooting.html#a-node-is-down'
 
@@ -35,11 +35,11 @@ groups:
           runbook_url: '{{ or $externalLabels.bflnode_docs "http://127.0.0.1:8000" }}/how-to/troubleshooting.html#health-check-causes'
 
       - alert: BflnodeDutyFailing
-        expr: bflnode_duty_failures and on (instance) bflnode_problem{cause="duty"} == 1
+        expr: bflnode_problem{cause="duty"} == 1
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the duty {{ $labels.duty }} keeps failing"
+          summary: "{{ $labels.instance }}: a duty keeps failing"
           description: "Run `bflnode health` on the node's machine: it shows the error and the remedy."
           runbook: docs/how-to/troubleshooting.md#failing-duties
           runbook_url: '{{ or $externalLabels.bflnode_docs "http://127.0.0.1:8000" }}/how-to/troubleshooting.html#failing-duties'

@@ -8,5 +8,10 @@ rule_files:
 
 scrape_configs:
   - job_name: bflnode
+    # A copy of the node's run/rpc.token adds the series about tasks and data: see "Prometheus and Grafana" in
+    # docs/how-to/operations.md. Each node has its own token, and then needs its own job_name.
+    # authorization: {credentials_file: bflnode.token}
     static_configs:
       - targets: ["127.0.0.1:26657"]
+        # The alerts and the dashboard select this label.
+        labels: {job: bflnode}

@@ -38,7 +38,7 @@ def test_the_installed_node_trains_without_a_network_or_a_name_server(opt, no_ne
     with running([*machine, "bflnode", "start"], tmp_path / "node.log", env=environment) as node:
         wait_for_url(f"{RPC_URL}/readyz", node)
         assert "proven" in run(*machine, *RESULT, env=environment)
-        check_dashboard()
+        check_dashboard(tmp_path / "home")
 
 
 def test_the_sbom_lists_exactly_the_wheels_with_their_hashes_and_pinned_versions(bundle, opt):

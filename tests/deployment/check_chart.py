@@ -254,7 +254,10 @@ def test_a_founder_is_set_up_in_maintenance_and_then_trains_and_another_pod_join
             assert "proven" in run(*pod.command(*RESULT))
             assert run(*pod.command("python", "-c", SETTINGS)) == "north.example.org 30443 26656 2000000 False\n"
             names = {"node.example.org": 200, "north-bflnode-rpc.default.svc": 200, "other.example.org": 403}
-            answers = {name: httpx.get(RPC_URL, headers={"Host": name}, trust_env=False, timeout=60) for name in names}
+            answers = {
+                name: httpx.get(f"{RPC_URL}/metrics", headers={"Host": name}, trust_env=False, timeout=60)
+                for name in names
+            }
             assert {name: answer.status_code for name, answer in answers.items()} == names
             assert stop_container(node) == 0
 

@@ -53,7 +53,7 @@ def test_a_node_trains_stops_by_a_signal_and_continues_in_a_new_container(image,
         with running(start, tmp_path / log) as node:
             wait_for_url(f"{RPC_URL}/readyz", node)
             results.append(run(*container("sh", "-ec", '"$@" >&2; sha256sum /tmp/*.safetensors', "sh", *RESULT)))
-            check_dashboard()
+            check_dashboard(tmp_path / "volume")
             run(*health)
             assert stop_container(node) == 0
     assert results[0] == results[1]

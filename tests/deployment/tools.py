@@ -97,9 +97,11 @@ def wait_for_url(url: str, process: subprocess.Popen, **options) -> httpx.Respon
     return eventually(f"{url} answers", respond, interval_s=0.5)
 
 
-def check_dashboard() -> None:
+def check_dashboard(home: Path) -> None:
     """Request the first page and all that it links to: an installation may lack templates or static files."""
-    with httpx.Client(base_url=RPC_URL, trust_env=False, timeout=60, follow_redirects=True) as client:
+    assert httpx.get(RPC_URL, trust_env=False, timeout=60).status_code == 401
+    headers = {"Authorization": f"Bearer {(home / 'run/rpc.token').read_text().strip()}"}
+    with httpx.Client(base_url=RPC_URL, headers=headers, trust_env=False, timeout=60, follow_redirects=True) as client:
         links = set(re.findall(r'(?:href|src)="([^"#:]+)"', client.get("/").raise_for_status().text))
         assert len(links) > 6
         statuses = {link: client.get(link).status_code for link in links if "steward" not in link}

@@ -17,6 +17,7 @@ import fcntl
 import os
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import IntEnum
 from pathlib import Path
@@ -40,7 +41,7 @@ from bflnode.consensus.codec.types import Between, BlockId, ChainId
 from bflnode.consensus.tendermint.messages import MAX_HEIGHT, SignerRecord, SignProposal, SignVote, Step, ValidValue
 
 from .durable import sync_folder
-from .errors import CorruptStore, InUseError, StorageError, from_os_error
+from .errors import CorruptStore, InUseError, StorageError, disk_errors, from_os_error
 from .failpoints import Operation, after, before
 
 MAX_RECORD_BYTES = MAX_BLOCK_BYTES + 256 * 1024
@@ -368,6 +369,19 @@ def read_log(data: bytes) -> Iterator[tuple[Mark | LogRecord, int]]:
             raise LogFault(position) from error
         position += FRAME_HEADER.size + len(body)
         yield record, position
+
+
+def signed_height(path: Path) -> int:
+    """The highest height in a log that no process has open, as far as the log is intact; 0 if there is no log.
+
+    Raises:
+        StorageError: the disk fails.
+    """
+    height = 0
+    with disk_errors(path, "reading the signer WAL"), suppress(FileNotFoundError, LogFault):
+        for record, _ in read_log(path.read_bytes()):
+            height = max(height, record.height if isinstance(record, Mark) else _height_of(record))
+    return height
 
 
 def _lock(path: Path) -> int:

@@ -34,7 +34,7 @@ def switch_key(home: Home, *, is_forced: bool, renews_peer_key: bool) -> tuple[A
         if not next_key_file(home).exists():
             raise HomeError(f"{home.root} has no new key: make one with `bflnode keys new`")
         key = read_secret_key(next_key_file(home))
-        with open_store(home) as store:
+        with open_store(home, may_refill=is_forced) as store:
             height, is_heir = store.tip().height, len(lineage(store.load_state(), key.account)) > 1
         if not (is_heir or is_forced):
             raise HomeError(

@@ -21,7 +21,8 @@ from bflnode.storage.errors import CorruptStore, disk_errors, from_os_error
 from bflnode.storage.signer_wal import SignerWal
 
 from .chain import Chain
-from .stored_chain import open_store
+from .rollback import ROLLED_BACK
+from .stored_chain import has_store, open_store
 
 _log = logging.getLogger(__name__)
 
@@ -35,8 +36,14 @@ def open_chain(home: Home, account: AccountId) -> ChainStore:
     Raises:
         HomeError: it is of another chain.
         CorruptStore: it is damaged and isn't moved aside, because nobody else may have it, or for the fourth time.
-        StorageError: the disk is at fault.
+        StorageError: the disk is at fault, or not mounted.
     """
+    if not has_store(home, may_refill=True) and home.signer_wal.exists():
+        _log.warning(
+            "the chain %s is missing, although this node has run: it is fetched from peers again. If no peer has it, "
+            "stop the node, and put the old folder in place of the new one or run `bflnode chain import`",
+            home.chain,
+        )
     try:
         return _open_checked(home)
     except CorruptStore as damage:
@@ -55,7 +62,7 @@ def open_chain(home: Home, account: AccountId) -> ChainStore:
 
 
 def _open_checked(home: Home) -> ChainStore:
-    store = open_store(home)
+    store = open_store(home, may_refill=True)
     try:
         store.check()
     except BaseException:
@@ -228,7 +235,14 @@ def why_silent(wal: SignerWal, height: int, signed: Vote | None, *, is_absent: b
     signed_height = wal.mark[0]
     if signed_height == MAX_HEIGHT:
         return "this key has left the chain by `found --continue`: run `bflnode join` with the new genesis"
-    if signed_height > height or (signed_height == height and not wal.records(height)):
+    if signed_height > height:
+        return (
+            f"this key has signed up to height {signed_height}, but the chain here ends with block {height - 1}: it "
+            "votes once it has the blocks between. If no peer has them, stop the node and run `bflnode chain import` "
+            f"with a backup, or with each file that a rollback has saved in {wal.path.with_name(ROLLED_BACK)}, lowest "
+            "heights first"
+        )
+    if signed_height == height and not wal.records(height):
         return f"this key has signed up to height {signed_height} before: it votes on the next one"
     is_recent = signed is not None and (height <= signed.height + WATCHED_BLOCKS or not is_absent)
     if signed is not None and is_recent and wal.mark < (signed.height, signed.round, Step.PRECOMMIT):

@@ -20,10 +20,10 @@ from bflnode.node.audit.reexecution import AggregationAudit, FaultError
 from bflnode.node.config.home import Home
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.results import kept_result, other_clusters_models
-from bflnode.node.state.stored_chain import open_store
+from bflnode.node.state.stored_chain import store_to_read
 from bflnode.node.workers.round_schemes import round_scheme
 from bflnode.storage.blob_files import StagedBlob
-from bflnode.storage.blob_store import CORRUPT, BlobStore
+from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import InUseError, MissingError
 from bflnode.storage.home_lock import HomeLock
 
@@ -49,7 +49,7 @@ def open_stopped(home: Home, stack: ExitStack) -> StoppedNode:
         remedy = f"stop the nodes with `bflnode testnet down {shlex.quote(str(home.root.parent))}`"
         raise InUseError(home.root, f"this home is in use by {error.holder}", remedy, error.holder) from error
     account = home.load_account()
-    store = stack.enter_context(open_store(home))
+    store = stack.enter_context(store_to_read(home))
     return StoppedNode(home.root.name, account, store, BlobStore(home.blobs), Journal(home.rounds), home)
 
 
@@ -74,10 +74,6 @@ def _is_intact(store: BlobStore, blob: BlobId) -> bool:
     except MissingError:
         return False
     return True
-
-
-def _was_damaged(store: BlobStore, blob: BlobId) -> bool:
-    return (store.root / CORRUPT / blob.hex()).exists() and not store.has(blob)
 
 
 class _IntactCopies(BlobStore):
@@ -117,7 +113,7 @@ class _Repairer:
             if missing := {blob for blob in wanted if not self._copies.has(blob)}:
                 self._recompute(task, record, missing)
             for blob in filter(self._copies.has, wanted):
-                for node in (node for node in self._nodes if _was_damaged(node.blobs, blob)):
+                for node in (node for node in self._nodes if node.blobs.was_damaged(blob)):
                     self._supply(node, task, blob, may_be_linked=True)
         # The model of a cluster with one member can be that member's update, byte for byte.
         updates = {client.revealed.model for record in rounds for client in record.clients if client.revealed}
@@ -143,7 +139,7 @@ class _Repairer:
             unused = other_clusters_models(self.state, task, node.account)
             for blob in sorted(result.shared):
                 nodes = found.setdefault(blob, [])
-                if blob not in unused or node.blobs.has(blob) or _was_damaged(node.blobs, blob):
+                if blob not in unused or node.blobs.has(blob) or node.blobs.was_damaged(blob):
                     nodes.append(node)
         return found
 
@@ -152,7 +148,7 @@ class _Repairer:
 
         def keep(output: StagedBlob) -> None:
             if output.id in missing:
-                damaged = [node for node in self._nodes if _was_damaged(node.blobs, output.id)]
+                damaged = [node for node in self._nodes if node.blobs.was_damaged(output.id)]
                 for node in damaged or self._nodes[:1]:
                     node.blobs.put_file(output.path)
 
@@ -169,7 +165,7 @@ class _Repairer:
     def _supply(self, node: StoppedNode, task: Task, blob: BlobId, *, may_be_linked: bool) -> None:
         if _is_intact(node.blobs, blob) and (may_be_linked or node.blobs.path(blob).stat().st_nlink == 1):
             return
-        if _was_damaged(node.blobs, blob):
+        if node.blobs.was_damaged(blob):
             self.remarks.append(f"{node.name} had a damaged file of task {task.number}, which was replaced.")
         node.blobs.put_file(self._copies.path(blob))
 

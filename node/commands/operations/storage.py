@@ -6,7 +6,7 @@ Reading the chain is `chain`'s. These hold the home's lock, so that no node star
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,7 +26,9 @@ from bflnode.node.commands.console.output import emit, facts, size_text
 from bflnode.node.commands.console.terminal import unfiltered
 
 if TYPE_CHECKING:
+    from bflnode.consensus.codec.types import BlobId
     from bflnode.node.config.home import Home
+    from bflnode.storage.blob_store import BlobStore
 
 FILE = OwnPath(allow_dash=True)
 HEIGHT = click.IntRange(1)
@@ -121,7 +123,7 @@ def chain_import(file: Path, home: "Home", as_json: bool) -> None:
     from bflnode.node.sync.chain_transfer import ImportFaultError, import_chain, open_archive
     from bflnode.storage.archive import MalformedArchiveError
 
-    with stopped(home), open_archive(file) as archive, open_store(home) as store:
+    with stopped(home), open_archive(file) as archive, open_store(home, may_refill=True) as store:
         started_s = time.monotonic()
         with _progress("importing", archive.head.first, archive.head.last) as progress:
             try:
@@ -170,9 +172,8 @@ def chain_prune(keep_rounds: int | None, tasks: tuple[str, ...], dry_run: bool, 
     from bflnode.node.config.settings import load_configuration
     from bflnode.node.state.journal import Journal
     from bflnode.node.state.pruning import Pruned, Pruner
-    from bflnode.node.state.stored_chain import read_only_store, stopped
+    from bflnode.node.state.stored_chain import has_store, read_only_store, stopped
     from bflnode.storage.blob_store import BlobStore
-    from bflnode.storage.errors import MissingError
 
     own: dict[Path, int] = {}
     if tasks:
@@ -180,11 +181,12 @@ def chain_prune(keep_rounds: int | None, tasks: tuple[str, ...], dry_run: bool, 
 
         own = remove_own_models(home, tasks, is_dry_run=dry_run)
     pruned = Pruned((), 0, 0, {})
-    with stopped(home), suppress(MissingError):  # a node that never ran has nothing to remove
+    with stopped(home):
         rounds = load_configuration(home).storage.keep_rounds if keep_rounds is None else keep_rounds
-        with read_only_store(home) as store:
-            pruner = Pruner(store, BlobStore(home.blobs), Journal(home.rounds), rounds, home)
-            pruned = pruner.prune(is_dry_run=dry_run)
+        if has_store(home):
+            with read_only_store(home) as store:
+                pruner = Pruner(store, BlobStore(home.blobs), Journal(home.rounds), rounds, home)
+                pruned = pruner.prune(is_dry_run=dry_run)
     answer = {
         "is_dry_run": dry_run,
         "keep_rounds": rounds,
@@ -217,19 +219,27 @@ def chain_prune(keep_rounds: int | None, tasks: tuple[str, ...], dry_run: bool, 
 def chain_rollback(height: int | None, yes: bool, home: "Home", as_json: bool) -> None:
     """Roll back a stopped node whose state a bug has corrupted.
 
-    Read this first. Blocks are final: a rollback undoes nothing in the network, and the node fetches the same blocks
-    from its peers again. It helps only if this node computed a wrong state and a fixed version computes the right one.
-    The latest blocks are removed and the state is recomputed from the genesis; with --to at the current height, no
-    block is removed.
+    Blocks are final: a rollback undoes nothing in the network, and the node fetches the same blocks from its peers
+    again. It helps only if this node computed a wrong state and a fixed version computes the right one. The latest
+    blocks move to an archive in data/rolled-back, from which `chain import` restores them, and the state is recomputed
+    from the genesis; with --to at the current height, no block is removed.
 
-    Danger: if validators with more than a third of the stake roll back at once, the chain halts, and it may fork if
-    their signer write-ahead logs (WAL) are lost too. Never roll back several validators at a time, never delete
-    data/signer.wal, and make a backup first (`bflnode chain export`). The signer WAL is not changed: the node does not
-    vote until it has passed the last height that it signed.
+    The signer's write-ahead log (WAL) is not changed, so the node does not vote until it has passed the last height
+    that it signed. Never delete data/signer.wal to end that wait: the chain could fork.
     """
-    from bflnode.node.state.stored_chain import ReplayFaultError, open_store, replay, stopped
+    from bflnode.node.state.rollback import import_commands, save_blocks_above
+    from bflnode.node.state.stored_chain import (
+        ReplayFaultError,
+        is_only_validator,
+        replay,
+        require_blocks,
+        stopped,
+        store_to_read,
+    )
 
-    with stopped(home), open_store(home, is_state_checked=False) as store:
+    with stopped(home), store_to_read(home, is_state_checked=False) as store:
+        require_blocks(store)
+        is_alone = is_only_validator(store, home.load_account())
         tip = store.tip().height
         target = max(0, tip - 1) if height is None else height
         if target > tip:
@@ -246,15 +256,19 @@ def chain_rollback(height: int | None, yes: bool, home: "Home", as_json: bool) -
                 state = replay(store, target, progress)
             except ReplayFaultError as error:
                 raise CommandError(f"nothing was changed: {error}", VERIFICATION_FAILED) from error
+        saved = save_blocks_above(home, store, target) if target < tip else None
         store.rewind(target, state)
         seconds = time.monotonic() - started_s
         answer = {"before": tip, "after": target, "state_root": store.tip().state_root.hex(), "seconds": seconds}
-    _say(
-        answer,
-        as_json,
-        f"rolled back to block {target} ({tip - target} removed) in {seconds:.1f} s. The node fetches the blocks from "
-        "its peers again, and resumes voting after the last height that it signed",
-    )
+    text = f"rolled back to block {target} ({tip - target} removed) in {seconds:.1f} s"
+    if saved is not None:
+        text += f". The removed blocks are in {saved}. " + (
+            "This node is the only validator, so the chain halts until it has them again: run"
+            if is_alone
+            else "The node fetches them from its peers again. If no peer has them, stop it and run"
+        )
+        text += f" {import_commands(home, target)}"
+    _say({**answer, "archive": saved and str(saved)}, as_json, text)
 
 
 def _confirm(question: str) -> None:
@@ -263,7 +277,9 @@ def _confirm(question: str) -> None:
 
 
 @click.command("check", epilog=examples("bflnode chain check", "bflnode chain check --models --json"))
-@click.option("--models", is_flag=True, help="Also check all stored models, and quarantine corrupt ones.")
+@click.option(
+    "--models", is_flag=True, help="Also hash all stored models, quarantine corrupt ones, and find missing results."
+)
 @local_options
 def chain_check(models: bool, home: "Home", as_json: bool) -> None:
     """Check a stopped node's storage for corruption.
@@ -272,49 +288,57 @@ def chain_check(models: bool, home: "Home", as_json: bool) -> None:
     quick, and detects corruption but not forgery; `chain verify` detects both. A node checks checksums, heights, tip
     and state at every start. Reports the first fault with exit code 4.
     """
-    from bflnode.node.state.stored_chain import open_store, stopped
+    from bflnode.node.config.settings import load_configuration
+    from bflnode.node.state.kept_files import missing_files, missing_text
+    from bflnode.node.state.stored_chain import require_blocks, stopped, store_to_read
     from bflnode.storage.blob_store import BlobStore
     from bflnode.storage.chain_check import check_links
-    from bflnode.storage.errors import CorruptBlobError, CorruptStore, MissingError
+    from bflnode.storage.errors import CorruptStore
 
     started_s = time.monotonic()
-    corrupt: list[str] = []
-    with stopped(home):
-        try:
-            with open_store(home) as store:
-                store.check()
-                tip, lowest = store.tip().height, store.base + 1
-                with _progress("checking", lowest, tip) as progress:
-                    for height in check_links(store):
-                        progress(height)
-        except CorruptStore as error:
-            raise CommandError(str(error), VERIFICATION_FAILED) from error
-        blobs = BlobStore(home.blobs)
-        stored = blobs.list()
-        for blob in stored if models else ():
-            try:
-                blobs.manifest(blob)
-            except CorruptBlobError:
-                corrupt.append(blob.hex())
-            except MissingError:
-                continue  # a power cut came before it was on the disk
-    seconds = time.monotonic() - started_s
+    try:
+        with stopped(home), store_to_read(home) as store:
+            store.check()
+            require_blocks(store)
+            tip, lowest = store.tip().height, store.base + 1
+            with _progress("checking", lowest, tip) as progress:
+                for height in check_links(store):
+                    progress(height)
+            blobs, has_quota = BlobStore(home.blobs), load_configuration(home).storage.blob_quota > 0
+            stored = blobs.list()
+            corrupt = [blob.hex() for blob in stored if models and _is_corrupt(blobs, blob)]
+            missing = missing_files(store, blobs, home.load_account(), has_quota=has_quota) if models else []
+    except CorruptStore as error:
+        raise CommandError(str(error), VERIFICATION_FAILED) from error
     answer = {
         "height": tip,
         "base": lowest - 1,
         "models": len(stored),
         "models_checked": models,
         "corrupt_models": corrupt,
-        "seconds": seconds,
+        "missing_results": sorted({one.blob.hex() for one in missing}),
+        "seconds": time.monotonic() - started_s,
     }
     emit(answer, as_json, _render_check)
+    faults = []
     if corrupt:
-        aside = home.blobs / "corrupt"
-        message = (
-            f"{len(corrupt)} models were corrupt or truncated, and were moved to {aside}: a running node fetches them "
-            "again"
-        )
-        raise CommandError(message, VERIFICATION_FAILED)
+        faults.append(f"{len(corrupt)} models were corrupt or truncated, and were moved to {home.blobs / 'corrupt'}")
+    if missing:
+        faults.append(missing_text(missing))
+    if faults:
+        remedy = "start the node, which fetches the files that it needs from its peers"
+        raise CommandError(f"{'; '.join(faults)}: {remedy}", VERIFICATION_FAILED)
+
+
+def _is_corrupt(blobs: "BlobStore", blob: "BlobId") -> bool:
+    """Hashes a stored file, and moves a corrupt one aside."""
+    from bflnode.storage.errors import CorruptBlobError, MissingError
+
+    try:
+        blobs.manifest(blob)
+    except MissingError as error:  # otherwise a power cut came before it was on the disk
+        return isinstance(error, CorruptBlobError)
+    return False
 
 
 def _render_check(answer: dict[str, Any]) -> None:

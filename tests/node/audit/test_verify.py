@@ -19,6 +19,7 @@ from bflnode.node.audit.reexecution import ChainFault, Check
 from bflnode.node.audit.verify import TaskReexecution, Verification, verify_chain
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
+from bflnode.storage.errors import MissingError
 from tests.node.learning_chain import ARCHITECTURE, CLIENTS, LearningChain
 from tests.node.valued_chain import ValuedChain
 
@@ -134,10 +135,10 @@ def test_progress_is_told_after_each_block(home: Path) -> None:
     assert heard == [(height, BLOCKS) for height in range(1, BLOCKS + 1)]
 
 
-def test_chain_without_blocks_is_valid(tmp_path: Path) -> None:
+def test_chain_without_blocks_is_not_called_valid(tmp_path: Path) -> None:
     LearningChain(tmp_path).store.close()
-    verification = verify(tmp_path, reexecute=True)
-    assert (verification.tip, verification.verified, verification.is_valid) == (0, 0, True)
+    with pytest.raises(MissingError, match="this home has no blocks"):
+        verify(tmp_path, reexecute=True)
 
 
 def test_result_turns_into_json(home: Path) -> None:

@@ -1,5 +1,7 @@
 """The verbs `chain export`, `import`, `prune`, `rollback`, `check`, `model pin` and `unpin` as a person has them."""
 
+import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -11,8 +13,9 @@ import pytest
 from bflnode.consensus.store.tables import ACCOUNTS, Account
 from bflnode.node.config.home import Home
 from bflnode.storage.home_lock import HomeLock
+from tests.consensus.harness import Harness
 from tests.node.command_line import complaint, read, run
-from tests.node.stored_homes import learning_home
+from tests.node.stored_homes import home_of, learning_home
 
 BLOCKS = 16
 """Of three learning rounds."""
@@ -191,6 +194,27 @@ def test_blocks_are_taken_off_and_come_back(learned: Home, home: Home, tmp_path:
     assert read("chain", "verify", "--reexecute", "--home", home.root)["is_valid"] is True
 
 
+@pytest.mark.parametrize("stakes", [(10,), (10,) * 4])
+def test_the_commands_that_rollbacks_print_restore_every_block(tmp_path: Path, stakes: tuple[int, ...]) -> None:
+    harness = Harness(actors=4, stakes=stakes, specifications=())
+    for _ in range(6):
+        harness.block()
+    home = home_of(tmp_path / "my home", harness)
+    head = read("chain", "head", "--home", home.root)
+    assert Path(read("chain", "rollback", "--to", 4, "--yes", "--home", home.root)["archive"]).is_file()
+    said = run("chain", "rollback", "--to", 0, "--yes", "--home", home.root).stdout
+    assert ("the only validator" in said) == (len(stakes) == 1)
+    for command in re.findall(r"`bflnode (.+?)`", said):
+        assert run(*shlex.split(command)).exit_code == 0
+    assert read("chain", "head", "--home", home.root) == head
+
+
+def test_a_rollback_that_cannot_save_its_blocks_removes_none(home: Home) -> None:
+    home.chain.with_name("rolled-back").touch()
+    assert "saving the blocks" in complaint(run("chain", "rollback", "--yes", "--home", home.root), 1)
+    assert read("chain", "head", "--home", home.root)["height"] == BLOCKS
+
+
 def test_a_rollback_asks_first_and_knows_where_the_chain_ends(home: Home) -> None:
     assert "cannot prompt without a terminal: give --yes" in complaint(run("chain", "rollback", "--home", home.root), 2)
     beyond = run("chain", "rollback", "--to", 99, "--yes", "--home", home.root)
@@ -218,6 +242,7 @@ def test_a_sound_home_passes_the_check_and_a_changed_model_does_not(home: Home) 
         "models": 18,
         "models_checked": True,
         "corrupt_models": [],
+        "missing_results": [],
         "seconds": 0,
     }
     assert "1 to 16, complete and linked" in run("chain", "check", "--home", home.root).stdout

@@ -59,6 +59,7 @@ class Cause(StrEnum):
     PEER_JAILED = "peer-jailed"
     SITE_MISSING = "site-missing"
     RESULT_EVICTED = "result-evicted"
+    RESULT_LOST = "result-lost"
     PEER_ABSENT = "peer-absent"
     NOTIFICATIONS = "notifications"
     HANDLER = "handler"

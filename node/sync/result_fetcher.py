@@ -1,7 +1,7 @@
 """Fetches the missing files of the results that a node keeps. A follower has computed none of them itself."""
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from math import inf
 
@@ -21,7 +21,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.state.chain import Chain
-from bflnode.node.state.results import description_files, kept_result, other_clusters_models, result_models
+from bflnode.node.state.results import description_files, kept_result, required_files, result_models
 from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.errors import MissingError, QuotaError
@@ -47,7 +47,11 @@ class _Download:
 
 
 class ResultFetcher:
-    """Completes each `kept_result` once per run of the node, also of tasks that ended while it was offline."""
+    """Completes each `kept_result` once per run of the node, also of tasks that ended while it was offline.
+
+    Attributes:
+        unavailable: the wanted files that no peer has sent at the last attempt.
+    """
 
     def __init__(self, chain: Chain, exchange: Exchange, account: AccountId) -> None:
         self._chain = chain
@@ -55,6 +59,15 @@ class ResultFetcher:
         self._account = account
         self._history = TaskHistory[None]()
         self._incomplete: dict[Hash, Task] = {}
+        self._lost: dict[BlobId, int] = {}
+        self._waiting = trio.CancelScope()
+        self.unavailable: frozenset[BlobId] = frozenset()
+
+    def repair(self, lost: Mapping[BlobId, int]) -> None:
+        """Also fetch these files, each if the quota has so many bytes free. They replace those of the last call."""
+        if lost.keys() - self._lost.keys():
+            self._waiting.cancel()
+        self._lost = dict(lost)
 
     async def run(self) -> None:
         """Follow the chain until cancelled."""
@@ -63,10 +76,10 @@ class ResultFetcher:
         while True:
             stage = self._stage()
             pause_s = min(2 * pause_s, MAX_PAUSE_S) if stage == checked else PAUSE_S
-            checked = stage
+            checked, self._waiting = stage, trio.CancelScope()
             is_complete = await self._fetch_missing()
             await trio.sleep(PAUSE_S)
-            with trio.move_on_after(inf if is_complete else pause_s):
+            with self._waiting, trio.move_on_after(inf if is_complete else pause_s):
                 while self._stage() == checked:
                     await self._chain.changed.wait()
 
@@ -81,13 +94,17 @@ class ResultFetcher:
         """Ask the peers once for each missing file; False if something is left to check again."""
         if self._chain.store.tip().height == 0:
             return True
-        downloads = await trio.to_thread.run_sync(self._missing)
+        lost = {blob: _Download(blob, MAX_BLOB_BYTES, spare) for blob, spare in self._lost.items()}  # the id binds it
+        wanted = lost | {one.blob: one for one in await trio.to_thread.run_sync(self._missing)}
+        downloads, unavailable = [one for one in wanted.values() if not self._exchange.has(one.blob)], set[BlobId]()
         for one in downloads:
             try:
                 if not one.spare_bytes or await trio.to_thread.run_sync(self._exchange.has_room, one.spare_bytes):
-                    await self._exchange.attempt(one.blob, max_bytes=one.max_bytes)
+                    is_fetched = await self._exchange.attempt(one.blob, max_bytes=one.max_bytes)
+                    unavailable.update(() if is_fetched else (one.blob,))
             except (Rejection, QuotaError) as error:
                 _log.debug("result file %s was not fetched: %s", one.blob.hex()[:12], error)
+        self.unavailable = frozenset(unavailable)
         return not downloads and not any(task.status in ENDED for task in self._incomplete.values())
 
     def _missing(self) -> list[_Download]:
@@ -111,9 +128,8 @@ class ResultFetcher:
         result = kept_result(self._chain.genesis, reader, task, lineage(reader, self._account))
         model_bytes = task.specification.model_bytes
         if result is not None:
-            keeps_all = result.is_own or self._account in current_validators(reader)
-            unused = () if keeps_all else other_clusters_models(reader, task, self._account)
-            for blob in sorted(result.shared.difference(unused)):
+            is_validator = self._account in current_validators(reader)
+            for blob in sorted(required_files(reader, task, result, self._account, is_validator=is_validator)):
                 is_model = profile_of(task).has_model and blob not in description_files(task)
                 max_bytes = model_bytes if is_model else max(MAX_MANIFEST_BYTES, MAX_SCHEMA_BYTES)
                 yield _Download(blob, max_bytes, spare_bytes=0 if result.is_own else model_bytes)

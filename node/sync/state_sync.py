@@ -56,7 +56,7 @@ from bflnode.node.p2p.protection.peer_slots import Worth
 from bflnode.node.p2p.transport.late_nursery import LateNursery
 from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.p2p.transport.tunnel import usable_proxy
-from bflnode.node.state.stored_chain import open_store
+from bflnode.node.state.stored_chain import has_store, open_store
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore, from_os_error
 from bflnode.storage.home_lock import HomeLock
@@ -137,7 +137,7 @@ def has_chain(home: Home, trust: Trust) -> bool:
         HomeError: the trusted block is not among them, though one of its height is.
         StorageError: the disk is at fault.
     """
-    if not home.chain.exists():
+    if not has_store(home, may_refill=True):
         return False
     try:
         store = open_store(home)

@@ -156,3 +156,18 @@ def test_a_pruned_decision_has_a_later_trust_anchor_that_proofs_start_from(tmp_p
     assert applied["trust"] is None
     read("proof", "balance", "-o", proof, "--from", applied["earliest_trust"].partition(":")[0], *place)
     read("proof", "check", proof, "--trust", applied["earliest_trust"], "--trusting-period", "any")
+
+
+@pytest.mark.parametrize(("actor", "base"), [(0, 0), (1, 2)])
+def test_the_only_validator_keeps_its_blocks(tmp_path, actor, base):
+    chain = Harness(actors=2, stakes=(10,), specifications=())
+    chain.block()
+    chain.block()
+    entries = list(chain.tree.entries())
+    chain.block()
+    home = home_of(tmp_path / "home", chain, actor)
+    with open_store(home) as store:
+        snapshots = SnapshotStore(home.snapshots)
+        snapshots.create(store.header(2), store.commit(2), entries)
+        prune(snapshots, store, 1, keep_blocks=1, account=chain.account(actor))
+        assert store.base == base

@@ -345,7 +345,14 @@ def neighbouring_nodes(folder: Path, seed: int) -> Iterator[tuple[Testnet, dict[
     files = {f"node{index}": folder / ("with.csv" if index % 2 else "without.csv") for index in range(NODES)}
     config = {"training": {"control": False}}
     for attempt in range(seed, seed + MAX_KEYS):
-        with start_testnet(sites=files, seed=attempt, dictionary=path, unit="patient", config=config) as testnet:
+        with start_testnet(
+            sites=files,
+            seed=attempt,
+            dictionary=path,
+            unit="patient",
+            config=config,
+            directory=folder / f"net{attempt}",
+        ) as testnet:
             neighbours = {node.home: [split_as(node.home, one) for one in shards] for node in testnet.nodes.values()}
             if all(len(absent.train) < len(present.train) for absent, present in neighbours.values()):
                 yield testnet, neighbours

@@ -35,7 +35,7 @@ class Sites:
     """Whether `approve` makes the sites take part."""
 
     _is_temporary = False
-    """Whether the chain never leaves this machine, and is deleted with the program's objects."""
+    """Whether the chain never leaves this machine, and its folder is not one that the user has named."""
 
     def __init__(self, home: Home, report: Report) -> None:
         self.home, self._report = home, report

@@ -1,12 +1,12 @@
 """A testnet that a program starts on its own data, and uses like a single node."""
 
 import os
+import shutil
 import weakref
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any, Self
 
 from bflnode.fl.tables.loading import TableOptions
@@ -17,6 +17,7 @@ from bflnode.node.tasks.publish import Draft
 from bflnode.node.testnets import folder, processes
 from bflnode.node.testnets._dataset_choice import recipe_dataset
 from bflnode.node.testnets.consortium import approve_code, approve_task, make_consortium
+from bflnode.node.testnets.one_dataset import trial_folder
 from bflnode.node.testnets.recipe_failures import training_failure
 from bflnode.node.testnets.run import launched
 from bflnode.node.testnets.site_data import (
@@ -56,14 +57,17 @@ class _AllSites(Sites):
     baseline_switch = 'give start_testnet() config={"training": {"control": False}}'
     _approves_tasks = True
 
-    def __init__(self, testnet: folder.Testnet, report: Report, stack: ExitStack, scratch: ExitStack) -> None:
+    def __init__(self, testnet: folder.Testnet, report: Report, stack: ExitStack, removal: ExitStack) -> None:
+        """`stack` stops the nodes, and `removal` deletes a folder that has neither the user's data nor code."""
         super().__init__(testnet.homes[0], report)
         self.testnet = testnet
         self.dataset = ""
         """The `data` of the call of `train` that is under way."""
         self.stop = stack.close
-        scratch.push(stack)
-        weakref.finalize(self, scratch.close)
+        self._removal, ending = removal, ExitStack()
+        ending.push(removal)
+        ending.push(stack)
+        weakref.finalize(self, ending.close)
 
     @property
     def homes(self) -> Mapping[str, Home]:
@@ -80,6 +84,12 @@ class _AllSites(Sites):
                 "out, or use `bflnode testnet run`"
             )
         if order.settings is not None and order.settings.needs_code_approval:
+            if self.testnet.directory.resolve().is_relative_to(Path(expanded(order.settings.recipe)).resolve()):
+                raise SettingsError(
+                    f"the recipe's folder contains {self.testnet.directory}, whose data and keys would become part of "
+                    "the code: move the recipe into a folder of its own"
+                )
+            self._removal.pop_all()
             dataset_of = partial(recipe_dataset, task=order.body, dataset=self.dataset)
             approve_code(self.testnet, expanded(order.settings.recipe), readable, dataset_of)
             if self.home.load_testnet_seed() and order.model.manifest.module is None:
@@ -113,7 +123,7 @@ class Testnet(Node):
     The nodes stop at the end of a `with` block, with `close()`, or when this process ends in any way.
 
     Attributes:
-        directory: has a home for each site. A temporary one lasts as long as this object or its training results.
+        directory: has a home for each site, with its data and models.
         nodes: each site's `Node`, by name.
     """
 
@@ -192,7 +202,8 @@ def start_testnet(
         unit: the column or key that identifies a person, whose samples then stay on one side of the split.
         config: settings of every node by section, such as `{"training": {"sandbox": True}}`. There,
             `"control": False` turns off the local-only baselines, a large part of a long task's CPU time.
-        directory: a new folder in which the homes are kept; by default a temporary one.
+        directory: a new folder in which the homes are kept; by default NAME-trial in the working directory. Only
+            with built-in data and models is that deleted, once the testnet and its results are no longer used.
         report: as for `connect`.
 
     Raises:
@@ -201,20 +212,27 @@ def start_testnet(
     """
     if type(seed) not in (int, _DefaultSeed) or seed < 0:
         raise SettingsError(f"seed is {seed!r}: give a whole number from 0 on")
-    with translated(), ExitStack() as scratch, ExitStack() as stack:
+    with translated(), ExitStack() as unfinished, ExitStack() as stack:
         schema = None if dictionary is None else read_schema(expanded(dictionary))
         datasets, sources = _datasets(data, sites, alpha, seed, TableOptions(schema=schema, unit=unit), outcome)
-        root = expanded(directory or scratch.enter_context(TemporaryDirectory(prefix="bflnode-"))).absolute()
+        is_built_in = isinstance(data, str) and data == "digits"
+        inputs = [expanded(Path(one)) for one in (data, sites) if isinstance(one, str | os.PathLike)]
+        root = expanded(directory or unfinished.enter_context(trial_folder(inputs))).absolute()
         if root.is_dir() and any(entry.name != folder.RUN_FOLDER for entry in root.iterdir()):
             raise StudyError(f"{root} is not empty: remove it, or give another `directory` or none")
         report(f"Starting {len(datasets)} nodes in {root}")
+        if not (directory or is_built_in):
+            report("That folder keeps the models and a copy of the data until you delete it.")
         if note := random_split_note(datasets, sources):
             report(note)
         make = partial(make_consortium, root, datasets, config or {}, report, None if seed is _DEFAULT_SEED else seed)
         testnet, _ = stack.enter_context(launched(root, make))
         processes.up(testnet)
         loaders = SiteLoaders.of(datasets, sources)
-        all_sites = _AllSites(testnet, report, stack.pop_all(), scratch.pop_all())
+        removal = ExitStack()
+        if is_built_in and not directory:
+            removal.callback(shutil.rmtree, root, ignore_errors=True)
+        all_sites = _AllSites(testnet, report, stack.pop_all(), removal)
         all_sites._is_temporary = not directory and "p2p" not in (config or {})  # which may give it an address
         return Testnet(all_sites, report, loaders)
 

@@ -59,6 +59,9 @@ MAX_CANDIDATES = 12
 MAX_STEM = 20
 """Characters of the data's name in that of a trial's folder, whose path must fit a socket's address."""
 
+OWN_DATASETS = ("imagefolder", "npz")
+"""The kinds of `TestnetOptions.dataset` that are not public."""
+
 
 def data_place(source: str) -> tuple[str, Path]:
     """The kind and the path of `TestnetOptions.data`; raises `DatasetError`."""
@@ -68,15 +71,27 @@ def data_place(source: str) -> tuple[str, Path]:
     return kind, path
 
 
-@contextmanager
-def trial_folder(source: str) -> Iterator[Path]:
-    """A new folder that is named after the data. It stays, unless no testnet was made in it.
+def own_inputs(options: TestnetOptions) -> list[Path]:
+    """The user's data and code in a trial, the data first; empty for built-in models on a public dataset."""
+    data = [data_place(options.data)[1]] if options.data else []
+    dataset = options.dataset_path if options.dataset in OWN_DATASETS else ""
+    others = (options.sites, dataset, options.recipe, options.agreed.get("recipe"))
+    return [*data, *(Path(one) for one in others if one)]
 
-    It is in the working directory, or among the temporary files if that is read-only or too deep for sockets.
+
+@contextmanager
+def trial_folder(inputs: Sequence[Path]) -> Iterator[Path]:
+    """A new folder that is named after the first input, if there is one. It stays, unless no testnet was made in it.
+
+    It is in the working directory, but never inside an input, where it would become part of the data or the code. If
+    that place is read-only or too deep for sockets, it is among the temporary files.
     """
-    stem = f"{plain_name(data_place(source)[1])[:MAX_STEM]}-trial"
+    name = plain_name(inputs[0].resolve() if inputs[0].name in ("", "..") else inputs[0]) if inputs else "data"
+    stem = f"{name[:MAX_STEM]}-trial"
+    around = [path for path in map(Path.resolve, inputs) if Path.cwd().is_relative_to(path)]
+    place = min(around).parent if around else Path()
     for number in itertools.count(1):
-        folder = Path(f"{stem}-{number}" if number > 1 else stem)
+        folder = place / (f"{stem}-{number}" if number > 1 else stem)
         if os.path.lexists(folder):
             continue
         try:

@@ -51,7 +51,7 @@ from ._testnet_setup import (
 @click.option(
     "--keep",
     type=OwnPath(),
-    help="New folder in which to keep the testnet. Default: NAME-trial for your --data, otherwise a temporary one.",
+    help="New folder in which to keep the testnet. Default: NAME-trial with your data or recipe, else a temporary one.",
 )
 @click.option(
     "--tasks",
@@ -75,7 +75,7 @@ def run(keep: Path | None, as_json: bool, is_full: bool = False, **values: Any) 
 
     Exit code 0 if every check passes, 4 if one fails. Ctrl-C stops all nodes; `bflnode testnet resume` continues.
     """
-    from bflnode.node.testnets.one_dataset import trial_folder
+    from bflnode.node.testnets.one_dataset import own_inputs, trial_folder
     from bflnode.node.testnets.run import run_testnet
     from bflnode.node.testnets.running.resuming import advising_to_resume, earlier_trial_text
 
@@ -88,8 +88,8 @@ def run(keep: Path | None, as_json: bool, is_full: bool = False, **values: Any) 
         stack.enter_context(reporting_errors(values["task"]))
         _interrupt_on_signals()
         options = with_outcome(options)
-        if keep is None and options.data:
-            keep = stack.enter_context(trial_folder(options.data))
+        if keep is None and (inputs := own_inputs(options)):
+            keep = stack.enter_context(trial_folder(inputs))
             if earlier := earlier_trial_text(keep):
                 notify(earlier)
         stack.enter_context(advising_to_resume(keep))
@@ -144,13 +144,14 @@ def _show_run(report: dict[str, Any], keep: Path | None, *, as_json: bool, is_fu
 
 
 def _show_export(report: dict[str, Any], folder: Path) -> bool:
-    """End the report on a user's dataset with the export command; False if it has none."""
+    """End the report on a user's data or code with the export command; False if it has none."""
     from bflnode.node.testnets._advised_model import advised_model
     from bflnode.node.testnets._repair import RESULT_CHECK
     from bflnode.node.testnets.trial_summary import export_command
 
     is_lost = any(check["id"] == RESULT_CHECK for check in report["checks"])
-    command = export_command(report, folder) if report["options"]["data"] and not is_lost else ""
+    is_own = any(report["options"].get(key) for key in ("data", "sites", "recipe"))
+    command = export_command(report, folder) if is_own and not is_lost else ""
     if command and (advised := advised_model(report)):
         details = f"`bflnode testnet report {shlex.quote(str(folder))} --full` shows all details"
         export = f"Export the {advised.kind} model:"

@@ -284,12 +284,14 @@ async def test_an_analysis_is_checked_for_its_named_table_and_a_study_uses_the_t
 
 @pytest.mark.release
 @pytest.mark.slow
-def test_all_sites_of_a_notebooks_testnet_use_the_named_dataset():
+def test_all_sites_of_a_notebooks_testnet_use_the_named_dataset(short_path):
     def samples(count):
         inputs = np.random.default_rng(count).normal(size=(count, 4)).astype("f4")
         return inputs, (inputs[:, 0] > 0).astype(int)
 
-    with start_testnet(sites=[samples(100), samples(101)], config={"training": {"control": False}}) as net:
+    with start_testnet(
+        sites=[samples(100), samples(101)], config={"training": {"control": False}}, directory=short_path / "net"
+    ) as net:
         stores = [DatasetStore.of(node.home) for node in net.nodes.values()]
         for store in stores:
             store_dataset(store, Context(), "current", load_shard(store.path("shard")))
@@ -301,7 +303,7 @@ def test_all_sites_of_a_notebooks_testnet_use_the_named_dataset():
 
 @pytest.mark.release
 @pytest.mark.slow
-def test_a_notebooks_own_model_is_approved_for_and_trained_on_the_named_dataset():
+def test_a_notebooks_own_model_is_approved_for_and_trained_on_the_named_dataset(short_path):
     torch = pytest.importorskip("torch")
 
     def build():
@@ -310,7 +312,7 @@ def test_a_notebooks_own_model_is_approved_for_and_trained_on_the_named_dataset(
     inputs = np.random.default_rng(0).normal(size=(200, 4)).astype("f4")
     labels = (inputs[:, 0] > 0).astype(int)
     sites = [(inputs[:100], labels[:100]), (inputs[100:], labels[100:])]
-    with start_testnet(sites=sites, config={"training": {"control": False}}) as net:
+    with start_testnet(sites=sites, config={"training": {"control": False}}, directory=short_path / "net") as net:
         stores = [DatasetStore.of(node.home) for node in net.nodes.values()]
         for store in stores:
             old = load_shard(store.path("shard"))

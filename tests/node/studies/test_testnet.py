@@ -41,7 +41,7 @@ def accuracy_at(node, model):
 
 
 @pytest.mark.slow
-def test_the_notebook_trains_an_own_model_and_leaves_nothing():
+def test_the_notebook_trains_an_own_model_and_leaves_only_its_folder():
     names = {"__name__": "__main__"}
     with starting_at_once(*RECIPE_IMPORTS):
         shown = [notebook.run_cell(cell, names) for cell in notebook.cells(ROOT / "examples/own_model.ipynb")]
@@ -53,7 +53,7 @@ def test_the_notebook_trains_an_own_model_and_leaves_nothing():
     assert processes_of(directory) == []
     names.clear()
     gc.collect()
-    assert not directory.exists()
+    assert connect(directory / "node0").training(0).wait().model() is not None
 
 
 @pytest.mark.slow

@@ -262,7 +262,7 @@ def test_up_creates_a_testnet_of_the_data_once_and_refuses_other_data(monkeypatc
 
 
 def test_each_trial_gets_a_new_folder_which_stays_only_if_it_has_a_testnet(monkeypatch):
-    name = str(Path(write_csv(visits())).absolute())
+    name = [Path(write_csv(visits())).absolute()]
     with one_dataset.trial_folder(name) as first:
         (first / "testnet.json").touch()
     with one_dataset.trial_folder(name) as second:
@@ -272,6 +272,32 @@ def test_each_trial_gets_a_new_folder_which_stays_only_if_it_has_a_testnet(monke
     monkeypatch.chdir("x" * 100)
     with one_dataset.trial_folder(name) as short:
         one_dataset.require_unused(short.absolute())
+
+
+@pytest.mark.parametrize(
+    ("options", "folder"),
+    [
+        ({"data": "table:visits.csv"}, "visits-trial"),
+        ({"sites": "clinics", "recipe": "code"}, "clinics-trial"),
+        ({"recipe": "code"}, "code-trial"),
+        ({"agreed": {"recipe": "code"}}, "code-trial"),
+        ({"dataset": "imagefolder", "dataset_path": "photos"}, "photos-trial"),
+    ],
+)
+def test_a_trial_on_the_users_data_or_code_has_a_folder(options, folder):
+    write_csv(visits())
+    with one_dataset.trial_folder(one_dataset.own_inputs(one_dataset.TestnetOptions(**options))) as made:
+        assert made == Path(folder)
+    assert one_dataset.own_inputs(one_dataset.TestnetOptions(dataset="mnist", dataset_path="downloads")) == []
+
+
+def test_a_trials_folder_is_not_inside_its_data_or_code(monkeypatch):
+    top = Path.cwd()
+    Path("clinics").mkdir()
+    monkeypatch.chdir("clinics")
+    with one_dataset.trial_folder([Path()]) as made:
+        assert (made.name.startswith("clinics-trial"), made.is_relative_to(top / "clinics")) == (True, False)
+        assert not list(Path().iterdir())
 
 
 def site(served="personalised"):

@@ -152,7 +152,7 @@ def test_a_private_task_is_not_trained_and_the_advice_gives_its_result_under_tod
         assert read("status", *north)["privacy"]["epsilon"] == pytest.approx(spent)
         network.down("south")
         network.up("south")
-        read(*publish, "--set", "seed=1", "--set", "epsilon=0.5", "--yes", "--data", "consented", *north)
+        read(*publish, "--set", "seed=1", "--set", "epsilon=0.5", "--yes", "--approve", "--data", "consented", *north)
         wait_for_tasks([folder / "north"], ("3",))
     finally:
         network.down()

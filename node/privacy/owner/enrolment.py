@@ -12,7 +12,8 @@ from enum import IntEnum
 from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
 from bflnode.consensus.chain.transaction import TaskRegister
 from bflnode.consensus.codec.types import Hash
-from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.data.samples import EXPLICIT_SPLIT, DatasetError
+from bflnode.fl.data.splitting import is_split_by
 from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.recipes.learner import with_module
 from bflnode.fl.tables.views.derivation import NotOfferedError
@@ -152,13 +153,32 @@ def approve(
         advice = _advice_to_change_dataset(task, name, needs_approval=bool(consent or named))
         raise PolicyError(f"it is bound to dataset {binding.dataset}: {advice}")
     entry = approval_entry(gate, context, task, name, consent, named=named)
-    if reviewed is not None and (entry.version != reviewed.version or set(entry.overrides) - set(reviewed.overrides)):
+    if reviewed is not None and (
+        not _has_reviewed_data(gate, entry, reviewed) or set(entry.overrides) - set(reviewed.overrides)
+    ):
         raise PolicyError("the dataset or its analyses have changed meanwhile: review the task again")
     if (
         task.takes_part and not task.profile.needs_exact_consent
     ):  # which has no reservation, and resumes once it has the consent
         _resume(gate, context, task, name, Approval.MANUAL, named)
     gate.release(context, task, replace(entry, event=Event.APPROVED, note=note))
+
+
+def _has_reviewed_data(gate: Gate, entry: Entry, reviewed: Entry) -> bool:
+    """Whether a dataset has the reviewed records.
+
+    A private task's registration gives the file the keyed split, and so another version. Every other change of the file
+    is in the ledger.
+    """
+    if entry.version == reviewed.version:
+        return True
+    imports = [one for one in gate.ledger.entries("") if (one.event, one.dataset) == (Event.ADDED, entry.dataset)]
+    if imports and imports[-1].version != reviewed.version:
+        return False
+    found = summary(gate.store.path(entry.dataset))
+    return (
+        not found.is_table and found.split != EXPLICIT_SPLIT and is_split_by(found.split, gate.store._secret("split"))
+    )
 
 
 def register_command(task: TaskView, name: str) -> str:

@@ -48,6 +48,7 @@ def load_image_folder(
     intensity: Intensity | None = None,
     labels: LabelOptions = NO_LABELS,
     version: int = ANY_VERSION,
+    is_published: bool = False,
 ) -> ImageFolder:
     """Read images as uint8.
 
@@ -66,6 +67,7 @@ def load_image_folder(
         intensity: the task's range for grey images of more than 8 bits; None for the default.
         labels: the labels table and its columns.
         version: as in `Preprocessing`.
+        is_published: as in `ImageReader`.
 
     Raises:
         DatasetError: names the file, what is wrong and what to do.
@@ -74,13 +76,15 @@ def load_image_folder(
         require_channels(input_shape[0])
     with _within_memory(path):
         listing = list_images(path, class_names, labels)
-        reader = ImageReader(listing, input_shape, intensity, version=version)
+        reader = ImageReader(listing, input_shape, intensity, version=version, is_published=is_published)
         try:
             rows = _read(listing, reader, progress, MAX_SIDE if is_for_new_model else MAX_IMAGE_PIXELS)
         except _UnfitSizes as error:
             if not is_for_new_model:
                 raise
-            reader = ImageReader(listing, (0, MODEL_SIDE, MODEL_SIDE), intensity, version=version)
+            reader = ImageReader(
+                listing, (0, MODEL_SIDE, MODEL_SIDE), intensity, version=version, is_published=is_published
+            )
             return replace(reader.labelled(_read(listing, reader, progress, MODEL_SIDE)), _resize_cause=error.cause)
         return reader.labelled(rows)
 

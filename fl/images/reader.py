@@ -26,7 +26,9 @@ from .file_tree import is_image_file, read_files
 from .intensity import Intensity, Remark, suggest_range
 from .listing import ImageEntry, ImageListing
 from .report import (
+    IDENTIFYING,
     describe_default_scaling,
+    describe_identifying,
     describe_left_out,
     describe_remarks,
     describe_unknown_depth,
@@ -96,12 +98,18 @@ class ImageReader:
         *,
         decode: Callable[[bytes], DecodedImage] | None = None,
         version: int = ANY_VERSION,
+        is_published: bool = False,
     ) -> None:
-        """Take the shape, range and version of `decode_image`, or a thread-safe function to call in its place."""
+        """Take the shape, range and version of `decode_image`, or a thread-safe function to call in its place.
+
+        With `is_published`, images whose headers say that they may show the patient's name are left out.
+        """
         if shape is not None and shape[0]:
             require_channels(shape[0])
         self._listing = listing
         self._decode = decode or partial(decode_image, shape=shape, intensity=intensity, version=version)
+        self._is_published = is_published
+        self._identifying: list[PurePosixPath] = []
         self._unread = dict(listing.unread)
         self._digests: dict[PurePosixPath, bytes] = {}
         self._record_digests: dict[PurePosixPath, int] = {}
@@ -169,7 +177,7 @@ class ImageReader:
             raise DatasetError(
                 f"{listing.path} has only one of train and test: add the other, or put the class folders at the top "
                 "level, without a train or test folder (in a labels table, remove the split column)"
-                + (f"; left out: {self._left_out()}" if self._copies or self._unread else "")
+                + (f"; left out: {self._left_out()}" if self._copies or self._unread or self._identifying else "")
             )
         shape = max(row.shape for row in rows.values())
 
@@ -202,6 +210,9 @@ class ImageReader:
             decoded = job.result()
         except UnreadableImage as error:
             self._unread[name] = str(error)
+            return
+        if self._is_published and IDENTIFYING.intersection(decoded.remarks):
+            self._identifying.append(name)
             return
         for remark in decoded.remarks:
             self._remarks.setdefault(remark, []).append(name)
@@ -257,7 +268,8 @@ class ImageReader:
 
     def _left_out(self) -> str:
         readable = len(self._digests.keys() - self._unread.keys())
-        return describe_left_out(self._listing.others, self._copies, self._unread, readable)
+        unusable = describe_left_out(self._listing.others, self._copies, self._unread, readable)
+        return ", ".join(filter(None, (unusable, describe_identifying(self._identifying))))
 
     def _warn(self, images: int, more: Iterable[str] = ()) -> None:
         if left_out := self._left_out():

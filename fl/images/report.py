@@ -18,6 +18,9 @@ MAX_LISTED = 30
 MAX_CAUSES = 10
 """Causes, or kinds of file, in one message."""
 
+IDENTIFYING = frozenset({Remark.BURNED_IN, Remark.SCREENSHOT})
+"""The remarks on images whose pixels may show the patient's name."""
+
 _SET_RANGE = "set `intensity = [low, high]` in the task to the values for black and white"
 
 _GIVE_RANGE = "give `model predict` the range of the training images, such as --intensity 0 65535"
@@ -48,7 +51,7 @@ _WARNINGS = {
         "check that they were exported with that range",
     ),
     Remark.FIRST_FRAME: ("have further frames or smaller pages, which are ignored", "export those that you need"),
-    Remark.BURNED_IN: ("declare burned-in text, which can identify the patient", "mask it before you train or publish"),
+    Remark.BURNED_IN: ("declare burned-in text, which can identify the patient", "mask it before you train"),
     Remark.NARROW: (
         f"store too few bits to fill {NARROW_SHARE * 100:.0f} % of the task's `intensity`, so they are darker than "
         "images of devices that fill it",
@@ -128,6 +131,16 @@ def describe_left_out(
     if causes:
         parts.append(f"{len(unread)} unreadable: {_joined(causes[:MAX_CAUSES], len(causes), '; ')}")
     return ", ".join(parts)
+
+
+def describe_identifying(names: Sequence[PurePosixPath]) -> str:
+    """The `IDENTIFYING` images that were kept out of published samples; empty without any."""
+    if not names:
+        return ""
+    return (
+        f"{len(names)} with burned-in text, or screenshots or dose reports, which may show the patient's name and are "
+        f"never published ({examples(sorted(names))}): mask the text, and set Burned In Annotation to NO"
+    )
 
 
 def rules_out_range(remarks: Mapping[Remark, Sequence[PurePosixPath]], images: int) -> bool:

@@ -373,6 +373,7 @@ def _load_images(path: Path, options: LoadOptions) -> Shard:
         is_for_new_model=options.is_for_new_model,
         intensity=options.preprocessing.intensity,
         labels=options.image_labels,
+        is_published=options.is_published,
     )
     return split_images(path, images, options)
 

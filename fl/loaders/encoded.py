@@ -149,7 +149,8 @@ def _file_records(encoder: Encoder, path: Path, options: LoadOptions) -> Records
             return decode_shrunk(content, encoder.spec.size, intensity, options.preprocessing.version)
         return check_image(content, intensity, options.preprocessing.version)
 
-    reader, paths = ImageReader(listing, None, decode=decode), dict[PurePosixPath, int]()
+    reader = ImageReader(listing, None, decode=decode, is_published=options.is_published)
+    paths: dict[PurePosixPath, int] = {}
     for image in reader.images(options.progress):
         assert image.pixels is not None, "no image is skipped"
         digest = paths[image.path] = reader.record_digest(image.path)

@@ -38,6 +38,7 @@ class LoadOptions:
         labels: the labels table of images, and its columns.
         task_classes: the task's classes, if the data keeps its own for now because `class_names` is None. They are
             never taken for missing values or merged.
+        is_published: the samples become a task's probe or validation set, so images that may show a name are left out.
     """
 
     seed: int = 0
@@ -52,6 +53,7 @@ class LoadOptions:
     text: str = ""
     labels: LabelOptions = NO_LABELS
     task_classes: tuple[str, ...] = ()
+    is_published: bool = False
 
     @property
     def image_labels(self) -> LabelOptions:

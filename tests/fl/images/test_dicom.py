@@ -13,6 +13,9 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.images import dicom as image_dicom
 from bflnode.fl.images.file import UnreadableImage, decode_image
 from bflnode.fl.images.folder import load_image_folder, load_images
+from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.publish import build_draft
+from bflnode.node.tasks.task_file import parse_settings
 from tests.fl.images.test_folder import write_tar, write_tree, write_zip
 from tests.fl.scans import dicom
 
@@ -114,6 +117,29 @@ def test_export_of_a_pacs_is_read(tmp_path: Path, write: Callable[..., Path], ca
     assert "1 DICOM patient IDs occur in several images" in caplog.text
     assert "2 of 2 images declare burned-in text" in caplog.text
     assert "SECRET" not in caplog.text
+
+
+@pytest.mark.parametrize("header", [{"BurnedInAnnotation": "YES"}, {"ImageType": ["DERIVED", "SCREEN SAVE"]}])
+def test_an_image_that_may_show_a_name_is_never_a_published_sample(
+    tmp_path: Path, header: dict[str, Any], caplog: pytest.LogCaptureFixture
+) -> None:
+    def probe_set(folder: str) -> bytes:
+        task = {"name": "scans", "reward": 1, "architecture": "mlp/1x8x8/2", "rule": "paa", "probe": folder}
+        return build_draft(parse_settings(task), tmp_path).files[1]
+
+    plain = {f"{'ab'[number % 2]}/{number}.dcm": dicom(STORED // (number + 1)) for number in range(10)}
+    named = {"a/name.dcm": dicom(STORED[:, ::-1].copy(), **header)}
+    for folder, files in (
+        ("plain", plain),
+        ("mixed", plain | named),
+        ("named", named | {"b/1.dcm": named["a/name.dcm"]}),
+    ):
+        write_tree(tmp_path / folder, files)
+
+    assert probe_set("mixed") == probe_set("plain")
+    assert "never published (a/name.dcm)" in caplog.text
+    with pytest.raises(OrderError, match="burned-in text"):
+        probe_set("named")
 
 
 def test_missing_extra_is_named_once_for_all_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

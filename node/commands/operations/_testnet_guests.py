@@ -142,12 +142,6 @@ def _own_data_warnings(testnet: "Testnet") -> list[str]:
         )
     else:
         warnings.append(f"guests read the class names and the input size in {settings}, which come from your data")
-    if testnet.validation_samples:
-        warnings.append(
-            f"after training, guests can read {testnet.validation_samples:,} of your records as they are: the "
-            "validation set for Shapley pay, which no epsilon covers. To keep them private, create a testnet without "
-            "--pay shapley"
-        )
     return warnings
 
 

@@ -220,16 +220,25 @@ async def test_a_testnet_of_own_images_warns_its_owner_and_trains_with_a_guest(u
     assert (load_configuration(home).tasks.automatic, load_configuration(home).tasks.repetitions) == (False, False)
 
 
+@pytest.mark.parametrize("source", ["--data", "--sites"])
+def test_none_of_the_hosts_records_becomes_a_validation_set_for_guests(source):
+    Path("sites").mkdir()
+    for name in ("north", "south"):
+        Path("sites", f"{name}.csv").write_text("age,state\n50,a\n60,b\n")
+    data = (source, "sites" if source == "--sites" else "sites/north.csv", "--outcome", "state")
+
+    refused = run("testnet", "up", "lab", "--address", "127.0.0.1", *data, "--pay", "shapley")
+
+    assert "--set validation=PATH" in complaint(refused, 1)
+    assert not list(Path("lab").rglob("*"))
+
+
 @pytest.mark.slow
 async def test_the_host_learns_of_readable_rows_and_the_guest_of_a_consent_that_joining_does_not_give(up, capsys):
     rows = (f"p{row},{row % 17},{row % 7},{'ab'[row % 3 == 0]}" for row in range(600))
     Path("rows.csv").write_text("\n".join(("person,age,stay,state", *rows)))
     table = ("--data", "rows.csv", "--outcome", "state", "--unit", "person", "-v", 3, "--address", "127.0.0.1")
-    printed = await trio.to_thread.run_sync(up, "paid", *table, "--pay", "shapley")
-    assert re.search(r"guests can read \d+ of your records", printed)
-
     printed = await trio.to_thread.run_sync(up, "lab", *table, "--architecture", "trees")
-    assert "of your records" not in printed
     assert EXACT_TREES in printed
     assert "has `--privacy optional`" in printed
     assert "the epsilon of a later task would not hold" in printed

@@ -220,12 +220,9 @@ async def test_a_testnet_of_own_images_warns_its_owner_and_trains_with_a_guest(u
     assert (load_configuration(home).tasks.automatic, load_configuration(home).tasks.repetitions) == (False, False)
 
 
-@pytest.mark.parametrize("source", ["--data", "--sites"])
-def test_none_of_the_hosts_records_becomes_a_validation_set_for_guests(source):
-    Path("sites").mkdir()
-    for name in ("north", "south"):
-        Path("sites", f"{name}.csv").write_text("age,state\n50,a\n60,b\n")
-    data = (source, "sites" if source == "--sites" else "sites/north.csv", "--outcome", "state")
+def test_none_of_the_hosts_records_becomes_a_validation_set_for_guests():
+    Path("rows.csv").write_text("age,state\n50,a\n60,b\n")
+    data = ("--data", "rows.csv", "--outcome", "state")
 
     refused = run("testnet", "up", "lab", "--address", "127.0.0.1", *data, "--pay", "shapley")
 

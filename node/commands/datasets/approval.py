@@ -49,8 +49,8 @@ if TYPE_CHECKING:
 approval_option = click.option(
     "--approval",
     type=click.Choice(["manual", "automatic"]),
-    help="Approval of tasks published later: manual waits for `bflnode task approve`; automatic accepts tasks until "
-    "the privacy budget is used up.",
+    help="Approval of tasks published later: manual, the default, waits for `bflnode task approve`; automatic accepts "
+    "tasks until the privacy budget is used up.",
 )
 
 

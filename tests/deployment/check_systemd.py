@@ -192,11 +192,12 @@ def test_a_gpu_s_device_file_needs_its_drop_in(machine):
 
 def test_the_signer_s_units_sign_for_a_node_that_has_no_key(machine):
     machine.as_node("sh", "-ec", f"{FOUND}bflnode keys protect", "sh", "/srv/patients.csv")
-    installation = f"""
+    places = ("--from", HOME, "--home", "/var/lib/bflnode/signer", "--socket", "/run/bflnode-signer.sock")
+    machine.as_node("bflnode", "signer", "init", *places)
+    installation = """
         useradd --system -U bflnode-signer
-        export BFLNODE_PASSPHRASE_FILE=/etc/bflnode/passphrase
-        bflnode signer init --from {HOME} --home /var/lib/bflnode-signer/home --socket /run/bflnode-signer.sock
-        chown -R bflnode: /var/lib/bflnode
+        mkdir /var/lib/bflnode-signer
+        mv /var/lib/bflnode/signer /var/lib/bflnode-signer/home
         chown -R bflnode-signer: /var/lib/bflnode-signer
         systemctl start bflnode-signer.socket
     """

@@ -119,6 +119,8 @@ def sync_tree(folder: Path) -> None:
         OSError: the disk fails.
     """
     for path in folder.rglob("*"):
+        if not os.access(path, os.R_OK):  # another user's, such as a volume's lost+found
+            continue
         if path.is_dir():
             sync_folder(path)
         elif path.is_file():

@@ -13,7 +13,7 @@ from bflnode.node.api._private_findings import PRIVATE_TOPIC, private_finding_te
 from bflnode.node.api.round_view import OWN_TOPIC, shown_lines
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import Labels
-from bflnode.node.commands.console.options import rpc_url
+from bflnode.node.commands.console.options import rpc_token_file, rpc_url
 from bflnode.node.commands.console.output import Facts, facts, paragraph, table
 from bflnode.node.formatting import (
     duration,
@@ -94,6 +94,8 @@ def task_command(words: str, task: str | None) -> str:
     """A command to advise, which asks the same node about the same task."""
     url = rpc_url()
     node = "" if url is None else f" --rpc {shlex.quote(without_password(url))}"
+    if url is not None and (token_file := rpc_token_file()) is not None:
+        node += f" --rpc-token-file {shlex.quote(str(token_file))}"
     return with_home(f"`bflnode {words} --task {short(task)}{node}`")
 
 

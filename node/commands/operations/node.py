@@ -26,6 +26,7 @@ from bflnode.node.commands.console.options import (
     home_option,
     reading,
     reading_options,
+    rpc_token_file,
     rpc_url,
 )
 from bflnode.node.commands.console.output import emit, facts, notify, paragraph, printable
@@ -183,6 +184,7 @@ def start(
         _announce_background(home, _start_in_background(home, chosen), next_steps)
         return
     with HomeLock(home.root, is_node=True):  # so that `stop` finds it while it loads; then the node takes the lock
+        home.address_file.unlink(missing_ok=True)  # a killed node's, with a process id that may be ours
         from bflnode.node.daemon import run_until_stopped
         from bflnode.node.p2p.network import TransportError
 
@@ -498,15 +500,16 @@ def health(home: "Home", as_json: bool) -> None:
     standard error and do not change the exit code.
     """
     from bflnode.node.api.client import RpcClient
-    from bflnode.node.queries.reader import find_running
+    from bflnode.node.api.token import token_for_url
+    from bflnode.node.queries.reader import client_at, find_running
 
-    url = rpc_url()
-    if url is None:
-        running = find_running(home.require(), patience_s=0)
-        if running is None:
-            raise CommandError(f"no node runs on {home.root}: {_how_to_start(home)}", UNREACHABLE)
-        url = running.rpc
-    with RpcClient(url) as client:
+    if (url := rpc_url()) is not None:
+        client = RpcClient(url, token_for_url(rpc_token_file()))
+    elif (running := find_running(home.require(), patience_s=0)) is not None:
+        client = client_at(home, running.rpc)
+    else:
+        raise CommandError(f"no node runs on {home.root}: {_how_to_start(home)}", UNREACHABLE)
+    with client:
         answer = client.health()
     reasons = _with_known_names("\n".join(_each_remedy_once(answer["reasons"], answer.get("findings", ()))), home)
     emit(answer, as_json, lambda found: click.echo("ready" if found["ready"] else reasons))

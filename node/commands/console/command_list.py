@@ -14,6 +14,7 @@ import click
 
 from .option_groups import help_all_option, shows_all
 from .options import Root
+from .repeated_options import check_repeats
 
 _MIN_SIMILARITY = 0.7
 """Above difflib's 0.6, at which too many task names would count as misspelt subcommands."""
@@ -107,6 +108,7 @@ class SectionedRoot(Root):
             if source.default:
                 self.set_default(command, source.default)
             keep_summaries_whole(command)
+        check_repeats(command)
         return command
 
     def set_default(self, group: click.Group, subcommand: str) -> None:

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.commands.console.options import OwnPath, examples, folder_option, json_option
+from bflnode.node.commands.console.options import FiniteRange, OwnPath, examples, folder_option, json_option
 from bflnode.node.commands.console.output import emit
 
 if TYPE_CHECKING:
@@ -95,7 +95,7 @@ def start(signer_home: "Home") -> None:
     "--minutes",
     default=10.0,
     show_default=True,
-    type=click.FloatRange(min=0),
+    type=FiniteRange(min=0),
     help="Duration of the permission in minutes; 0 revokes it.",
 )
 @signer_home_option

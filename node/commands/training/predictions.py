@@ -101,7 +101,7 @@ class _Input:
 @click.option("--positive", default="", metavar="CLASS", help="The class for --threshold; default: the second of two.")
 @click.option(
     "--intensity",
-    type=(float, float),
+    type=(FiniteRange(), FiniteRange()),
     metavar="LOW HIGH",
     help="Grey range of the training images, if the task has none.",
 )

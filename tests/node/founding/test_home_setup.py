@@ -102,7 +102,8 @@ def test_the_first_member_keeps_no_privilege_and_has_strict_defaults():
     ],
 )
 def test_a_refused_founding_writes_nothing(options, code, advice):
-    assert advice in complaint(run(*FOUND, *options), code)
+    founding = ("found", *FOUND[3:]) if "--name" in options else FOUND
+    assert advice in complaint(run(*founding, *options), code)
     assert not NORTH.root.exists()
 
 

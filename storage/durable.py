@@ -3,6 +3,7 @@
 Models, the chain and the signer's log have their own ways; here are keys, settings and notes.
 """
 
+import errno
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -87,10 +88,19 @@ def write_for_now(path: Path, data: bytes) -> None:
 
 
 def is_present(path: Path) -> bool:
-    """Whether a file exists. Raises `OSError` if the disk cannot tell, where `Path.exists` of Python 3.14 says no."""
+    """Whether a file exists.
+
+    Raises:
+        OSError: the disk cannot tell, or the file or one of its folders is a broken link. `Path.exists` says no then.
+    """
     try:
         path.stat()
     except (FileNotFoundError, NotADirectoryError):
+        for place in (path, *path.parents):
+            if os.access(place, os.F_OK):
+                break
+            if place.is_symlink():
+                raise OSError(errno.ENOLINK, f"{place} is a broken link to {place.readlink()}", str(path)) from None
         return False
     return True
 

@@ -62,6 +62,7 @@ _REMEDIES = {
     errno.EROFS: "The file system is mounted read-only: mount it for writing and start again",
     errno.EIO: "The disk failed to read or write: check it before starting again",
     errno.ENOENT: "Check that the path is right and that its folder exists",
+    errno.ENOLINK: "Restore that target, mount its disk, or correct the link",
     errno.ENOTDIR: "Check that the path is right: a file is where a folder should be",
     errno.EMFILE: "Too many open files: raise the limit (ulimit -n) and start again",
     errno.ENFILE: "The machine has too many open files: close some programs or raise fs.file-max, and start again",

@@ -8,11 +8,11 @@ from pydantic import BaseModel
 
 from bflnode.node.formatting import split_credentials
 
+from .environment import setting_variables
 from .home import Home
 from .proxy import SETTING as PROXY_SETTING
 from .proxy import VARIABLES as PROXY_VARIABLES
-from .settings import environment_settings, load_configuration
-from .toml_file import parse_table, read_bytes
+from .settings import accepted_settings, environment_settings
 
 MASK = "***"
 
@@ -29,26 +29,25 @@ class Setting(TypedDict):
     is_masked: bool
 
 
-def effective_settings(home: Home) -> list[Setting]:
-    """The settings with which `start` would run in this environment, without flags.
+def effective_settings(home: Home) -> tuple[list[Setting], list[str]]:
+    """The settings with which `start` would run in this environment, without flags, and the reasons for a refusal.
 
     A setting that names a file has only the path. One that the settings model hides from its `repr` is masked.
-
-    Raises:
-        HomeError: a setting is invalid.
+    After a refusal, only the settings that are given and valid are listed, because no default would apply.
     """
-    configuration, file = load_configuration(home), home.configuration_file
-    in_file = parse_table(read_bytes(file, "node"), file) if file.exists() else {}
-    in_environment, settings = environment_settings(), []
+    configuration, faults = accepted_settings(home)
+    given, settings = configuration.model_dump(exclude_unset=True), []
+    in_environment, variables = (environment_settings(given), setting_variables()) if given else ({}, {})
     for path, configured, is_secret in _leaves(configuration):
-        value = configured
-        name, variable = ".".join(path), _variable(path) if _has(in_environment, path) else None
+        value, name = configured, ".".join(path)
+        variable = variables.get(path) or variables[path[:1]] if _has(in_environment, path) else None
         if name == PROXY_SETTING and not value and (fallback := next(filter(os.environ.get, PROXY_VARIABLES), None)):
             value, variable = os.environ[fallback], fallback
-        source = ENVIRONMENT if variable else FILE if _has(in_file, path) else DEFAULT
+        source = ENVIRONMENT if variable else FILE if _has(given, path) else DEFAULT
         shown = _masked(name, value) if is_secret and value else value
-        settings.append(Setting(name=name, value=shown, source=source, variable=variable, is_masked=shown != value))
-    return settings
+        if not faults or _has(given, path):
+            settings.append(Setting(name=name, value=shown, source=source, variable=variable, is_masked=shown != value))
+    return settings, faults
 
 
 def _leaves(section: BaseModel, *above: str) -> Iterator[tuple[tuple[str, ...], Any, bool]]:
@@ -63,13 +62,6 @@ def _leaves(section: BaseModel, *above: str) -> Iterator[tuple[tuple[str, ...], 
 
 def _has(table: Any, path: tuple[str, ...]) -> bool:
     return not path or (isinstance(table, Mapping) and path[0] in table and _has(table[path[0]], path[1:]))
-
-
-def _variable(path: tuple[str, ...]) -> str:
-    """The setting's own variable in any case of letters, or else the one that has its whole section as JSON."""
-    spelled = {name.upper(): name for name in os.environ}
-    own, section = (f"BFLNODE_{'__'.join(part)}".upper() for part in (path, path[:1]))
-    return spelled.get(own) or spelled[section]
 
 
 def _masked(name: str, value: str) -> str:

@@ -1,19 +1,19 @@
-"""Finds `BFLNODE_` environment variables that have no effect, such as misspelt settings.
+"""The `BFLNODE_` environment variables: those that are settings, and the refusal of unknown ones.
 
-They cause a warning and not an error, because others define such names too: Kubernetes does for a Service `bflnode`.
+Every command imports this module, so it imports the settings only if a variable may be one.
 """
 
 import os
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Mapping
 from difflib import get_close_matches
 
-from pydantic import BaseModel
+from .home import HomeError
 
-from .settings import Configuration
-
-_PREFIX = "BFLNODE_"
+PREFIX = "BFLNODE_"
 
 _OTHER_VARIABLES = (
+    "CI_CACHE",
     "DEBUG",
     "EMBEDDINGS",
     "ENCODERS",
@@ -26,25 +26,65 @@ _OTHER_VARIABLES = (
 )
 """The variables that are not settings. Unlike settings, they must be in upper case."""
 
+_SERVICE_VARIABLE = re.compile(r"SERVICE_\w+|PORT(_\d\w+)?")
+
 _MIN_SIMILARITY = 0.75
 """For a suggestion; above difflib's default, because a shared section alone makes names similar."""
 
+_GUESSES: Mapping[str, str] = {
+    "RPC": "give a node's URL with --rpc",
+    "RPC_URL": "give a node's URL with --rpc",
+    "RPC_TOKEN": "use BFLNODE_RPC_TOKEN_FILE",
+    "PASSPHRASE": "use BFLNODE_PASSPHRASE_FILE",
+}
+"""Advice for natural guesses, for which the most similar name would be wrong or missing."""
+
+
+def setting_variables() -> dict[tuple[str, ...], str]:
+    """The variable of each setting or section that has one, by path such as `("p2p", "port")`.
+
+    Raises:
+        HomeError: a variable is unknown, or two set one thing. No message quotes a value, which may be a secret.
+    """
+    found: dict[tuple[str, ...], str] = {}
+    for variable in _candidates():
+        from .settings import setting_defaults
+
+        name, known = variable.upper().removeprefix(PREFIX), setting_defaults()
+        path = tuple(name.lower().split("__"))
+        is_section = any(path == other[:-1] for other in known) and os.environ[variable].lstrip().startswith("{")
+        if path not in known and not is_section:
+            remedy = _remedy(name, ["__".join(other).upper() for other in known])
+            raise HomeError(f"the environment variable {variable!r} is unknown: unset it, or {remedy}")
+        if os.environ[found.setdefault(path, variable)] != os.environ[variable]:
+            raise HomeError(f"the environment variables {found[path]} and {variable} differ: unset one of them")
+    return dict(sorted(found.items()))
+
+
+def require_known_variables() -> None:
+    """Refuse a misspelt `BFLNODE_HOME` and the like, also in a command that reads no settings; raises `HomeError`."""
+    if any("__" not in variable for variable in _candidates()):
+        setting_variables()
+
+
+def _candidates() -> Iterator[str]:
+    """The variables that can only be settings. Kubernetes defines others for each Service named `bflnode...`."""
+    services = tuple(name.removesuffix("SERVICE_HOST") for name in os.environ if name.endswith("_SERVICE_HOST"))
+    for variable in sorted(os.environ):
+        is_ours = variable.upper().startswith(PREFIX) and variable.removeprefix(PREFIX) not in _OTHER_VARIABLES
+        if is_ours and not any(_SERVICE_VARIABLE.fullmatch(variable.removeprefix(one)) for one in services):
+            yield variable
+
+
+def _remedy(name: str, settings: list[str]) -> str:
+    similar = [other for other in settings if other.endswith(f"__{name}")] or get_close_matches(
+        name, [*settings, *_OTHER_VARIABLES], n=1, cutoff=_MIN_SIMILARITY
+    )
+    return _GUESSES.get(name) or (
+        f"use {PREFIX}{similar[0]}" if similar else f"write a setting as {PREFIX}SECTION__KEY"
+    )
+
 
 def unknown_variables() -> Iterator[tuple[str, str]]:
-    """A warning and its advice for each unknown variable. Neither quotes the value, which may be a secret."""
-    settings = list(_setting_names())
-    for variable in sorted(os.environ):
-        if not variable.upper().startswith(_PREFIX) or variable.removeprefix(_PREFIX) in _OTHER_VARIABLES:
-            continue
-        name = variable.upper().removeprefix(_PREFIX)
-        if name not in settings:
-            similar = get_close_matches(name, [*settings, *_OTHER_VARIABLES], n=1, cutoff=_MIN_SIMILARITY)
-            remedy = f"use {_PREFIX}{similar[0]}" if similar else f"write a setting as {_PREFIX}SECTION__KEY"
-            yield f"the environment variable {variable!r} is unknown and has no effect", f"unset it, or {remedy}"
-
-
-def _setting_names() -> Iterator[str]:
-    for name, field in Configuration.model_fields.items():
-        yield name.upper()
-        if isinstance(field.default, BaseModel):
-            yield from (f"{name}__{key}".upper() for key in type(field.default).model_fields)
+    """Nothing: `setting_variables` refuses an unknown variable."""
+    return iter(())

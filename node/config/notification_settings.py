@@ -5,10 +5,10 @@ from enum import StrEnum
 from typing import Annotated, Literal, Self
 from urllib.parse import urlsplit
 
-from pydantic import AfterValidator, ConfigDict, Field, model_validator
+from pydantic import AfterValidator, Field, model_validator
 
 from .proxy import HOST
-from .toml_file import Table
+from .toml_file import LaxSection
 
 MAIL_PORTS = {"starttls": 587, "tls": 465, "none": 25}
 """The standard port for each value of `mail_security`."""
@@ -51,10 +51,8 @@ def _checked_address(text: str) -> str:
     return text
 
 
-class Notifications(Table):
+class Notifications(LaxSection):
     """Notifications by webhook or mail. They are off while neither `webhook_url` nor `mail_to` is set."""
-
-    model_config = ConfigDict(extra="forbid", frozen=True, hide_input_in_errors=True)
 
     events: tuple[EventKind, ...] = tuple(kind for kind in EventKind if kind is not EventKind.SITE_FINDING)
     """The events that are sent. Receivers that predate findings get them only on request."""

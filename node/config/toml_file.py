@@ -3,16 +3,18 @@
 What belongs here: reading. What a file may say is a model beside whatever uses it, derived from `Section`.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal, TypeVar, get_origin
 
-from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
+from pydantic import BaseModel, ConfigDict, ValidationError, ValidationInfo, field_validator, model_validator
 
 from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text
 from bflnode.fl.support.validation_faults import fault_text
 
-from .home import HomeError
+from .home import Home, HomeError
+from .numbers import float_or_text, plain_number
 
 MAX_FILE_BYTES = 1024 * 1024
 """Far more than anybody writes by hand."""
@@ -42,6 +44,17 @@ class Section(Table):
     model_config = ConfigDict(extra="forbid", frozen=True, allow_inf_nan=False, strict=True)
 
 
+class LaxSection(Table):
+    """A table whose numbers and booleans may also be text, as they are in environment variables."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True, hide_input_in_errors=True)  # a value may be a password
+
+    @field_validator("*", mode="before")
+    @classmethod
+    def _require_plain_number(cls, value: Any, info: ValidationInfo) -> Any:
+        return plain_number(cls.model_fields[info.field_name or ""].annotation, value)
+
+
 Content = TypeVar("Content", bound=BaseModel)
 
 
@@ -57,7 +70,7 @@ def read_bytes(path: Path, what: str) -> bytes:
         what: it should be, for messages, such as "experiment".
 
     Raises:
-        TomlFileError: it can't be read, or is far too large.
+        TomlFileError: it can't be read, is far too large, or has a code that TOML would read as another number.
     """
     try:
         with path.open("rb") as file:
@@ -66,7 +79,17 @@ def read_bytes(path: Path, what: str) -> bytes:
         raise TomlFileError(f"cannot read the {what} {path}: {error.strerror}: check the path") from error
     if len(content) > MAX_FILE_BYTES:
         raise TomlFileError(f"{path} has more than {MAX_FILE_BYTES} bytes: this is not a valid {what} file")
+    if what in ("task", "network") and path != Home(path.parent.parent).network_file:  # founders have signed that copy
+        _require_quoted_codes(content, path)
     return content
+
+
+def _require_quoted_codes(content: bytes, path: Path) -> None:
+    from bflnode.fl.tables.schemas.numeric_codes import unquoted_code_fault  # imports numpy
+
+    with suppress(TextFileError):  # `parse_table` reports it
+        if fault := unquoted_code_fault(decode(content)):
+            raise TomlFileError(f"{path}: {fault}")
 
 
 def parse_toml(kind: type[Content], content: bytes, path: Path) -> Content:
@@ -75,21 +98,22 @@ def parse_toml(kind: type[Content], content: bytes, path: Path) -> Content:
     Raises:
         TomlFileError: it isn't TOML, or something in it is unknown or out of range.
     """
+    parse_float = float_or_text if issubclass(kind, LaxSection) else float
     try:
-        return kind.model_validate(parse_table(content, path))
+        return kind.model_validate(parse_table(content, path, parse_float=parse_float))
     except ValidationError as error:
         where, fault = first_fault(error)
         raise TomlFileError(f"{path}: {where + ': ' if where else ''}{fault}") from error
 
 
-def parse_table(content: bytes, path: Path) -> dict[str, Any]:
+def parse_table(content: bytes, path: Path, *, parse_float: Callable[[str], Any] = float) -> dict[str, Any]:
     """Read a file's bytes as a table.
 
     Raises:
         TomlFileError: it isn't TOML.
     """
     try:
-        return parse_toml_text(decode(content))
+        return parse_toml_text(decode(content), parse_float=parse_float)
     except TextFileError as error:
         raise TomlFileError(f"{path} {error}") from error
     except ValueError as error:

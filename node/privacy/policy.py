@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from typing import Annotated, Literal
 
 import tomli_w
-from pydantic import AfterValidator, ConfigDict, Field, model_validator
+from pydantic import AfterValidator, Field, model_validator
 
 from bflnode.consensus.chain.sum_terms import MAX_COHORT
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
-from bflnode.node.config.toml_file import Table, parse_toml, read_bytes
+from bflnode.node.config.toml_file import LaxSection, parse_toml, read_bytes
 from bflnode.storage.durable import is_present, write_durably
 from bflnode.storage.errors import disk_errors
 
@@ -30,10 +30,8 @@ class PolicyError(HomeError):
     """A dataset may not be used in this way; the message gives the reason and the next step."""
 
 
-class Policy(Table):
+class Policy(LaxSection):
     """The policy of one dataset."""
-
-    model_config = ConfigDict(extra="forbid", frozen=True)
 
     privacy: Literal["required", "optional", "default"] = "default"
     """Whether every release needs differential privacy; `Gate.requires_privacy` resolves the default."""
@@ -64,9 +62,7 @@ class Policy(Table):
         return values
 
 
-class _PolicyFile(Table):
-    model_config = ConfigDict(extra="forbid", frozen=True)
-
+class _PolicyFile(LaxSection):
     datasets: Mapping[str, Policy] = {}
 
 

@@ -22,7 +22,7 @@ from pydantic import TypeAdapter, ValidationError
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.keys.private_files import exclusive_lock, make_private_folder
-from bflnode.storage.durable import sync_folder
+from bflnode.storage.durable import is_present, sync_folder
 from bflnode.storage.errors import disk_errors
 
 from .actors import current_actor
@@ -206,11 +206,8 @@ class _ParsedFile:
 
     def read_new(self, path: Path) -> None:
         """Parse the lines that any process has appended since the last call."""
-        try:
-            found = path.stat()
-            status = found.st_ino, found.st_size, found.st_mtime_ns
-        except FileNotFoundError:
-            status = 0, 0, 0
+        found = path.stat() if is_present(path) else None
+        status = (found.st_ino, found.st_size, found.st_mtime_ns) if found else (0, 0, 0)
         if status != self._status and not self._has_only_grown(path, status):
             self.entries, self.by_task, self.offset = [], defaultdict(list), 0
         self._status = status

@@ -54,6 +54,9 @@ TOKEN_FILE = "bflnode.rpc-token-file"
 TESTNET = "bflnode.testnet"
 """Where click's context keeps a testnet's folder that was given as `--home`."""
 
+_DIAGNOSTIC_COMMANDS = ("config", "debug", "doctor", "logs", "stop")
+"""These also work in a home with a broken link."""
+
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 
@@ -176,6 +179,8 @@ class OwnPath(click.Path):
 
 def _as_home(context: click.Context, parameter: click.Parameter, value: Path) -> "Home":
     from bflnode.fl.support.devices import DeviceSetting, device_setting
+    from bflnode.node.config.broken_links import require_intact_links
+    from bflnode.node.config.environment import require_known_variables
     from bflnode.node.config.home import Home
 
     def configured_device() -> DeviceSetting:
@@ -190,6 +195,11 @@ def _as_home(context: click.Context, parameter: click.Parameter, value: Path) ->
         value = follow_link(value)
     if not is_new and os.access(value / "testnet.json", os.F_OK) and not Home(value).genesis_file.exists():
         value = _first_node(context, value)
+    command = context.find_root().invoked_subcommand
+    if not (context.resilient_parsing or command in ("config", "doctor")):  # these two report it themselves
+        require_known_variables()
+    if not (context.resilient_parsing or command in _DIAGNOSTIC_COMMANDS or isinstance(context.command, click.Group)):
+        require_intact_links(Home(value))
     context.find_root().with_resource(device_setting(configured_device))  # which a usage error closes too
     return Home(value)
 

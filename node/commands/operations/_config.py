@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.commands.console.options import examples, local_options
+from bflnode.node.commands.console.options import CommandError, examples, local_options
 from bflnode.node.commands.console.output import emit, facts, paragraph
 
 if TYPE_CHECKING:
@@ -28,14 +28,14 @@ def config_show(home: "Home", as_json: bool, changed: bool) -> None:
     `bflnode task show --full` shows a task's settings.
     """
     from bflnode.node.config._sources import DEFAULT, effective_settings
-    from bflnode.node.config.environment import unknown_variables
     from bflnode.storage.home_lock import running_pid
 
-    settings = [one for one in effective_settings(home.require()) if not changed or one["source"] != DEFAULT]
-    answer = {"file": str(home.configuration_file.absolute()), "settings": settings}
-    emit(answer, as_json, _render)
-    for text, advice in unknown_variables():
-        click.echo(f"warning: {text}: {advice}", err=True)
+    effective, faults = effective_settings(home.require())
+    settings = [one for one in effective if not changed or one["source"] != DEFAULT]
+    if settings or not faults:
+        emit({"file": str(home.configuration_file.absolute()), "settings": settings}, as_json, _render)
+    if faults:
+        raise CommandError("; ".join(faults))
     if running_pid(home.root) is not None:
         click.echo("The running node keeps the settings and flags of its start, which may differ.", err=True)
 

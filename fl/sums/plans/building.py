@@ -11,6 +11,8 @@ from bflnode.fl.formulas.plan import ANALYSIS_NAME, MAX_ANALYSES, Analysis, Plan
 from bflnode.fl.formulas.terms import MAX_MAGNITUDE, Factor, PlanError, Product, Value
 from bflnode.fl.formulas.variables import Variables
 from bflnode.fl.sums.analysis_registry import AnalysisKind
+from bflnode.fl.tables.schemas.columns import CategoryColumn
+from bflnode.fl.tables.schemas.numeric_codes import ambiguous_number_fault
 from bflnode.fl.tables.schemas.schema import Schema
 
 from .checks import check_plan, planned_kind, prefixed
@@ -156,6 +158,10 @@ def _events(given: object, outcome: str, variables: Variables) -> tuple[Value, .
     values = _listed(given)
     if not values or not all(isinstance(value, str | int | float) for value in values):
         raise PlanError('give the value that counts as the event, such as 1 or "dead", or a list of values')
+    if isinstance(column := variables[outcome], CategoryColumn) and (
+        fault := ambiguous_number_fault(values, column.levels)
+    ):
+        raise PlanError(fault)
     texts = (str(value).lower() if isinstance(value, bool) else str(value) for value in values)
     return tuple(dict.fromkeys(variables.find_value(variables[outcome], text) for text in texts))
 

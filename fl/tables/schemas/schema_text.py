@@ -12,6 +12,7 @@ from bflnode.fl.data.samples import printable
 from bflnode.fl.support.text_file import TextFileError, parse_toml_text, read_text
 
 from .columns import Document, SchemaError
+from .numeric_codes import unquoted_code_fault
 from .schema import MAX_BYTES, Schema
 
 SUFFIX = ".toml"
@@ -62,6 +63,8 @@ def read_schema(path: Path) -> Schema:
     schema = _schema_in(path)
     if schema is None:
         raise SchemaError(f"{path} has no table [schema]: draft one with `bflnode data schema`")
+    if fault := unquoted_code_fault(read_text(path, MAX_BYTES)):
+        raise SchemaError(f"{path}: {fault}")
     return schema
 
 
@@ -78,7 +81,9 @@ def schema_beside(path: Path) -> Schema | None:
 def schema_file_beside(path: Path) -> Path | None:
     """The file from which `schema_beside` takes the schema."""
     places = [*([path] if path.suffix == SUFFIX else []), *map(path.with_name, PLACES)]
-    return next((place for place in places if place.is_file() and _schema_in(place) is not None), None)
+    return next(
+        (place for place in places if (place.is_file() or place.is_symlink()) and _schema_in(place) is not None), None
+    )
 
 
 def _schema_in(path: Path, *, follows_path: bool = True) -> Schema | None:

@@ -109,7 +109,7 @@ def _classes(outcome: CategoryColumn, roles: Roles) -> tuple[TargetClass, ...]:
             text = f"it is not evident which level of {outcome.name} is the event: set event to one of"
             raise SchemaError(f"{text} {listed(outcome.levels)}") from error
     levels = set(map(comparable, outcome.levels))
-    spelt = {value: levels.intersection(map(comparable, spellings(value))) for value in roles.event}
+    spelt = {value: [one for one in map(comparable, spellings(value)) if one in levels][:1] for value in roles.event}
     if unknown := [printable(value) for value, found in spelt.items() if not found]:
         raise SchemaError(
             f"{outcome.name} has no level {listed(unknown)}: choose the event from {listed(outcome.levels)}"

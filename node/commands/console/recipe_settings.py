@@ -45,6 +45,7 @@ def _parse(_context: click.Context, _option: click.Parameter, assignments: tuple
 def parse_assignment(text: str) -> tuple[str, Any]:
     """The key and the TOML value in KEY=VALUE; text needs no quotes."""
     from bflnode.fl.support.text_file import parse_toml_text
+    from bflnode.fl.tables.schemas.numeric_codes import unquoted_code_fault
     from bflnode.node.tasks.task_file import setting_schemas
 
     key, separator, value = (part.strip() for part in text.partition("="))
@@ -56,4 +57,10 @@ def parse_assignment(text: str) -> tuple[str, Any]:
         parsed = parse_toml_text(f"value = {value}")["value"]
     except ValueError:
         return key, value
-    return key, value if schemas.get(key, {}).get("type") == "string" and not isinstance(parsed, str) else parsed
+    is_plain = isinstance(parsed, int) and value == str(parsed).lower()
+    is_code = key == "event" and not (is_plain or isinstance(parsed, list))
+    if (is_code or schemas.get(key, {}).get("type") == "string") and not isinstance(parsed, str):
+        return key, value
+    if fault := unquoted_code_fault(f"{key} = {value}"):
+        raise click.BadParameter(fault, param_hint="--set")
+    return key, parsed

@@ -76,7 +76,6 @@ PRELOADED_MODULES = (
     "rich.console",
     "rich.table",
     "pydantic",
-    "pydantic_settings",
     "nacl.signing",
     "msgpack",
     "bflnode.node.workers.worker_jobs",

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from bflnode.consensus.chain.task import Participant
 from bflnode.node.config.home import Home
+from bflnode.node.config.settings import change_settings
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner._node_registration import registered_dataset
@@ -40,12 +41,16 @@ def patients(folder, name, count=200, visits=1):
 
 
 def founded(folder, names=("north",), settings="rounds = 2", init=(), join=("--yes",), count=200):
+    """Homes that run recipes without the sandbox. If they join here, they approve automatically unless told not to."""
     network, genesis, ports = folder / "network.toml", folder / "genesis.json", iter(free_ports(0, 2 * len(names)))
     network.write_text(f'name = "first"\nfounders = {json.dumps(names)}\n{settings}\n{SCHEMA}')
     for name in names:
         table = patients(folder, name, count)
         own = ("--name", name, "--data", table, "--port", next(ports), "--rpc-port", next(ports))
         read("init", "--home", folder / name, "--network", network, *own, *init)
+        change_settings(Home(folder / name), {"training": {"sandbox": False}})
+        if join and "--approval" not in init:
+            change_settings(Home(folder / name), {"tasks": {"automatic": True}})
     read("found", network, *(folder / name / f"{name}.member" for name in names), "-o", genesis)
     for name in names if join else ():
         read("join", genesis, "--home", folder / name, *join)

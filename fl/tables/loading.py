@@ -37,6 +37,7 @@ from .schemas.columns import DATE, CategoryColumn, NumberColumn
 from .schemas.derived import can_derive
 from .schemas.findings import Finding, UnitFinding, mapping_line
 from .schemas.mapping import MAX_BYTES, Answers, answers_beside, parse_answers
+from .schemas.numeric_codes import unquoted_code_fault
 from .schemas.persons import BLANK, hash_identifiers, repetition_warning
 from .schemas.python_values import texts_by_value
 from .schemas.schema import Schema
@@ -570,11 +571,14 @@ def _load_mapping(place: Path | StoredMapping, *, is_needed: bool) -> tuple[byte
 
 def read_mapping_file(place: Path, *, is_needed: bool) -> bytes:
     """A file of answers; empty where there is none and none is needed."""
-    if not is_needed and not place.is_file():
+    if not is_needed and not place.is_file() and not place.is_symlink():
         return b""
     try:
-        return read_text(place, MAX_BYTES).encode()
+        text = read_text(place, MAX_BYTES)
     except OSError as error:
         raise DatasetError(f"{place}: {error.strerror}: check the path of the column mapping file") from error
     except TextFileError as error:
         raise DatasetError(f"{place} {error}") from error
+    if fault := unquoted_code_fault(text):
+        raise DatasetError(f"{place}: {fault}")
+    return text.encode()

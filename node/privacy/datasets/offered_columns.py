@@ -8,7 +8,7 @@ from pydantic import TypeAdapter, ValidationError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
-from bflnode.storage.durable import write_durably
+from bflnode.storage.durable import is_present, write_durably
 from bflnode.storage.errors import disk_errors
 
 _OFFERS = TypeAdapter(dict[str, tuple[str, ...]])
@@ -17,9 +17,7 @@ _OFFERS = TypeAdapter(dict[str, tuple[str, ...]])
 def load_offers(home: Home) -> dict[str, tuple[str, ...]]:
     """The offered columns, by dataset name. Raises `HomeError`."""
     try:
-        return _OFFERS.validate_json(home.offers_file.read_bytes())
-    except FileNotFoundError:
-        return {}
+        return _OFFERS.validate_json(home.offers_file.read_bytes()) if is_present(home.offers_file) else {}
     except (OSError, ValidationError) as error:
         raise HomeError(
             f"{home.offers_file} cannot be read: restore it from a backup, or delete it and give `data add` --columns"

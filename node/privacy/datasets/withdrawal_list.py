@@ -16,7 +16,7 @@ from bflnode.fl.dp.record_hashes import Columns
 from bflnode.fl.dp.row_matching import NOBODY, Owners
 from bflnode.fl.tables.values.table import name_key
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
-from bflnode.storage.durable import write_durably
+from bflnode.storage.durable import is_present, write_durably
 from bflnode.storage.errors import disk_errors
 
 VERSION_DIGITS = 16
@@ -143,10 +143,7 @@ def load_withdrawals(home: Home) -> WithdrawalList:
     """
     path = home.withdrawal_file
     with disk_errors(path, "reading the withdrawal list"):
-        try:
-            return _parsed(path, path.read_bytes())
-        except FileNotFoundError:
-            return WithdrawalList()
+        return _parsed(path, path.read_bytes()) if is_present(path) else WithdrawalList()
 
 
 @lru_cache(maxsize=4)

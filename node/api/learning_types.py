@@ -854,6 +854,8 @@ class Model(Consequences):
     """Those of the `cautions` that state a private finding, which only the node's owner gets."""
     download: NotRequired[FileDownload]
     """Added by commands that have waited for the file, if it is still arriving."""
+    withheld: NotRequired[str]
+    """If the file is not here and peers do not send it to this node: the reason, and where to get it."""
     personalisation: str
     """How a site adapts the model to its data: `none`, `label-prior`, `fine-tuning`, `newton-steps` or `blend`."""
     has_prior: bool

@@ -59,6 +59,7 @@ class Acceptance:
             if profile.valuation_needs_approval or profile.aggregation_needs_approval:
                 await self._require_recipe(duty, model)
             await self._fetch(duty)
+            await self._require_own_files(duty)
             await fetch_method(self._tools, specification, duty.terms)
             await trio.to_thread.run_sync(check_files, self._tools.blobs, specification, model)
             if profile.aggregation_needs_approval:
@@ -85,6 +86,15 @@ class Acceptance:
             await tools.trainer.run(job)
         except JobError as error:
             raise DatasetUnusableError(f"task {specification.name!r} is not accepted: {error.explanation}") from error
+
+    async def _require_own_files(self, duty: AcceptTask) -> None:
+        """Acceptance opens a task's files to its parties. A refusal is reconsidered: the requester may be offline."""
+        for name, blob in task_files(duty.specification, duty.terms).items():
+            if not await self._tools.may_use(duty.requester, blob, duty.task):
+                raise DatasetUnusableError(
+                    f"task {duty.specification.name!r} is not accepted: its {name} is a restricted file of another "
+                    "task, and the requester's node has not shown that it has the file. Connect that node to this one"
+                )
 
     async def _fetch(self, duty: AcceptTask) -> None:
         specification = duty.specification

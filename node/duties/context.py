@@ -15,7 +15,7 @@ from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.keys import AccountKey
-from bflnode.consensus.codec.types import BlobId, ChainId, Hash
+from bflnode.consensus.codec.types import AccountId, BlobId, ChainId, Hash
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.data.splitting import subkey
@@ -32,6 +32,7 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate, Plan
 from bflnode.node.state.journal import Journal
 from bflnode.node.sync.exchange import Exchange
+from bflnode.node.sync.file_guard import FileGuard
 from bflnode.node.workers.trainer import JobRunner
 from bflnode.storage.blob_files import stage
 from bflnode.storage.blob_store import BlobStore
@@ -81,6 +82,12 @@ class Tools:
     """Empty except in a seeded testnet. Privacy noise and masks never depend on it."""
     history: Callable[[], StateReader] | None = None
     """`state` with the records of archived tasks; without it, a changed train/test split is not logged."""
+    files: FileGuard | None = None
+    """Knows whose files are whose; without it, a member may name any file."""
+
+    async def may_use(self, author: AccountId, blob: BlobId, task: Hash) -> bool:
+        """As `FileGuard.may_use`."""
+        return self.files is None or await self.files.may_use(author, blob, task)
 
     def repeatable_seed(self, purpose: str, slot: Slot) -> Hash | None:
         """A seeded testnet's value for this site and round, whatever the chain and the task; otherwise None."""

@@ -151,8 +151,17 @@ class ValidatorWork(Work):
         good: set[int] = set()
 
         async def fetch(position: int) -> None:
-            if await self._fetch_model(duty.models[position], check):
-                good.add(duty.models[position].index)
+            offered = duty.models[position]
+            if not await self._fetch_model(offered, check):
+                return
+            if offered.model == offered.base or await self._tools.may_use(
+                offered.account, offered.model, duty.slot.task
+            ):
+                good.add(offered.index)
+            else:
+                _log.warning(
+                    "the model of %s is another task's file, which it does not have", offered.account.hex()[:12]
+                )
 
         enough = math.ceil(2 * len(duty.models) / 3) if may_give_up else len(duty.models)
         patience = self._patience(duty, duty.specification.deadlines.available_ms, enough)

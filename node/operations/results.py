@@ -33,8 +33,15 @@ def fetch_result(
         found = reader.result(task=reference, number=number, cluster=cluster)
         if found["is_stored"]:
             return found
+        require_obtainable(found)
         download = _check_search(reader, f"the {found['origin']}", found["id"], started_s)
         notify(f"fetching the {found['origin']}: {download}" if download else f"looking for the {found['origin']}")
+
+
+def require_obtainable(found: Model) -> None:
+    """Raise `OperationError` if peers do not send this node a model that it lacks."""
+    if reason := found.get("withheld"):
+        raise OperationError(f"this node does not get the {found['origin']}: {reason}")
 
 
 def _check_search(reader: Reader, what: str, identifier: str, started_s: float) -> str:

@@ -8,7 +8,7 @@ from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.fl.sums.analyses.notes import note
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.errors import InspectionError
-from bflnode.node.state.served_task import last_successful_round
+from bflnode.node.state.served_task import has_stopped_training, last_successful_round
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError
@@ -61,6 +61,8 @@ def stored_analysis(blobs: BlobStore, task: Task, settled: SettledRound | None) 
     from .analysis_result import analysis_json
 
     found = analysis_json(task, settled, None if settled is None else stored_files(blobs, task, settled))
+    if found["status"] == "unavailable" and not has_stopped_training(task):  # only its parties get earlier rounds
+        return {**found, "status": "running"}
     if found["status"] == "running" and task.status in (TaskStatus.DONE, TaskStatus.CANCELLED):
         ended = "was cancelled, and ended" if task.status is TaskStatus.CANCELLED else "ended"
         message = (

@@ -3,7 +3,7 @@
 Members relay consensus messages, so blocks are made while one connected component holds a quorum of the stake.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Set
 from dataclasses import dataclass, field
 
 from bflnode.consensus.chain.quorum import ValidatorSet
@@ -75,6 +75,13 @@ def topology_of(own: AccountId, reports: Mapping[AccountId, Report], lost_s: Map
             links[account].add(peer)
             links.setdefault(peer, set()).add(account)
     return Topology(links, frozenset(links.keys() - reports.keys()))
+
+
+def reachable(topology: Topology, start: AccountId, through: Set[AccountId]) -> set[AccountId]:
+    """The members that `start` reaches by connections among `through` alone, itself included."""
+    if start not in topology.links:
+        return {start}
+    return set[AccountId]().union(*_spread(topology.links, start, {start, *through}))
 
 
 def outage_risk(topology: Topology, validators: ValidatorSet, away: frozenset[AccountId] = frozenset()) -> OutageRisk:

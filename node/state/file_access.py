@@ -22,7 +22,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.task_archives import MissingArchiveError
 
-from .results import description_files, result_models
+from .results import KeptResult, description_files, other_clusters_models, result_models
 from .served_task import has_stopped_training, last_successful_round
 
 PARTIES = "the validators and the task's requester, participants and computing centres"
@@ -52,7 +52,18 @@ def withholding_reason(history: StateReader, task: Task, account: AccountId, blo
     if not has_stopped_training(task):
         remedy = f"or wait for the result with `bflnode task result {task.number} --wait`"
         return f"until task {task.number} ends, only {PARTIES} get its models: use one of their nodes, {remedy}"
-    return f"it can reveal a single site's update, so only {PARTIES} get it: use one of their nodes"
+    return f"it could reveal a single site's update, so only {PARTIES} get it: use one of their nodes"
+
+
+def required_files(
+    history: StateReader, task: Task, result: KeptResult, account: AccountId, *, is_validator: bool
+) -> frozenset[BlobId]:
+    """The files of a result that a node fetches if it lacks them. Only a follower omits other clusters' models."""
+    if is_validator:
+        return result.shared
+    if account not in task_parties(history, task):  # a founding task is every member's own
+        return result.shared & public_files(history, task)
+    return result.shared if result.is_own else result.shared - other_clusters_models(history, task, account)
 
 
 def was_accepted(state: StateReader, task: Task) -> bool:

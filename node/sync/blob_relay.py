@@ -5,6 +5,7 @@
 
 The relay verifies each chunk and stores none, so relaying cannot fill its disk. A failed search is not remembered: the
 holder may publish the blob a moment later, as with masked vectors, and `Exchange.fetch` tries again.
+Holders treat a relay like any other peer, so it relays only the files that it may have itself.
 
 A relay that shares the download serves its own chunks, and announces them. Any other relay keeps the last chunks in
 memory, so that the holder uploads them once for all requesters.
@@ -73,6 +74,15 @@ class _Route:
     requesters: set[AccountId] = field(default_factory=set)
 
 
+def requested_blob(protocol: str, data: bytes) -> BlobId:
+    """The blob of a MANIFESTS, CHUNKS or LOCATE request; raises `Rejection` for a malformed one."""
+    if protocol == LOCATE:
+        return LocateRequest.from_bytes(data, max_bytes=MAX_ACCOUNT_LIST_BYTES).blob
+    if protocol == CHUNKS:
+        return RangeRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES).blob
+    return ManifestRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES).blob
+
+
 class RelayingExchange(Exchange):
     """An `Exchange` that uses relays, and is a relay for peers with an account."""
 
@@ -93,6 +103,10 @@ class RelayingExchange(Exchange):
         self._paused_until_s: dict[PeerId, float] = {}
         self._cached: dict[tuple[BlobId, int], tuple[float, bytes]] = {}
         self._relaying: dict[tuple[BlobId, int], trio.Event] = {}
+
+    def can_serve(self, blob: BlobId) -> bool:
+        """Whether a blob is stored here, is being shared, or has been located."""
+        return blob in self._routes or blob in self._shared or self.has(blob)
 
     async def _try_peers(self, blob: BlobId, max_bytes: int, first: PeerId | None, *, is_durable: bool = True) -> bool:
         if await super()._try_peers(blob, max_bytes, first, is_durable=is_durable):

@@ -21,7 +21,8 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.state.chain import Chain
-from bflnode.node.state.results import description_files, kept_result, required_files, result_models
+from bflnode.node.state.file_access import required_files
+from bflnode.node.state.results import description_files, kept_result, result_models
 from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.errors import MissingError, QuotaError

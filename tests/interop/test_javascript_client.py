@@ -23,7 +23,7 @@ from bflnode.consensus.store.tables import ACCOUNTS
 from bflnode.node.founding.admission import sign_credential
 from bflnode.node.p2p.messages import BLOCKS, CHUNKS, HELLO, PUSHES
 from bflnode.node.runtime.node import Node
-from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.snapshot_store import SnapshotStore
 from tests.node.nodes import running, small_network
 from tests.waiting import DEADLINE_S
 
@@ -100,7 +100,7 @@ async def test_client_in_another_language_takes_part(client: list[str], tmp_path
     """
     testnet = small_network(tmp_path, validators=4)
     genesis = testnet.homes[0].load_genesis()
-    blob = BlobStore(testnet.homes[0].blobs).put(BLOB)
+    blob = SnapshotStore(testnet.homes[0].snapshots).blobs.put(BLOB)  # a node sends these to every peer
     account = SecretKey.from_seed(SEED).account
     quiet = {"training": {"enabled": False}}
     async with running(testnet.homes[:3], **quiet) as nodes:

@@ -293,7 +293,7 @@ async def test_requests_beyond_what_is_there_are_refused_with_a_reason(tmp_path:
         assert await stranger.ask(BLOCKS, BlocksRequest(2**53, 32).to_bytes()) == FinalBlocks(()).to_bytes()
         with pytest.raises(RemoteRefusal, match="unknown-blob"):
             await stranger.ask(MANIFESTS, ManifestRequest(NIL).to_bytes())  # type: ignore[arg-type]  # any 32 bytes
-        blob = node.blobs.list()[0]
+        blob = node.chain.genesis.tasks[0].specification.initial_model
         with pytest.raises(RemoteRefusal, match="limit: chunk=4611686018427387904"):
             await stranger.ask(CHUNKS, ChunkRequest(blob, 2**62).to_bytes())
 

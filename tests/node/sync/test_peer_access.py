@@ -65,7 +65,7 @@ async def test_only_members_and_admitted_newcomers_are_served_on_open_connection
 
     async with opened(homes, p2p={"private_key_file": str(tmp_path / "network.key")}) as nodes, going(nodes[:1]):
         validator, member, observer, newcomer = nodes
-        validator.blobs.put(b"model")
+        validator.snapshots.store.blobs.put(b"model")  # every served peer gets a snapshot's files
         for node in nodes[1:]:
             await node.network.dial(validator.network.addresses[0])
         await eventually(lambda: len(validator.peers.ids()) == 3)

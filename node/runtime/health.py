@@ -65,6 +65,7 @@ class Cause(StrEnum):
     HANDLER = "handler"
     RESTART_NEEDED = "restart-needed"
     SINGLE_RELAY = "single-relay"
+    RELAY_EXCLUDED = "relay-excluded"
     REVOKED_ADMISSION = "revoked-admission"
 
 

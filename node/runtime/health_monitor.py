@@ -55,6 +55,7 @@ from .duty_health import (
     task_findings,
     with_label_findings,
 )
+from .file_routes import blocked_routes
 from .health import HALTS, Cause, Facts, Finding, Voter, diagnose, future_block, single_relay
 from .presence import Presence
 from .round_log import RoundLog
@@ -209,6 +210,7 @@ class Watch:
         for one in node.decisions.revoked_admissions:
             yield Rated(Finding(Cause.REVOKED_ADMISSION, "the network's members", one.text, one.remedy, one.goes_on))
         yield from (Rated(single_relay(relay.hex()[:12])) for relay in self.presence.critical_relays())
+        yield from map(Rated, blocked_routes(state, self.presence.topology, account))
         yield from jail_findings(genesis, state, account, node.unjailer.obstacle)
         for failure in node.participant.failures.all():
             yield failure_finding(state, failure, is_owner=is_owner)

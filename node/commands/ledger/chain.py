@@ -115,7 +115,7 @@ def chain_verify(home: "Home", as_json: bool, reexecute: bool) -> None:
         answer, is_running = reader.verify(reexecute=reexecute, progress=progress), reader.is_running
         tasks = task_labels(reader) if reexecute and answer["is_valid"] else {}
     emit(answer, as_json, partial(_render_verification, tasks=tasks))
-    if not is_running and any(task["missing"] for task in answer["reexecution"]):
+    if not is_running and any(task["missing"] and not task.get("is_withheld") for task in answer["reexecution"]):
         click.echo("start the node and verify again: a running node fetches missing models from its peers", err=True)
     require_valid(answer, home.root)
 
@@ -143,7 +143,12 @@ def _render_verification(answer: "chain_types.Verification", tasks: dict[str, st
         click.echo("to recompute those rounds, verify on a node that has all blocks")
     for task in answer["reexecution"]:
         line = f"task {title(task['task'])}: {task['reexecuted']} of {task['settled']} learning rounds recomputed"
-        if task["missing"]:
+        if task.get("is_withheld"):
+            line += (
+                "; this node neither validates nor took part, so it does not get the sites' updates: verify at a "
+                "validator, or at the task's requester or a participant"
+            )
+        elif task["missing"]:
             since = task["possible_from"]
             line += (
                 f"; models of older rounds are no longer stored, complete from round {since}"

@@ -3,6 +3,7 @@
 The RPC token is no such proof, because monitoring systems get copies of it. A file is named by its code's hash.
 """
 
+import html
 import secrets
 import time
 from contextlib import suppress
@@ -36,6 +37,16 @@ def create_code(home: Home) -> str:
                     path.unlink()
         write_durably(_path(home, code), system_user().encode(), mode=KEY_MODE)
     return code
+
+
+def write_redirect(home: Home, link: str) -> Path:
+    """A private page that leads a browser to a login link. Every user can read a browser's arguments."""
+    path = home.logins.absolute() / f"{secrets.token_hex(8)}.html"  # deleted with the expired codes
+    target = html.escape(link)
+    page = f'<!doctype html><meta http-equiv="refresh" content="0;url={target}"><a href="{target}">Log in</a>\n'
+    with disk_errors(path, "creating a login link"):
+        write_durably(path, page.encode(), mode=KEY_MODE)
+    return path
 
 
 def redeem_code(home: Home, code: str) -> str | None:

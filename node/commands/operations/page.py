@@ -37,10 +37,11 @@ def page(home: "Home", is_opened: bool, as_json: bool) -> None:
     """
     from bflnode.node.config.settings import load_configuration
     from bflnode.node.queries.reader import find_running
-    from bflnode.node.stewardship.login_links import LINK_LIFETIME_S, create_code
+    from bflnode.node.stewardship.login_links import LINK_LIFETIME_S, create_code, write_redirect
     from bflnode.storage.errors import StorageError
 
-    address, login = rpc_url(), None
+    is_opened = is_opened and sys.stdout.isatty()
+    address, login, opened = rpc_url(), None, None
     if address is None:
         running = find_running(home.require())
         if running is None:
@@ -51,6 +52,7 @@ def page(home: "Home", is_opened: bool, as_json: bool) -> None:
     if rpc_url() is None and home.logins.is_dir():
         try:
             login = f"{load_configuration(home).dashboard.public_url or address}/login?code={create_code(home)}"
+            opened = write_redirect(home, login) if is_opened else None
         except StorageError as error:
             click.echo(f"warning: no login link: {error}", err=True)
     emit(
@@ -60,5 +62,5 @@ def page(home: "Home", is_opened: bool, as_json: bool) -> None:
     )
     if login and not as_json:
         click.echo(f"Log in with this link, once, within {LINK_LIFETIME_S // 60} minutes:\n{login}", err=True)
-    if is_opened and sys.stdout.isatty():
-        click.launch(login or f"{address}/")
+    if is_opened:
+        click.launch(f"{address}/" if opened is None else opened.as_uri())

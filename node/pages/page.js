@@ -1,5 +1,7 @@
 // Times in the reader's zone, and a page that follows a running round; without it the page is complete too.
 const EVERY_MS = 3000;
+const TIMEOUT_MS = 30000;
+const FOCUSABLE = "a, summary, button, input, textarea, select, [tabindex]";
 
 function localTimes() {
   for (const time of document.querySelectorAll("time")) {
@@ -22,26 +24,38 @@ function showBanner(...notices) {
   if (banner.textContent.trim() !== text) banner.replaceChildren(...notices);
 }
 
+function headline(page) {
+  return ["#banner", "h1"].map((selector) => page.querySelector(selector)?.textContent.trim()).join();
+}
+
 async function follow() {
-  const shown = document.querySelector("main");
-  if (!shown.hasAttribute("data-follows")) return;
-  if (document.hidden || shown.contains(document.activeElement) || !getSelection().isCollapsed) return;
+  if (document.hidden || !document.querySelector("main[data-follows]")) return;
   try {
     // A redirect means that the session has ended. It may lead to a single sign-on, which a script cannot follow.
-    const answer = await fetch(location.href, { redirect: "manual" });
+    const options = { redirect: "manual", headers: { accept: "text/html" }, signal: AbortSignal.timeout(TIMEOUT_MS) };
+    const answer = await fetch(location.href, options);
     if (answer.type === "opaqueredirect") {
-      shown.removeAttribute("data-follows"); // another reload would interrupt a slow sign-on
+      document.querySelector("main").removeAttribute("data-follows"); // another reload would interrupt a slow sign-on
       return location.reload();
     }
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-    if (!page.querySelector("main")) throw new Error("a proxy answered in the node's place");
-    replaceKeepingView(shown, page.querySelector("main"));
+    const shown = document.querySelector("main");
+    const fresh = page.querySelector("main");
+    if (!fresh) throw new Error("a proxy answered in the node's place");
+    // Focus or a selection postpones a refresh, but never one that changes the heading or the banner.
+    const focused = [...shown.querySelectorAll(FOCUSABLE)].indexOf(document.activeElement);
+    const isInUse = shown.contains(document.activeElement) || !getSelection().isCollapsed;
+    if (!isInUse || headline(page) !== headline(document)) {
+      replaceKeepingView(shown, fresh);
+      fresh.querySelectorAll(FOCUSABLE)[focused]?.focus({ preventScroll: true });
+    }
     document.querySelector("footer").replaceWith(page.querySelector("footer"));
     showBanner(...page.querySelectorAll("#banner > *"));
     localTimes();
   } catch {
     const textContent = "This page is out of date: its node does not answer.";
     showBanner(Object.assign(document.createElement("p"), { className: "notice error", textContent }));
+    Object.assign(document.querySelector("h1.good") ?? {}, { className: "", textContent: "Health unknown" });
     document.querySelector("footer").textContent = "The node is not responding. Retrying.";
   }
 }
@@ -60,3 +74,4 @@ for (const form of document.querySelectorAll("main form")) {
 
 localTimes();
 if (document.querySelector("main[data-follows]")) setInterval(follow, EVERY_MS);
+document.addEventListener("visibilitychange", follow);

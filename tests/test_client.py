@@ -72,7 +72,7 @@ def test_a_round_that_cant_come_isnt_waited_for(stored: Path) -> None:
             node.wait_for_round(6)
 
 
-async def test_a_live_node_answers_as_its_home_does_when_it_has_stopped(tmp_path: Path) -> None:
+async def test_a_live_node_answers_as_its_home_does_when_it_has_stopped(tmp_path: Path, monkeypatch) -> None:
     harness = learned(actors=4, rounds=3)
 
     def ask(where: str | Path) -> tuple[SettledRound, list[RoundPayout]]:
@@ -87,6 +87,7 @@ async def test_a_live_node_answers_as_its_home_does_when_it_has_stopped(tmp_path
                 node.wait_for_round(4)
 
     home = home_of(tmp_path / "home", harness)
+    monkeypatch.setenv("BFLNODE_RPC_TOKEN_FILE", str(home.rpc_token_file))
     async with opened([home]) as [node], trio.open_nursery() as nursery:
         url: str = await nursery.start(rpc.serve, node)
         live = await trio.to_thread.run_sync(ask, url)

@@ -1,4 +1,4 @@
-"""The pages that a node serves without a login: read-only, complete without a script, with nothing from outside.
+"""The dashboard's pages besides the steward's: read-only, complete without a script, with nothing from outside.
 
     /                   is all well, and what is going on
     /me                 is taking part worth it for this node
@@ -27,7 +27,7 @@ from bflnode.node.api._cluster_evidence import EXACT_CLIENTS, centroid_facts, ev
 from bflnode.node.api._private_findings import private_finding_texts
 from bflnode.node.api._verdict_headline import verdict_headline
 from bflnode.node.api.chain_types import QUEUE_ROLES
-from bflnode.node.api.errors import InspectionError, ParameterError
+from bflnode.node.api.errors import ForbiddenError, InspectionError, ParameterError
 from bflnode.node.api.learning_types import OPEN, JournalEntry, Task, TaskLine
 from bflnode.node.api.methods import Questions
 from bflnode.node.api.named_metrics import (
@@ -119,8 +119,10 @@ class _Asked(Questions):
 class Pages:
     """The pages of one node."""
 
-    def __init__(self, call: Call, accounts: Callable[[], Mapping[str, str]] = dict) -> None:
-        """Pages of who answers `call`, with the accounts that have names."""
+    def __init__(
+        self, call: Call, accounts: Callable[[], Mapping[str, str]] = dict, *, is_anonymous: bool = False
+    ) -> None:
+        """Pages of who answers `call`, with the accounts that have names. `is_anonymous` pages lack local metrics."""
         self._call = call
         self._accounts = accounts
         self._curves = CurveSections()
@@ -150,6 +152,7 @@ class Pages:
             statement_table=statement_table, sorted_sites=sorted_sites, pay_legend=legend_text
         )
         self._templates.globals.update(evidence_facts=evidence_facts, centroid_facts=centroid_facts)
+        self._templates.globals.update(is_anonymous=is_anonymous)
         self._templates.globals.update(exact_clients=EXACT_CLIENTS, bars_text=bars_text, loss_chart=loss_chart)
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {
             "/": self._home,
@@ -251,10 +254,10 @@ class Pages:
         return answer
 
     async def _maybe(self, question: Callable[[Questions], Answer]) -> Answer | None:
-        """An answer, or None where there is none yet."""
+        """An answer, or None where there is none yet, or none without a login."""
         try:
             return await self._ask(question)
-        except (InspectionError, ParameterError, MissingArchiveError):
+        except (ForbiddenError, InspectionError, ParameterError, MissingArchiveError):
             return None
 
     async def _home(self, _: Request) -> Context:
@@ -312,7 +315,7 @@ class Pages:
         return None
 
     async def _journal(self, task: TaskLine, count: int) -> list[JournalEntry]:
-        return await self._ask(lambda node: node.journal(count, task["id"]))
+        return await self._maybe(lambda node: node.journal(count, task["id"])) or []
 
     async def _history(self, task: TaskLine) -> tuple[list[JournalEntry], list[JournalEntry]]:
         """A task's latest journal entries, and the same preceded by a sample of the earlier ones."""

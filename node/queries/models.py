@@ -403,16 +403,6 @@ def with_site_caution(found: Model, text: str) -> Model:
     return {**found, "cautions": [*found["cautions"], text], "site": {**site, "cautions": [*site["cautions"], text]}}
 
 
-def without_site_models(found: Model, home: Home) -> Model:
-    """The answer for others than the owner. Even a personalised model's id is derived from the site's data."""
-    public = found.copy()
-    if (site := public.pop("site", None)) is not None:
-        public["cautions"] = [text for text in found["cautions"] if text not in site["cautions"]]
-    if (memory := found["memory"]) is not None and memory["share"] == 1:
-        public["memory"] = {**memory, "path": str(home.own_models.absolute() / f"{found['task']}.personal")}
-    return public
-
-
 def _can_predict(home: Home, task: Task) -> bool:
     """`model predict` needs one input and one output tensor. A model with its own step or loop may return anything."""
     model = None if profile_of(task).defines_inputs else known_model(BlobStore(home.blobs, is_shared=True), task)

@@ -253,15 +253,6 @@ def _round_steps(waits: Iterable[Wait]) -> Iterator[tuple[str, Pending]]:
             yield account, {"kind": "round", "reference": wait["task"], "text": f"{wait['task_name']}: {step}"}
 
 
-def without_decisions(answer: Members) -> Members:
-    """The table for a caller other than the owner: pending decisions are not on the chain, and so not public."""
-    lines: list[MemberLine] = [
-        {**line, "pending": [step for step in line["pending"] if step["kind"] != "decision"]}
-        for line in answer["members"]
-    ]
-    return {**answer, "members": lines}
-
-
 def _live_outage(topology: Topology, state: StateReader, name: _Namer, *, has_gaps: bool) -> Outage:
     validators, away = current_validators(state), frozenset(validators_away(state))
     if not validators.is_quorum(validators.weight_of(topology.links.keys() - away)):

@@ -1,34 +1,141 @@
-"""Who may change a node over RPC: everybody on its machine, and from elsewhere whoever has the home's token.
+"""The entrance of the RPC port: the one check that every request passes.
 
-What belongs here: the token, and which calls ask for it. A transaction doesn't: it has its sender's signature.
+An address is never a credential, because all users of a machine and every local proxy share its loopback address. A
+request has the home's token or a login, or it reaches only the routes that are listed as open.
 """
 
 import ipaddress
-import re
 import secrets
-from collections.abc import Awaitable, Callable, Mapping
-from pathlib import Path
-from typing import Any
+from collections.abc import Awaitable, Callable, Collection, Iterable
+from dataclasses import dataclass
+from urllib.parse import urlsplit
 
-from bflnode.node.api.errors import ForbiddenError
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import JSONResponse, PlainTextResponse, Response
+from starlette.routing import Match, Route
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from bflnode.node.api.errors import FORBIDDEN
+from bflnode.node.api.token import TOKEN, TOKEN_HEADER, TOKEN_VARIABLE
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.pages.forms import USER
+from bflnode.node.pages.site import Pages
+from bflnode.node.stewardship.waiting import INBOX_PATH
 from bflnode.storage.durable import write_durably
 
-Call = Callable[[str, dict[str, Any]], Awaitable[Any]]
+from .logins import Logins
 
-WRITES = frozenset({"ban", "unban", "create_snapshot", "delete_snapshot"})
-"""Methods that change something at the node without a signature."""
+Handler = Callable[[Request], Awaitable[Response]]
 
-FORWARDED = ("forwarded", "x-forwarded-for", "via")
-"""Headers of proxies: who is behind one on this machine may be anywhere."""
+Endpoint = tuple[str, str, Handler]
+"""A method, a path and their handler."""
 
-_PROXY_HEADER = re.compile(
-    r"forward|(client|connecting|real|remote|originating)-?(ip|addr|host|user)|^x-(original|envoy|scheme|auth-request)"
-    r"|^(cdn-loop|front-end-https|x-amzn-trace-id|x-bflnode-proxy-secret)$"
+TOKEN_ADVICE = (
+    f"name a copy of run/rpc.token from the node's home in --rpc-token-file or {TOKEN_VARIABLE}, or send its content "
+    "as `Authorization: Bearer TOKEN`. For a browser, run `bflnode page`"
 )
-"""The names of other headers that proxies add, such as X-Real-IP, X-Forwarded-Proto and CF-Connecting-IP."""
 
-TOKEN = re.compile(r"[0-9a-f]{64}")
+CHALLENGE = {"www-authenticate": 'Bearer realm="bflnode"'}
+"""The header that RFC 9110 (15.5.2) requires with status 401."""
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoints:
+    """What each caller reaches.
+
+    Attributes:
+        open: for everybody.
+        anonymous: for callers that send no token. A wrong token is refused instead, so that a scraper with an old
+            copy does not silently lose most series.
+        authenticated: for callers with the token or a login. They replace open ones of the same method and path.
+    """
+
+    open: list[Endpoint]
+    anonymous: list[Endpoint]
+    authenticated: list[Endpoint]
+
+
+class Entrance:
+    """The ASGI application of a node."""
+
+    def __init__(
+        self, endpoints: Endpoints, token: str | None, logins: Logins, host_names: Collection[str], pages: Pages
+    ) -> None:
+        """`pages` renders refusals, and so must show nothing private."""
+        self.endpoints = endpoints
+        self._token, self._logins, self._pages = token, logins, pages
+        self._host_names = (*host_names, *filter(None, [logins.public_host]))
+        self._open = _application(endpoints.open)
+        self._anonymous = _application([*endpoints.open, *endpoints.anonymous])
+        self._authenticated = _application([*endpoints.open, *endpoints.authenticated])
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer a request. No route takes a WebSocket."""
+        application = await self._admit(Request(scope)) if scope["type"] == "http" else self._open
+        await application(scope, receive, send)
+
+    async def _admit(self, request: Request) -> ASGIApp:
+        """The routes that a request may use, or its refusal."""
+        given = _given_token(request)
+        has_token = bool(self._token and given and secrets.compare_digest(given.encode(), self._token.encode()))
+        if refusal := await self._refuse_foreign_page(request, has_token=has_token):
+            return refusal
+        request.scope[USER] = user = self._logins.user(request)
+        if has_token or (user is not None and not _is_rpc(request)):  # a login is for browsers, and cannot write
+            return self._authenticated
+        allowed = self._anonymous if given is None else self._open
+        if any(route.matches(request.scope)[0] is not Match.NONE for route in allowed.routes):
+            return allowed
+        return await self._refuse(request, has_wrong_token=given is not None)
+
+    async def _refuse_foreign_page(self, request: Request, *, has_token: bool) -> Response | None:
+        """Refuse what a browser sends on behalf of another site's page, which never has the token."""
+        host, origin = request.headers.get("host", ""), request.headers.get("origin")
+        names = (_host_name(host),) if has_token else self._host_names
+        fault = browser_fault(host, None if origin == self._logins.public_origin else origin, names)
+        if fault is None:
+            return None
+        is_form = request.method == "POST" and not _is_rpc(request)
+        if is_form and browser_fault(host, None, names) is None:  # under a foreign host, a page is readable
+            return await self._pages.refuse_foreign(request, fault)
+        return PlainTextResponse(f"{fault}\n", status_code=403)
+
+    async def _refuse(self, request: Request, *, has_wrong_token: bool) -> Response:
+        is_browser = "text/html" in request.headers.get("accept", "")
+        if not _is_rpc(request) and (is_browser or request.scope["path"].startswith(INBOX_PATH)):
+            return await self._logins.ask_to_log_in(self._pages, request)
+        cause = "the RPC token is not this node's" if has_wrong_token else "this request needs the RPC token"
+        message = f"{cause}: {TOKEN_ADVICE}"
+        headers = {**CHALLENGE, "connection": "close"}  # the request's body stays unread
+        if _is_rpc(request):
+            error = {"code": FORBIDDEN, "message": message}
+            return JSONResponse({"jsonrpc": "2.0", "id": None, "error": error}, 401, headers)
+        return PlainTextResponse(f"{message}\n", 401, headers)
+
+
+def _application(endpoints: Iterable[Endpoint]) -> Starlette:
+    """One route per path, so that a 405 lists all of the path's methods."""
+    by_path: dict[str, dict[str, Handler]] = {}
+    for method, path, handler in endpoints:
+        by_path.setdefault(path, {})[method] = handler
+
+    def route(path: str, handlers: dict[str, Handler]) -> Route:
+        async def handle(request: Request) -> Response:
+            return await handlers["GET" if request.method == "HEAD" else request.method](request)
+
+        return Route(path, handle, methods=list(handlers))
+
+    return Starlette(routes=[route(path, handlers) for path, handlers in by_path.items()])
+
+
+def _is_rpc(request: Request) -> bool:
+    return request.method == "POST" and request.scope["path"] in ("/", "/\n")  # a route's `$` also matches a final \n
+
+
+def _given_token(request: Request) -> str | None:
+    kind, _, given = request.headers.get("authorization", "").partition(" ")
+    return given.strip() if kind.lower() == "bearer" else request.headers.get(TOKEN_HEADER)
 
 
 def token_of(home: Home) -> str:
@@ -48,58 +155,32 @@ def token_of(home: Home) -> str:
     return token
 
 
-def read_token(path: Path) -> str:
-    """The token in a file that somebody was given.
+def browser_fault(host: str, origin: str | None, host_names: Collection[str] = ()) -> str | None:
+    """Why a request could come from a page of another site, or None.
 
-    Raises:
-        HomeError: there is none in it.
+    An attacker's DNS may point any name at this machine, except localhost and the operator's own `host_names`. No
+    browser omits the host, but health checks over HTTP/1.0 do.
     """
+    name = _host_name(host)
+    if host and not is_literal_host(name) and name.rstrip(".") not in host_names and name not in host_names:
+        return f"host {host[:80]!r} is not an address of this machine: use an IP address, or add it to rpc.host_names"
+    if origin not in (None, f"http://{host}", f"https://{host}"):
+        return f"requests from pages of {origin[:80]!r} are refused"
+    return None
+
+
+def _host_name(host: str) -> str:
+    """The Host header in lower case, without its port."""
     try:
-        found = path.read_text(encoding="utf-8", errors="replace").strip()
-    except OSError as error:
-        raise HomeError(f"cannot read the token in {path}: {error.strerror}") from error
-    if not TOKEN.fullmatch(found):
-        raise HomeError(f"{path} has no token: copy run/rpc.token from the home of the target node")
-    return found
+        return urlsplit(f"//{host}").hostname or ""
+    except ValueError:  # brackets without an address of IPv6
+        return ""
 
 
-def is_trusted(client: str, headers: Mapping[str, str], token: str | None) -> bool:
-    """Whether a request may change the node: it comes from this machine, or has the token."""
-    return has_token(headers, token) or (_is_loopback(client) and not any(map(_is_of_proxy, headers)))
-
-
-def _is_of_proxy(header: str) -> bool:
-    name = header.lower().replace("_", "-")
-    return name in FORWARDED or _PROXY_HEADER.search(name) is not None
-
-
-def has_token(headers: Mapping[str, str], token: str | None) -> bool:
-    """Whether a request carries the home's token."""
-    kind, _, given = headers.get("authorization", "").partition(" ")
-    return (
-        token is not None
-        and kind.lower() == "bearer"
-        and secrets.compare_digest(given.strip().encode(), token.encode())
-    )
-
-
-def _is_loopback(client: str) -> bool:
+def is_literal_host(name: str) -> bool:
+    """Whether a host is reached without DNS."""
     try:
-        address = ipaddress.ip_address(client)
+        ipaddress.ip_address(name)
     except ValueError:
-        return False
-    return (getattr(address, "ipv4_mapped", None) or address).is_loopback
-
-
-def without_writes(call: Call) -> Call:
-    """The same methods for somebody who may only read."""
-
-    async def reading(method: str, params: dict[str, Any]) -> Any:
-        if method in WRITES:
-            raise ForbiddenError(
-                f"{method} changes this node, so remote calls need the RPC token in its home: copy run/rpc.token from "
-                "there and name the copy in --rpc-token-file, or send it as `Authorization: Bearer`"
-            )
-        return await call(method, params)
-
-    return reading
+        return name == "localhost"
+    return True

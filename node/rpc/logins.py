@@ -38,7 +38,10 @@ SECRET_HEADER = "x-bflnode-proxy-secret"
 
 _SECRET = re.compile(r"[!-~]{32,256}")
 
-_OWN_PAGE = re.compile(rf"{INBOX_PATH}(/(tasks|decisions)/[0-9a-f]{{1,64}}\b|/(datasets|withdraw|decisions|audit))?")
+_OWN_PAGE = re.compile(
+    rf"{INBOX_PATH}(/(tasks|decisions)/[0-9a-f]{{1,64}}\b|/(datasets|withdraw|decisions|audit))?"
+    r"|/(tasks|blocks|accounts|tx)/[0-9a-f]{1,64}$|/(me|members|tasks|blocks)$"
+)
 """The only pages that a request can name as the target of the redirect after a login."""
 
 
@@ -109,11 +112,16 @@ class Logins:
             if (user := self.user(request)) is not None:
                 request.scope[USER] = user
                 return await handler(request)
-            if request.method == "POST":
-                return await self._login_page(pages, request, "you are not logged in, so nothing was changed")
-            return redirect(request, f"/login?next={quote(_own_page(request.scope['path']))}")
+            return await self.ask_to_log_in(pages, request)
 
         return _same_origin(pages, checked)
+
+    async def ask_to_log_in(self, pages: Pages, request: Request) -> Response:
+        """The answer to a browser without a login."""
+        if request.method == "POST":
+            return await self._login_page(pages, request, "you are not logged in, so nothing was changed")
+        wanted = _OWN_PAGE.match(request.scope["path"])
+        return redirect(request, f"/login?next={quote(wanted[0])}" if wanted else "/login")
 
     def _signed_on(self, request: Request) -> str:
         """The user whom the configured proxy names; empty for any other sender, and for an ambiguous header."""
@@ -169,7 +177,7 @@ def _same_origin(pages: Pages, handler: Handler) -> Handler:
 
 
 def _own_page(path: str) -> str:
-    """The steward's page at or above a path; the inbox for any other path."""
+    """The dashboard's page at or above a path; the inbox for any other path."""
     found = _OWN_PAGE.match(path)
     return found[0] if found else INBOX_PATH
 

@@ -33,6 +33,20 @@ GAUGES = (
 )
 """Metric, key of `status`, help."""
 
+BASIC_SERIES = frozenset(
+    f"bflnode_{name}"
+    for name in (
+        "height",
+        "validators",
+        "peers",
+        "syncing",
+        "mempool_transactions",
+        "uptime_seconds",
+        "head_time_seconds",
+    )
+)
+"""Those of a status that need no token."""
+
 ACCURACIES = ("received_accuracy", "post_accuracy", "control_accuracy", "global_accuracy")
 
 
@@ -128,8 +142,16 @@ class _Collected(Collector):
 
 def metrics_text(status: Mapping[str, Any], signs: Iterable[Metric] = ()) -> bytes:
     """The metrics as Prometheus reads them: of the status, of `vital_signs`, and of this process."""
+    return _text([*StatusCollector(status).collect(), *signs])
+
+
+def basic_metrics_text(status: Mapping[str, Any], signs: Iterable[Metric]) -> bytes:
+    """The same with only the `BASIC_SERIES` of the status."""
+    return _text([*(metric for metric in StatusCollector(status).collect() if metric.name in BASIC_SERIES), *signs])
+
+
+def _text(metrics: Iterable[Metric]) -> bytes:
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(StatusCollector(status))
-    registry.register(_Collected(signs))
+    registry.register(_Collected(metrics))
     ProcessCollector(registry=registry)
     return generate_latest(registry)

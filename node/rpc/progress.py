@@ -33,11 +33,6 @@ def task_progress(node: Node, tasks: Sequence[Task]) -> list[TaskProgress]:
     return found
 
 
-def without_local_work(progress: TaskProgress) -> TaskProgress | None:
-    """The part that others than the owner may see. Steps and the duration of scoring show a site's sample count."""
-    return None if progress["phase"] in (FINAL_SCORING, BASELINE) else {**progress, "jobs": []}
-
-
 def on_halted_chain(progress: TaskProgress) -> TaskProgress:
     """Without the count of finished sites, which is not known while no block records their updates."""
     return {**progress, "sites": 0, "finished_sites": 0}

@@ -39,31 +39,34 @@ MEMORY = Path("/proc/meminfo")
 
 
 COARSE_BYTES = 2**28
-"""Resolution of the free disk space for others; the alerts need gigabytes."""
-
-PUBLIC_PARTS = ("chain", "snapshots", "blobs")
-"""Parts of a home whose size does not depend on a dataset."""
+"""Resolution of the free disk space without the token, because the length of a stored metric can reveal a record."""
 
 
-def vital_signs(
-    node: "Node", disk_use: Mapping[str, Mapping[str, int]], *, is_coarse: bool = False, is_owner: bool = False
-) -> Iterator[Metric]:
-    """The metrics of one moment.
+def basic_signs(node: "Node", *, is_owner: bool = False) -> Iterator[Metric]:
+    """The metrics of one moment that name no task or dataset.
 
-    With `is_coarse` they hide the size of the journal and the log: the length of a stored metric can reveal a record.
     Without `is_owner` the series of private warnings are omitted, since 0 would claim that there is none.
     """
     yield from _readiness(node, is_owner)
     yield from _stake(node)
     usage, free = shutil.disk_usage(node.home.root), free_bytes(node.home.root)
-    yield _gauge("disk_free_bytes", "Free space on the home's disk", free - (free % COARSE_BYTES if is_coarse else 0))
+    yield _gauge("disk_free_bytes", "Free space on the home's disk", free if is_owner else free - free % COARSE_BYTES)
     yield _gauge("disk_size_bytes", "Total size of the home's disk", usage.total)
-    parts = {name: used["bytes"] for name, used in disk_use.items() if name in PUBLIC_PARTS or not is_coarse}
-    yield _labelled("home_bytes", "Disk usage of each part of the home", "part", parts)
     yield from _memory()
     rounds = recent_rounds(node.chain.tree, node.key.account)
     text = f"Outcomes of this node's last {RECENT_ROUNDS} attempts at learning rounds, per open task"
     yield _labelled("recent_learning_rounds", text, "outcome", rounds)
+
+
+def vital_signs(node: "Node", disk_use: Mapping[str, Mapping[str, int]]) -> Iterator[Metric]:
+    """All metrics of one moment, for the owner."""
+    yield from basic_signs(node, is_owner=True)
+    parts = {name: used["bytes"] for name, used in disk_use.items()}
+    yield _labelled("home_bytes", "Disk usage of each part of the home", "part", parts)
+    failures = GaugeMetricFamily("bflnode_duty_failures", "Consecutive failures of a duty", labels=["duty", "task"])
+    for failure in node.participant.failures.all():
+        failures.add_metric([failure.duty, (failure.task or b"").hex()], failure.count)
+    yield failures
 
 
 def _gauge(name: str, text: str, value: float) -> Metric:
@@ -88,10 +91,6 @@ def _readiness(node: "Node", is_owner: bool) -> Iterator[Metric]:
     warned = {finding.cause for finding in node.watch.warnings(is_owner=is_owner)}
     warnings = {cause.value: cause in warned for cause in Cause if is_owner or cause not in OWNER_ONLY}
     yield _labelled("warning", "1 for each warning of `bflnode health`, labelled with its cause", "cause", warnings)
-    failures = GaugeMetricFamily("bflnode_duty_failures", "Consecutive failures of a duty", labels=["duty", "task"])
-    for failure in node.participant.failures.all():
-        failures.add_metric([failure.duty, (failure.task or b"").hex()], failure.count)
-    yield failures
     # Blocks record who is absent, so during a halt only the health check knows.
     state, missing = node.chain.tree, missing_stake(facts) if Cause.NO_QUORUM in causes else 0
     share = (missing or current_validators(state).weight_of(validators_away(state))) / facts.total_stake

@@ -32,6 +32,7 @@ from bflnode.consensus.codec.types import Signature
 from bflnode.consensus.tendermint.messages import AgreementStatus, Step
 from bflnode.node.bft.driver import MessageReceived
 from bflnode.node.clock import now_ms
+from bflnode.node.config.settings import change_settings
 from bflnode.node.p2p.adapters.libp2p_repairs import MAX_STREAMS_PER_PROTOCOL
 from bflnode.node.p2p.messages import (
     BLOCKS,
@@ -222,17 +223,17 @@ async def test_connections_to_the_rpc_without_end_leave_descriptors_for_the_node
     served: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A request whose body never came held its descriptor for ever: with all of them the node was deaf."""
-    monkeypatch.setattr(rpc, "REQUEST_TIMEOUT_S", 2.0)
+    monkeypatch.setattr(rpc, "REQUEST_TIMEOUT_S", 4.0)
     half = b"POST / HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 9000\r\n\r\n{"
-    held = [await trio.open_tcp_stream("127.0.0.1", served) for _ in range(rpc.MAX_CONNECTIONS + 6)]
-    turned_away = 0
-    for stream in held[: rpc.MAX_CONNECTIONS]:
-        await stream.send_all(half)
-    for stream in held[rpc.MAX_CONNECTIONS :]:
-        turned_away += await stream.receive_some() == b""
-    assert turned_away == 6
+    held = []
+    for _ in range(rpc.MAX_CONNECTIONS + 6):
+        held.append(await trio.open_tcp_stream("127.0.0.1", served))
+        await held[-1].send_all(half)
+        await trio.sleep(0.002)  # an unread request counts as the node's work
     with trio.fail_after(DEADLINE_S):
-        assert b" 408 " in await held[0].receive_some()
+        assert (await answered(served)).status_code == 200
+        assert await held[0].receive_some() == b"", "the oldest gave way"
+        assert b" 408 " in await held[-1].receive_some()
         for stream in held:
             await stream.aclose()
         answer = await answered(served)
@@ -288,9 +289,11 @@ async def answered(served: int) -> httpx.Response:
     async with httpx.AsyncClient(trust_env=False, timeout=DEADLINE_S) as http:
         while True:
             try:
-                return await http.get(f"http://127.0.0.1:{served}/livez")
+                if (answer := await http.get(f"http://127.0.0.1:{served}/livez")).status_code != 503:
+                    return answer
             except httpx.TransportError:
-                await trio.sleep(0.05)
+                pass
+            await trio.sleep(0.05)
 
 
 MALFORMED_REQUESTS = (
@@ -325,6 +328,7 @@ async def test_connections_that_malformed_input_ends_give_back_their_places_at_o
 
 async def test_a_client_that_reads_no_answer_does_not_keep_the_node_from_stopping(tmp_path: Path) -> None:
     home, _ = two_accounts(tmp_path / "served")
+    change_settings(home, {"rpc": {"public_queries": True}})
     body = json.dumps({"jsonrpc": "2.0", "id": "x" * 300_000, "method": "nothing"}).encode()
     head = b"POST / HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: %d\r\n\r\n"
     with trio.fail_after(DEADLINE_S):

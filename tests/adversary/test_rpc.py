@@ -39,7 +39,7 @@ NO_SETTINGS = b"\0\0\0\4\0\0\0\0\0"
 
 async def test_nobody_is_spoken_to_in_http_2(served: int) -> None:
     """A connection then has a hundred requests, and held 120 MB of answers that nobody read, as long as it liked."""
-    assert (await said(served, PREFACE + NO_SETTINGS, b" 404 ")).startswith(b"HTTP/1.1 404 ")
+    assert (await said(served, PREFACE + NO_SETTINGS, b" 401 ")).startswith(b"HTTP/1.1 401 ")
     upgrade = b"connection: upgrade, http2-settings\r\nupgrade: h2c\r\nhttp2-settings: \r\n"
     answer = await said(served, b"GET /livez HTTP/1.1\r\nhost: localhost\r\n" + upgrade + b"\r\n", b"\nok\n")
     assert answer.startswith(b"HTTP/1.1 200 ")

@@ -15,6 +15,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.state.stored_chain import open_store
 from tests.e2e.network import eventually
 from tests.node.command_line import read, run
+from tests.node.nodes import bearer
 from tests.ready_python import ready_python
 
 from .answers import answer_changes, describe_outputs
@@ -193,7 +194,8 @@ def test_the_network_upgrades_and_that_program_publishes_more(short_path: Path) 
         found = run_program(folder)
         address = read("page", "--home", folder / "west")["address"]
         for file in (min(folder.glob(f"paper/*.{suffix}")) for suffix in ("csv", "svg")):
-            assert httpx.get(f"{address}tasks/plan/files/{file.name}", trust_env=False, timeout=60).status_code == 200
+            url, headers = f"{address}tasks/plan/files/{file.name}", bearer(network.testnet.home("west"))
+            assert httpx.get(url, headers=headers, trust_env=False, timeout=60).status_code == 200
     finally:
         network.down()
 

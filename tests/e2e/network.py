@@ -13,6 +13,7 @@ import pytest
 from bflnode.node.api.client import RpcClient
 from bflnode.node.cli import bflnode
 from bflnode.node.config.home import Home
+from bflnode.node.queries.reader import client_at
 from bflnode.node.signing.service import socket_path
 from bflnode.node.testnets import homes, processes
 from bflnode.node.testnets.folder import Testnet, load_testnet
@@ -98,7 +99,7 @@ class Network:
     def client(self, name: str) -> RpcClient:
         """A connection to a running node; the caller closes it."""
         home = self.testnet.home(name)
-        return RpcClient(eventually(f"{name} answers", lambda: processes.status_of(home).rpc))
+        return client_at(home, eventually(f"{name} answers", lambda: processes.status_of(home).rpc))
 
     def kill(self, name: str) -> None:
         """`kill -9`."""

@@ -15,7 +15,9 @@ import pytest
 from PIL import Image
 
 from bflnode.node.config.account_names import add_names, read_names
+from bflnode.node.stewardship.login_links import create_code, write_redirect
 from tests.e2e.network import DEADLINE_S, Network, eventually, make_network
+from tests.node.nodes import bearer
 
 api = pytest.importorskip("playwright.sync_api", reason="playwright isn't installed")
 
@@ -121,6 +123,7 @@ def visit(chromium: Any, tab: Any, network: Network) -> Iterator[Callable[..., A
         page.emulate_media(color_scheme="light")
         page.on("console", lambda message: complaints.append(message.text))
         page.on("pageerror", lambda error: complaints.append(str(error)))
+        page.set_extra_http_headers(bearer(network.testnet.home(name)))
         page.goto(address(network, name))
         return page
 
@@ -238,10 +241,34 @@ def test_a_name_is_text_whatever_is_in_it(visit: Callable[..., Any], network: Ne
     assert page.locator("img").count() == 0
 
 
+def test_a_login_link_opens_from_its_private_file(chromium: Any, network: Network) -> None:
+    home, page = network.testnet.home("node0"), chromium.new_page()
+    page.goto(address(network))
+    assert page.locator("h1").inner_text() == "Log in to node0"
+
+    page.goto(write_redirect(home, f"{address(network)}/login?code={create_code(home)}").as_uri())
+    page.get_by_role("button", name="Log out").wait_for()
+    page.close()
+
+
+def test_a_halt_is_shown_while_the_focus_is_inside_the_page(visit: Callable[..., Any], network: Network) -> None:
+    page = visit()
+    page.get_by_role("heading", name="All health checks pass").wait_for()
+    page.locator("main summary").first.click()
+    network.down("node3", "node4")
+    try:
+        page.locator("h1.bad").wait_for()
+        assert page.evaluate("document.activeElement.tagName") == "SUMMARY"
+    finally:
+        network.up("node3", "node4")
+
+
 def test_a_page_says_that_its_node_is_away_and_goes_on_when_it_is_back(tab: Any, network: Network) -> None:
+    tab.set_extra_http_headers(bearer(network.testnet.home("node1")))
     tab.goto(address(network, "node1"))
     network.down("node1")
     tab.get_by_text("The node is not responding").wait_for()
+    assert tab.locator("h1").inner_text() != "All health checks pass"
 
     network.up("node1")
     tab.get_by_text("The node is not responding").wait_for(state="detached")

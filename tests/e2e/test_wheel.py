@@ -13,6 +13,7 @@ import pytest
 from bflnode.node.pages.site import Pages
 from tests.e2e.network import Network
 from tests.installation import PACKAGES, PYPROJECT
+from tests.node.nodes import bearer
 from tests.waiting import DEADLINE_S
 
 LOCATE = """
@@ -36,7 +37,8 @@ def network(installed_wheel, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def http(network):
-    with httpx.Client(base_url=network.status("node0")["rpc"], timeout=DEADLINE_S, trust_env=False) as client:
+    url, headers = network.status("node0")["rpc"], bearer(network.testnet.home("node0"))
+    with httpx.Client(base_url=url, headers=headers, timeout=DEADLINE_S, trust_env=False) as client:
         yield client
 
 

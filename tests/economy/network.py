@@ -18,9 +18,9 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.train.local import evaluate
-from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.config.home import Home
+from bflnode.node.queries.reader import client_at
 from bflnode.node.state.stored_chain import read_only_store
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import Testnet, TestnetOptions
@@ -155,7 +155,7 @@ def _has_ended(home: Home) -> bool:
     if found.rpc is None:
         return False
     try:
-        with RpcClient(found.rpc) as client:
+        with client_at(home, found.rpc) as client:
             return all(task["status"] in ENDED for task in client.call("tasks"))
     except (UnreachableError, RpcError):
         return False

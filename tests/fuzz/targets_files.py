@@ -35,8 +35,9 @@ from bflnode.node.p2p.messages import hello_payload
 from bflnode.node.p2p.network import TransportError, parse_address
 from bflnode.node.queries.dispatch import INSPECTIONS, bind
 from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.rpc.access import browser_fault
 from bflnode.node.rpc.methods import UnknownMethodError
-from bflnode.node.rpc.server import answer_request, browser_fault, encoded
+from bflnode.node.rpc.server import answer_request, encoded
 from bflnode.node.signing.guard import Guard
 from bflnode.node.state.journal import Journal
 from bflnode.node.workers import worker_protocol

@@ -23,6 +23,7 @@ from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, all_tasks, 
 from bflnode.node import clock as node_clock
 from bflnode.node.api.pending.wait import wait_for_work
 from bflnode.node.api.pending.work import ALL_WORK, PERSONALISATION
+from bflnode.node.api.token import read_token
 from bflnode.node.api.wait_types import Kind, PendingWork
 from bflnode.node.bft import quorum_wait as gathering
 from bflnode.node.config.home import Home
@@ -195,6 +196,11 @@ def finish_late(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
         time.sleep(0.1)
 
     monkeypatch.setattr(store, "append", append)
+
+
+def bearer(home: Home) -> dict[str, str]:
+    """The header with the token of a home whose node has served RPC."""
+    return {"authorization": f"Bearer {read_token(home.rpc_token_file)}"}
 
 
 async def by_command(node: Node, *arguments: object) -> Result:

@@ -28,11 +28,11 @@ import tomli_w
 from bflnode.consensus.chain.transaction import Transfer, sign_transaction
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import ChainId
-from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
+from bflnode.node.queries.reader import client_at
 from bflnode.node.testnets.folder import TestnetOptions
 from bflnode.node.testnets.homes import make_testnet
 from bflnode.storage.home_lock import running_pid
@@ -83,7 +83,7 @@ class RunningNode:
     def __init__(self, machine: Machine, home: Home) -> None:
         self.machine = machine
         self.home = home
-        self._rpc = RpcClient(f"http://{machine.management}:{RPC_PORT}")
+        self._rpc = client_at(home, f"http://{machine.management}:{RPC_PORT}")
 
     def stop(self) -> None:
         """Tell the process to end."""

@@ -30,7 +30,7 @@ from bflnode.node.rpc import server
 from bflnode.node.testnets.homes import add_node
 from tests.fork_server import fork_node, fork_server
 from tests.node.networks import eventually
-from tests.node.nodes import by_command, learning_round, let_pass, running, small_network, task_status, until
+from tests.node.nodes import bearer, by_command, learning_round, let_pass, running, small_network, task_status, until
 from tests.node.runtime.test_staking_network import IDLE, network
 from tests.node.strangers import stranger_of
 from tests.node.sync.test_peer_access import remove
@@ -47,10 +47,14 @@ async def fetch(url, **headers):
         return (await client.get(url, headers=headers)).text
 
 
-async def get(node, path="/metrics", **headers):
-    """A page of a node in this process."""
+async def get(node, path="/metrics", *, is_anonymous=False):
+    """A page of a node in this process: with the token, or as `rpc.public_queries` shows it without."""
+    settings = node.configuration
+    node.configuration = settings.model_copy(update={"rpc": settings.rpc.model_copy(update={"public_queries": True})})
     async with trio.open_nursery() as nursery:
-        text = await fetch(await nursery.start(server.serve, node) + path, **headers)
+        url = await nursery.start(server.serve, node)
+        node.configuration = settings
+        text = await fetch(url + path, **({} if is_anonymous else bearer(node.home)))
         nursery.cancel_scope.cancel()
     return text
 

@@ -18,7 +18,7 @@ from bflnode.consensus.codec.keys import SecretKey, admission_payload
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.config.home import Home, read_secret_key
-from bflnode.node.queries.reader import find_running
+from bflnode.node.queries.reader import client_at, find_running
 from bflnode.node.testnets.folder import Testnet
 from bflnode.node.testnets.homes import STAKE
 
@@ -172,4 +172,4 @@ def _client(home: Home) -> RpcClient:
     running = find_running(home, patience_s=0)
     if running is None:
         raise UnreachableError(f"no node runs on {home.root}")
-    return RpcClient(running.rpc)
+    return client_at(home, running.rpc)

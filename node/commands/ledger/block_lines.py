@@ -8,7 +8,7 @@ import click
 
 from bflnode.node.api.errors import UnreachableError
 from bflnode.node.commands.console.members import Labels, labels_of
-from bflnode.node.commands.console.options import CommandError, rpc_url
+from bflnode.node.commands.console.options import CommandError, rpc_token_file, rpc_url
 from bflnode.node.commands.console.output import notify, pause_output, printable, table, until_closed
 from bflnode.node.formatting import moment, short
 from bflnode.node.operations.waiting import POLL_S, HaltWatch, Reconnection
@@ -61,13 +61,15 @@ class _Follower:
 
     def follow(self, url: str | None) -> NoReturn:
         """Print blocks until the connection is lost. It never opens a stopped home, whose node could not start then."""
-        from bflnode.node.queries.reader import connect, find_running
+        from bflnode.node.queries.reader import LiveReader, client_for, connect, find_running
 
-        if url is None:
-            if (running := find_running(self._home)) is None:
-                raise UnreachableError(f"no node runs on {self._home.root}: {self._home.how_to_start}")
-            url = running.rpc
-        with connect(url) as reader:
+        if url is not None:
+            reader = connect(url, token_file=rpc_token_file())
+        elif (running := find_running(self._home)) is not None:
+            reader = LiveReader(client_for(self._home, running))
+        else:
+            raise UnreachableError(f"no node runs on {self._home.root}: {self._home.how_to_start}")
+        with reader:
             self._begin(reader)
             halt, was_halted = HaltWatch(reader), False
             while True:

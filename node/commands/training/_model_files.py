@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from bflnode.node.commands.console.advice import with_home
-from bflnode.node.commands.console.options import CommandError, command_errors
+from bflnode.node.commands.console.options import CommandError, command_errors, rpc_token_file
 from bflnode.node.commands.console.output import paragraph
 
 from ._model_code import announce_code, carrying_code
@@ -101,9 +101,10 @@ def fetched_file(url: str, found: "learning_types.Model", is_described: bool) ->
     """The file of a model that a node elsewhere has named."""
     from bflnode.fl.models.model_file import ModelFileError
     from bflnode.node.api.client import fetch_model
+    from bflnode.node.api.token import token_for_url
     from bflnode.node.data.model_files import checked_model
 
-    content = fetch_model(url, identifier=found["id"], task=found["task"])
+    content = fetch_model(url, token_for_url(rpc_token_file()), identifier=found["id"], task=found["task"])
     try:
         weights, said = checked_model(content)
     except ModelFileError as error:

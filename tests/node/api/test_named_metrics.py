@@ -16,6 +16,7 @@ from bflnode.node.api.site_model_text import score_headings
 from bflnode.node.commands.console.measures import metric_cell
 from bflnode.node.pages.chart import chart
 from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.rpc.public import PublicMethods
 from bflnode.node.state.journal import Journal
 from tests.consensus.economy.contract_harness import VALUED_TERMS, accept, cancel
 from tests.node.command_line import read, run
@@ -68,10 +69,10 @@ async def test_only_the_owner_reads_a_recipes_metrics(home):
         families = {one.name: one for one in text_string_to_metric_families((await methods.metrics()).decode())}
         samples = families["bflnode_model_metric"].samples
         assert {one.labels["metric"]: one.value for one in samples if one.labels["kind"] == "post"}[DICE] == 0.75
-        assert b"dice" not in await methods.metrics(is_owner=False)
+        assert b"dice" not in await PublicMethods(node, "").metrics()
         for method in ("status", "journal"):
             assert "dice" in str(await methods.call(method, {}))
-            assert "dice" not in str(await methods.call_for_others(method, {}))
+        assert "dice" not in str(await PublicMethods(node, "").call("status", {}))
 
 
 @pytest.mark.parametrize("values", [(0.0, 0.0), (5.0, 5.0), (-3e9, 2.0), (1e-9, 3e-9), (87.0, 91.0), (1e308, 0.0, 1.0)])

@@ -90,8 +90,9 @@ def test_node_in_the_background_is_asked_pays_and_stops(background: tuple[Home, 
     status = read(home, "status")
     assert (status["running"], status["pid"]) == (True, json.loads(home.address_file.read_text())["pid"])
     nowhere = Home(home.root / "nowhere")
-    assert read(nowhere, "status", "--rpc", status["rpc"])["pid"] == status["pid"], "--rpc needs no home"
-    assert ask(nowhere, "health", "--rpc", status["rpc"]).exit_code == 0
+    remote = ("--rpc", status["rpc"], "--rpc-token-file", str(home.rpc_token_file))
+    assert read(nowhere, "status", *remote)["pid"] == status["pid"], "--rpc needs no home"
+    assert ask(nowhere, "health", *remote).exit_code == 0
     assert ask(nowhere, "status", "--rpc", "http://127.0.0.1:1").exit_code == 3
     assert ask(nowhere, "status", "--rpc", "127.0.0.1").exit_code == 2
 

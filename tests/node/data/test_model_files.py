@@ -114,18 +114,18 @@ async def test_a_node_gives_its_models_to_who_reaches_only_its_port(home: Home, 
     async with running(home) as asked:
         url = f"{asked.url}/model?cluster=0"
         assert (await asked.http.get(url)).content == file.read_bytes()
-        model = await trio.to_thread.run_sync(bflnode.load_model, url)
+        model = await trio.to_thread.run_sync(lambda: bflnode.load_model(url, token_file=home.rpc_token_file))
         assert model.id == bflnode.load_model(file).id
-        older = await trio.to_thread.run_sync(lambda: fetch_model(asked.url, cluster=0, number=1))
+        older = await trio.to_thread.run_sync(lambda: fetch_model(asked.url, asked.token, cluster=0, number=1))
         assert older != file.read_bytes()
         with pytest.raises(InspectionError, match="has clusters 0 to"):
-            await trio.to_thread.run_sync(lambda: fetch_model(asked.url, cluster=99))
+            await trio.to_thread.run_sync(lambda: fetch_model(asked.url, asked.token, cluster=99))
         wrong = [(await asked.http.get(f"{asked.url}/model?{query}")).status_code for query in ("cluster=x", "size=1")]
         assert wrong == [400, 400]
         foreign = await asked.http.get(url, headers={"origin": "http://example.com"})
         assert foreign.status_code == 403
 
-        get = ("model", "get", "--rpc", asked.url, "--cluster", "0", "-o")
+        get = ("model", "get", "--rpc", asked.url, "--rpc-token-file", home.rpc_token_file, "--cluster", "0", "-o")
         await trio.to_thread.run_sync(lambda: read(*get, tmp_path / "described", "--described"))
         await trio.to_thread.run_sync(lambda: read(*get, tmp_path / "plain"))
         missing = await trio.to_thread.run_sync(lambda: run(*get, tmp_path / "missing", "--round", "99"))

@@ -4,7 +4,7 @@ import csv
 import json
 import re
 import shlex
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,6 +15,7 @@ import trio
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.store.tables import all_tasks
+from bflnode.node.api.errors import ForbiddenError
 from bflnode.node.config.notification_settings import Notifications
 from bflnode.node.config.settings import change_settings
 from bflnode.node.duties._auto_cancel import cancelled_for
@@ -23,6 +24,7 @@ from bflnode.node.notifications.outbox import Outbox
 from bflnode.node.notifications.service import _Observer
 from bflnode.node.privacy.outputs._open_findings import finding_warnings
 from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.rpc.public import PublicMethods
 from bflnode.node.state._site_findings import stored_findings
 from bflnode.node.testnets.task_series import _later_settings
 from bflnode.node.workers.worker_protocol import StatisticJob
@@ -126,9 +128,10 @@ async def assert_private(node, number):
     methods, reference = RpcMethods(node, ""), str(number)
     for method, params in (("task", {"reference": reference}), ("model", {"task": reference}), ("health", {})):
         assert WARNING in json.dumps(await methods.call(method, params))
-        assert WARNING not in json.dumps(await methods.call_for_others(method, params))
+        with suppress(ForbiddenError):  # the model of a single site
+            assert WARNING not in json.dumps(await PublicMethods(methods.node, "").call(method, params))
     for method in ("result", "round", "reward", "status"):
-        assert WARNING not in json.dumps(await methods.call_for_others(method, {}))
+        assert WARNING not in json.dumps(await PublicMethods(methods.node, "").call(method, {}))
 
 
 async def found_with_a_late_site(homes, monkeypatch):

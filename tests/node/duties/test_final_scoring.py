@@ -29,6 +29,7 @@ from bflnode.node.privacy.outputs.model_records import has_records
 from bflnode.node.privacy.outputs.postponement import postpone
 from bflnode.node.privacy.outputs.stored_models import stored_models
 from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.rpc.public import PublicMethods
 from bflnode.node.rpc.server import encoded
 from bflnode.node.studies.training_tables import final_table
 from tests.answer_types import faults
@@ -276,12 +277,16 @@ async def test_a_stranger_gets_only_the_public_fields(home):
                 own = await methods.call(name, asked.get(name, {}))
             except (InspectionError, ParameterError):  # it needs an argument, or another kind of task
                 continue
-            public = json.loads(encoded(await methods.call_for_others(name, asked.get(name, {}))))
-            assert (list(faults(public, kind, name)), withheld_values(public, kind)) == ([], set())
             withheld |= withheld_values(own, kind)
-        with pytest.raises(ForbiddenError, match="only this node's owner"):
-            await methods.call_for_others("pending_work", {"start_baseline": True})
-    assert withheld >= {("Model", "site"), ("JournalEntry", "comparison")}
+            try:
+                public = json.loads(encoded(await PublicMethods(methods.node, "").call(name, asked.get(name, {}))))
+            except ForbiddenError:
+                assert name == "model", "only a single site's model is refused"
+                continue
+            assert (list(faults(public, kind, name)), withheld_values(public, kind)) == ([], set())
+        with pytest.raises(ForbiddenError, match="needs the RPC token"):
+            await PublicMethods(methods.node, "").call("pending_work", {"start_baseline": True})
+    assert withheld >= {("Model", "site"), ("Status", "accuracy")}
 
 
 def test_evaluation_and_prediction_agree_and_say_that_scoring_may_change_the_model(home):
@@ -340,7 +345,7 @@ async def test_an_early_backup_is_named_and_scored_again_for_the_owner_only(home
     assert f"from round 1, but the task has reached round {ROUNDS}" in early["cautions"][0]
     async with running([home]) as [node]:
         site = await scored(node)
-        public = await RpcMethods(node, "").call_for_others("model", {})
+        public = PublicMethods(node, "")._inspector.model()
     assert early["applied"] in map(identity, site["scores"])
     assert (early["applied"]["round"], site["served"]) == (1, "local-only")
     assert ("site" in public, public["cautions"], early["applied"]["id"] in str(public)) == (False, [], False)

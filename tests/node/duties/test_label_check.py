@@ -15,7 +15,7 @@ from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties.client import ClientWork
 from bflnode.node.privacy.outputs.label_warnings import label_warning, record_warning
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.rpc.vital_signs import vital_signs
+from bflnode.node.rpc.vital_signs import basic_signs
 from bflnode.node.state.privacy_ledger import Event
 from tests.node.command_line import read, run
 from tests.node.duties.test_compression import verified
@@ -214,7 +214,7 @@ async def test_without_reports_only_the_operator_reads_that_an_outcome_may_be_re
         assert "reversed" not in str(west.watch.warnings(is_owner=False))
         assert reports(west) == []
         for is_owner, value in (True, 1), (False, None):
-            assert metric_values(vital_signs(west, {}, is_owner=is_owner)).get("bflnode_warning labels") == value
+            assert metric_values(basic_signs(west, is_owner=is_owner)).get("bflnode_warning labels") == value
         await succeed(west, "data", "labels", "shard", "--confirm")
         assert await is_told(west) == (False, False)
     assert caplog.text.count("may be reversed") == 1

@@ -22,6 +22,7 @@ from bflnode.node.notifications.service import _Observer
 from bflnode.node.privacy.accounting.budget import last_registration
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.rpc.public import PublicMethods
 from bflnode.node.runtime.round_log import ROUND_LOGGER
 from bflnode.node.state import _round_findings
 from bflnode.node.state._site_findings import SiteFinding, record_finding
@@ -35,7 +36,7 @@ from tests.reliability.alerts import get
 
 pytestmark = pytest.mark.slow
 
-OUTSIDER = {"x-forwarded-for": "192.0.2.1"}
+OUTSIDER = {"is_anonymous": True}
 """A header that makes a request on loopback count as somebody else's."""
 
 
@@ -193,7 +194,7 @@ async def test_under_masks_only_the_owner_learns_which_site_has_cancelled_the_ta
                 text = await get(nodes[2], page, **OUTSIDER)
                 assert ("own check" in text, "is odd" in text) == (False, False)
             for method in ("health", "status", "task", "round", "reward"):
-                assert "own check" not in json.dumps(await RpcMethods(nodes[2], "").call_for_others(method, {}))
+                assert "own check" not in json.dumps(await PublicMethods(nodes[2], "").call(method, {}))
             assert titles() == [
                 f"round 2: {reason}",
                 "round 2: a finding for this node's owner",

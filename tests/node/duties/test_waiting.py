@@ -22,7 +22,16 @@ from bflnode.node.rpc import server as rpc
 from tests.consensus.harness import at_phase
 from tests.consensus.rounds.test_availability import framed
 from tests.node.networks import eventually
-from tests.node.nodes import by_command, going, learning_round, opened, settled_rounds, small_network, until_done
+from tests.node.nodes import (
+    bearer,
+    by_command,
+    going,
+    learning_round,
+    opened,
+    settled_rounds,
+    small_network,
+    until_done,
+)
 from tests.node.sync.simulated_links import SimulatedLinks
 from tests.waiting import DEADLINE_S
 
@@ -120,5 +129,5 @@ async def test_status_and_the_dashboard_list_a_download(tmp_path, monkeypatch):
         assert text in (await by_command(here, "status")).output
         address = await nursery.start(rpc.serve, here)
         async with httpx.AsyncClient(trust_env=False, follow_redirects=True, timeout=DEADLINE_S) as browser:
-            assert text in (await browser.get(address)).text
+            assert text in (await browser.get(address, headers=bearer(here.home))).text
         nursery.cancel_scope.cancel()

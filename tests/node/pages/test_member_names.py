@@ -19,8 +19,9 @@ async def test_names_come_from_decisions_pass_to_heirs_and_yield_to_the_owner(tm
     home, ids = home_of(tmp_path / "home", harness), [account_text(key.account) for key in harness.keys]
     async with opened([home]) as [node]:
         methods = RpcMethods(node, "")
-        transport = httpx.ASGITransport(make_application(methods))
-        async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1") as http:
+        transport = httpx.ASGITransport(make_application(methods, "token"))
+        headers = {"authorization": "Bearer token"}
+        async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1", headers=headers) as http:
             assert f"site{newcomer}" in (await http.get("/validators")).text
             add_names(home, {"south": ids[1], "west": ids[newcomer]})
             page = (await http.get("/validators")).text

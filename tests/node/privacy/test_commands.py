@@ -16,40 +16,37 @@ from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
 from bflnode.node.diagnosis.debug_dump import write_dump
 from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.rpc.public import PublicMethods
 from bflnode.node.rpc.server import make_application
 from bflnode.node.state.privacy_ledger import Event, approved_tasks
 from tests.node.command_line import complaint, read, run
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, running, until, until_done
+from tests.reliability.alerts import get
 
 from .sites import SCHEMA, founded, patients
 
 MANUAL = ("--approval", "manual")
 
 
-def caller(node, address):
-    """An HTTP client that the node sees at an address; requests stay in this process."""
-    transport = httpx.ASGITransport(make_application(RpcMethods(node, "")), client=(address, 1))
-    return httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1")
-
-
-@pytest.mark.parametrize(("epsilon", "readers"), [(0, "policy"), (2, "policy"), (0, "owner")])
+@pytest.mark.parametrize("epsilon", [0, 2])
 @pytest.mark.slow
-async def test_other_machines_get_no_local_metrics_of_a_protected_dataset(tmp_path, monkeypatch, epsilon, readers):
+async def test_public_queries_get_no_local_metrics(tmp_path, monkeypatch, epsilon):
     homes = founded(tmp_path, settings=f"rounds = 1\nepsilon = {epsilon}")
-    change_settings(homes[0], {"rpc": {"local_metrics": readers}})
+    change_settings(homes[0], {"rpc": {"public_queries": True}})
     async with running(homes, training={"control": False}) as [node]:
         await until_done([node])
         await node.scorer.catch_up()
         training = replace(node.trainer.status(), note="epoch 1 of 9, loss 0.7110")
         monkeypatch.setattr(node.trainer, "status", lambda: training)
-        assert "loss 0.7110" not in str(await RpcMethods(node, "").call_for_others("status", {}))
-        for address, is_shown in (("127.0.0.1", True), ("192.0.2.7", not epsilon and readers == "policy")):
-            async with caller(node, address) as http:
+        assert "loss 0.7110" not in str(await PublicMethods(node, "").call("status", {}))
+        transport = httpx.ASGITransport(make_application(RpcMethods(node, ""), "token"))
+        for headers, is_shown in (({"authorization": "Bearer token"}, True), ({}, False)):
+            async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1", headers=headers) as http:
                 for method, params in (("status", {}), ("journal", {}), ("round", {"number": "1"})):
                     answer = await http.post("/", json={"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
-                    assert ("result" in answer.json(), "post_accuracy" in answer.text) == (True, is_shown)
-                    assert ("calibration" in answer.text) == (address == "127.0.0.1")
+                    assert ("result" in answer.json()) == (is_shown or method != "journal")
+                    assert ("post_accuracy" in answer.text, "calibration" in answer.text) == (is_shown, is_shown)
                 assert ('part="journal"' in (await http.get("/metrics")).text) == is_shown
                 assert ("bflnode_accuracy{" in (await http.get("/metrics")).text) == is_shown
                 page = (await http.get("/me")).text
@@ -169,8 +166,7 @@ async def test_tasks_wait_for_the_owner_and_the_report_shows_each_decision(tmp_p
         assert "training.epsilon is 4" in greedy["obstacle"]
         assert "'study' from north: dataset shard, epsilon 1" in (await by_command(node, "status")).stdout
         assert b"bflnode_tasks_pending 2.0" in await RpcMethods(node, "").metrics()
-        async with caller(node, "127.0.0.1") as http:
-            assert 'shard</td><td data-label="privacy cost">epsilon 1 at delta 1e-05' in (await http.get("/")).text
+        assert 'shard</td><td data-label="privacy cost">epsilon 1 at delta 1e-05' in await get(node, "/")
         for verb in ("approve", "register"):
             assert "training.epsilon is 4" in complaint(await by_command(node, "task", verb, "greedy"), 1)
 

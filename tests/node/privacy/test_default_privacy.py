@@ -68,7 +68,6 @@ def test_the_consent_covers_one_task_until_its_data_changes_or_it_is_rejected(si
     site.train(1, 1)
     assert released(site, 1) == [(Event.REGISTRATION, None), (Event.MODEL, None)]
     assert site.gate.requires_privacy(site.context, "shard")
-    assert not site.gate.allows_metrics(site.context, site.task(1).key)
     with pytest.raises(PolicyError, match=REQUIRED):
         site.register(2)
     with pytest.raises(PolicyError, match="publishes raw samples"):

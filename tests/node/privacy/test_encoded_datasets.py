@@ -71,7 +71,6 @@ def test_a_private_task_learns_neither_a_sites_classes_nor_its_count(tmp_path, m
         member = read_members(site.home.root / "north.member")[0].member
         body = replace(site.register(0), task=bytes(32), data_commitment=bytes(32))
         published.append((member.agreed, member.rows, body.to_bytes(), set(BlobStore(site.home.blobs).list())))
-        assert not site.gate.allows_metrics(site.context, site.task(0).key)
     assert published[0] == published[1]
 
 

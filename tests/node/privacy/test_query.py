@@ -6,7 +6,8 @@ import pytest
 
 from bflnode.consensus.store.tables import ABSTENTIONS
 from bflnode.node.commands.datasets import approval
-from bflnode.node.rpc.methods import LOCAL_REASON, RpcMethods
+from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.rpc.public import LOCAL_REASON, PublicMethods
 from bflnode.node.state.privacy_ledger import approved_tasks
 from tests.node.command_line import complaint, read
 from tests.node.nodes import by_command, running
@@ -93,8 +94,8 @@ async def test_the_commands_show_the_query_and_other_machines_get_no_figures(tmp
         assert [(one["kept"], one["excluded"]) for one in model["query"]["filters"]] == [(81, 19)]
 
         methods = RpcMethods(node, "")
-        public = [await methods.call_for_others(name, {}) for name in ("status", "tasks")]
-        assert {one["obstacle"] for one in public[0]["pending_tasks"]} == {LOCAL_REASON}
+        public = [await PublicMethods(methods.node, "").call(name, {}) for name in ("status", "tasks")]
+        assert public[0]["pending_tasks"] == []
         assert {one["obstacle"] for one in public[1]} <= {LOCAL_REASON, ""}
         assert "kept" not in json.dumps((await methods.call("status", {}))["pending_tasks"])
 

@@ -72,7 +72,6 @@ def test_a_recipe_needs_approval_for_the_dataset_and_the_requester_until_its_mod
     body = site.register(1, "scans")
     assert (body.samples, body.histogram) == (42, (42,))
     assert recipe_input(site.train(1, 1).path) == site.scans
-    assert not site.gate.allows_metrics(site.context, site.task(1).key)
 
     plan = site.gate.plan_model(site.context, site.task(1), 2)
     site.recipes.remove(site.spec.architecture_id)

@@ -10,10 +10,10 @@ from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
 from bflnode.node.duties.waiting import RoundWait, UpdateTransfer
 from bflnode.node.queries import peers
-from bflnode.node.queries.peers import without_decisions
 from bflnode.node.queries.reader import connect
 from bflnode.node.queries.rounds import wait_json
 from bflnode.node.queries.tasks import Roster
+from bflnode.node.rpc.public import _ChainInspector
 from bflnode.node.runtime.last_seen import Sighting, store_sightings
 from bflnode.node.state.decision_file import DecisionFile
 from bflnode.node.stewardship.pending_decisions import store_decision
@@ -48,10 +48,11 @@ def test_a_stopped_node_lists_arrivals_unsigned_decisions_and_unanswered_tasks(t
     with connect(named_home(tmp_path, harness)) as reader:
         store_decision(Home(tmp_path), reader.decisions(), draft)
         table = reader.members()
+        without_home = peers.stored_members(_ChainInspector(reader._inspector))
 
     public = {"north": [], "east": ["task"], "south": ["task"], "west": ["task"], "site4": ["arrival", "task"]}
     assert pending(table) == public | {"south": ["decision", "task"], "west": ["decision", "task"]}
-    assert pending(without_decisions(table)) == public
+    assert pending(without_home) == public
 
 
 def test_a_round_awaits_the_uploading_site_and_not_the_validators():

@@ -387,9 +387,10 @@ def test_running_node_proves_over_rpc(tmp_path: Path) -> None:
             with trio.fail_after(DEADLINE_S):
                 while node.chain.height < 2:
                     await node.chain.changed.wait()
-            make = ("proof", "balance", "--rpc", url, "-o", file, "--json")
+            remote = ("--rpc", url, "--rpc-token-file", home.rpc_token_file)
+            make = ("proof", "balance", *remote, "-o", file, "--json")
             made = await trio.to_thread.run_sync(run, *make)
-            wrong = await trio.to_thread.run_sync(run, "proof", "tx", "00" * 32, "--rpc", url, "-o", tmp_path / "x")
+            wrong = await trio.to_thread.run_sync(run, "proof", "tx", "00" * 32, *remote, "-o", tmp_path / "x")
             nursery.cancel_scope.cancel()
         return made, wrong
 

@@ -36,7 +36,7 @@ async def test_a_follower_explains_a_publication_above_the_limit(tmp_path, caplo
         error = (await asked.call("tx", reference=fifth.id.hex().upper()))["error"]
         assert (error["code"], error["message"][: len(expected)]) == (NOT_FOUND, expected)
         assert error["data"] == {"reason": "limit"}
-        with RpcClient(asked.url) as client, pytest.raises(CommandError, match=f"^{expected}"):
+        with RpcClient(asked.url, asked.token) as client, pytest.raises(CommandError, match=f"^{expected}"):
             await trio.to_thread.run_sync(wait_for_block, LiveReader(client), fifth.id.hex())
         assert [record.levelname for record in caplog.records if LIMIT in record.getMessage()] == ["WARNING"]
 

@@ -13,6 +13,7 @@ from bflnode.node.commands.operations.progress import PlainView
 from bflnode.node.commands.training import _task_wait
 from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, PhaseLines
 from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.rpc.public import PublicMethods
 from bflnode.node.studies.delivery import Delivery
 from bflnode.node.studies.training import TrainingTask
 from bflnode.node.wait_notices import long_step
@@ -190,8 +191,8 @@ async def test_every_view_shows_the_phase_and_only_the_owner_sees_the_steps(tmp_
 
             assert f"{phase}; this node: {steps}" in " ".join((await by_command(here, "status")).output.split())
             assert f"{phase}; this node: {steps}." in await get(here, "/")
-            assert f"{phase}." in await get(here, "/", via="proxy")
-            status, task = [await methods.call_for_others(name, {}) for name in ("status", "task")]
+            assert f"{phase}." in await get(here, "/", is_anonymous=True)
+            status, task = [await PublicMethods(methods.node, "").call(name, {}) for name in ("status", "task")]
             assert status["progress"] == [task["progress"]]
             assert (task["progress"]["jobs"], status["trainer"]["fraction"], status["trainer"]["note"]) == ([], 0, "")
 
@@ -213,8 +214,8 @@ async def test_every_view_shows_the_phase_and_only_the_owner_sees_the_steps(tmp_
             monkeypatch.setattr(_task_wait, "wait_for_end", lambda *at: seen.append(notebook_line(at[1], here.home)))
             await by_command(here, "task", "result", "0", "--wait", "-o", tmp_path / "model")
             assert seen[-1] == "digits: final scoring"
-            assert "progress" not in await methods.call_for_others("task", {})
-            assert (await methods.call_for_others("status", {}))["progress"] == []
+            assert "progress" not in await PublicMethods(methods.node, "").call("task", {})
+            assert (await PublicMethods(methods.node, "").call("status", {}))["progress"] == []
             scored.set()
             await eventually(lambda: here.final_scorer.scoring is None)
             assert (await methods.status())["progress"] == []

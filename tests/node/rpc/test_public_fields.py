@@ -1,6 +1,6 @@
-"""The fields that a stranger gets from each RPC method, so that none becomes public by accident.
+"""The fields that `rpc.public_queries` opens in each RPC method, so that none becomes public by accident.
 
-After adding a field to an answer, either withhold it in `call_for_others` and name it in `OWNER_ONLY`, or list it in
+After adding a field to an answer, either withhold it in `PublicMethods` and name it in `OWNER_ONLY`, or list it in
 `public_fields.txt`: `python -m tests.node.rpc.test_public_fields` rewrites that file.
 """
 
@@ -9,18 +9,19 @@ from pathlib import Path
 from typing import get_args, get_type_hints, is_typeddict
 
 from bflnode.node.api.methods import Questions
-from bflnode.node.rpc.access import WRITES
+from bflnode.node.rpc.public import PUBLIC_METHODS
 
 LISTED = Path(__file__).with_name("public_fields.txt")
 
-OWNER_ONLY = {("Model", "site"), ("Result", "site"), ("Health", "duties"), ("JournalEntry", "comparison")}
-OWNER_ONLY |= {("Verdict", "task_steps"), ("Verdict", "baseline_steps"), ("PendingTask", "dataset_choice")}
+OWNER_ONLY = {("Model", "site"), ("Result", "site"), ("Health", "duties"), ("Status", "accuracy")}
+OWNER_ONLY |= {("Status", key) for key in ("privacy", "separate_budgets", "pending_tasks", "earlier_key_epsilon")}
+OWNER_ONLY |= {("RunningRound", "own"), ("SettledRound", "own")}
 OWNER_ONLY |= {("Model", "private_cautions"), ("Result", "private_cautions")}
 
 ANSWERS = {
     name: get_type_hints(method)["return"]
     for name, method in vars(Questions).items()
-    if isfunction(method) and not name.startswith("_") and name not in {"call", "pending_work", *WRITES}
+    if isfunction(method) and name in PUBLIC_METHODS
 }
 
 

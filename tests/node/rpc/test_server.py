@@ -22,6 +22,8 @@ from bflnode.consensus.chain.transaction import Transaction, Transfer, sign_tran
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import Signature
 from bflnode.node.api.client import RpcClient
+from bflnode.node.api.errors import UnreachableError
+from bflnode.node.api.token import read_token
 from bflnode.node.audit import payouts
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.queries import reader
@@ -32,7 +34,7 @@ from bflnode.node.runtime.node import Node
 from tests.consensus.economy.contract_harness import ordered
 from tests.consensus.harness import Harness
 from tests.node.networks import eventually
-from tests.node.nodes import finish_late, opened
+from tests.node.nodes import bearer, finish_late, opened
 from tests.node.stored_homes import home_of, home_with
 from tests.waiting import DEADLINE_S
 
@@ -46,6 +48,10 @@ class Running:
     node: Node
     url: str
     http: httpx.AsyncClient
+
+    @property
+    def token(self) -> str:
+        return read_token(self.node.home.rpc_token_file)
 
     async def post(self, body: Any, **headers: str) -> httpx.Response:
         content = body if isinstance(body, bytes) else json.dumps(body).encode()
@@ -84,7 +90,7 @@ async def running(home: Home) -> AsyncIterator[Running]:
     async with opened([home]) as [node], trio.open_nursery() as nursery:
         url: str = await nursery.start(rpc.serve, node)
         nursery.start_soon(node.run)
-        async with httpx.AsyncClient(trust_env=False, timeout=DEADLINE_S) as http:
+        async with httpx.AsyncClient(trust_env=False, timeout=DEADLINE_S, headers=bearer(home)) as http:
             yield Running(node, url, http)
         nursery.cancel_scope.cancel()
 
@@ -152,7 +158,7 @@ async def test_a_running_node_finds_its_payouts_again_and_says_how_far_it_is(
 
     monkeypatch.setattr(payouts, "audit_payouts", audit_slowly)
     async with running(home_of(tmp_path / "home", harness)) as asked:
-        with RpcClient(asked.url) as client:
+        with RpcClient(asked.url, asked.token) as client:
             live = reader.LiveReader(client)
             answer = await trio.to_thread.run_sync(live.audit, hear)
         assert await asked.result("audit_progress") is None
@@ -256,6 +262,8 @@ async def test_wrong_call_is_an_error_with_its_cause(
         ({"id": 1, "method": "status"}, INVALID_REQUEST),
         ({"jsonrpc": "2.0", "id": 1, "method": 5}, INVALID_REQUEST),
         ({"jsonrpc": "2.0", "id": {}, "method": "status"}, INVALID_REQUEST),
+        ({"jsonrpc": "2.0", "id": True, "method": "status"}, INVALID_REQUEST),
+        ({"jsonrpc": "2.0", "id": 1.0, "method": "none"}, METHOD_NOT_FOUND),
         (b'{"jsonrpc": "2.0", "id": NaN, "method": "status"}', INVALID_REQUEST),
         (b'{"jsonrpc": "2.0", "id": "\\ud800", "method": "none"}', METHOD_NOT_FOUND),
         ({"jsonrpc": "2.0", "id": 1, "method": "status", "params": [1]}, INVALID_PARAMS),
@@ -284,16 +292,17 @@ async def test_notification_gets_no_answer(validator: tuple[Home, Harness]) -> N
         assert (await asked.post({"jsonrpc": "2.0", "method": 1})).json()["error"]["code"] == INVALID_REQUEST
 
 
-async def test_host_name_needs_the_setting_or_the_token_and_is_never_local(
+async def test_host_name_needs_the_setting_or_the_token(
     validator: tuple[Home, Harness], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("BFLNODE_RPC__HOST_NAMES", "Node.example.org")
     ban = {"jsonrpc": "2.0", "id": 1, "method": "ban", "params": {"target": "192.0.2.7"}}
     async with running(validator[0]) as asked:
-        token = validator[0].rpc_token_file.read_text().strip()
-        assert (await asked.post(ban, host="node.example.org:443")).json()["error"]["code"] == rpc.FORBIDDEN
+        assert (await asked.post(ban, host="node.example.org:443", authorization="")).json()["error"][
+            "code"
+        ] == rpc.FORBIDDEN
         assert (await asked.post(ban, host="other.example.org", authorization="Bearer wrong")).status_code == 403
-        assert "result" in (await asked.post(ban, host="other.example.org", authorization=f"Bearer {token}")).json()
+        assert "result" in (await asked.post(ban, host="other.example.org")).json()
 
 
 async def test_request_that_is_too_large_is_refused(validator: tuple[Home, Harness]) -> None:
@@ -306,9 +315,10 @@ async def test_request_that_is_too_large_is_refused(validator: tuple[Home, Harne
     ("headers", "status"),
     [
         ({"content-type": "text/plain"}, 415),
-        ({"host": "evil.example"}, 403),
-        ({"host": "localhost.evil.example:26657"}, 403),
-        ({"host": "[127.0.0.1:26657"}, 403),
+        ({"content-type": "Application/JSON"}, 200),
+        ({"host": "evil.example", "authorization": ""}, 403),
+        ({"host": "localhost.evil.example:26657", "authorization": ""}, 403),
+        ({"host": "[127.0.0.1:26657", "authorization": ""}, 403),
         ({"origin": "http://evil.example"}, 403),
         ({"origin": "null"}, 403),
         ({"host": "localhost:26657"}, 200),
@@ -399,7 +409,7 @@ async def test_connections_that_clients_have_closed_take_no_places(tmp_path: Pat
         def ask(times: int) -> list[int]:
             heights = []
             for _ in range(times):
-                with RpcClient(url) as client:
+                with RpcClient(url, read_token(home.rpc_token_file)) as client:
                     heights.append(client.call("head")["height"])
             return heights
 
@@ -425,3 +435,77 @@ async def test_clients_that_ask_and_never_read_lose_their_places(monkeypatch: py
         async with httpx.AsyncClient(trust_env=False, timeout=DEADLINE_S) as http:
             assert len((await http.get(f"http://127.0.0.1:{port}/")).content) == 40_000_000
         nursery.cancel_scope.cancel()
+
+
+async def whole_response(port: int, request: str) -> bytes:
+    """All that arrives until the server closes the connection."""
+    with trio.fail_after(DEADLINE_S):
+        async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
+            await stream.send_all(f"{request}\r\nconnection: close\r\n\r\n".encode())
+            return b"".join([piece async for piece in stream])
+
+
+async def test_valid_but_unusual_requests_are_answered(validator: tuple[Home, Harness]) -> None:
+    async with running(validator[0]) as asked:
+        port = int(asked.url.rsplit(":", 1)[1])
+        for request, status in (
+            ("GET /readyz HTTP/1.0", b"200"),
+            (f"GET {asked.url}/livez?a HTTP/1.1\r\nhost: other.example", b"200"),
+            ("GET http://other.example/livez HTTP/1.1\r\nhost: localhost", b"403"),
+        ):
+            assert (await whole_response(port, request)).split()[1] == status
+        assert set((await asked.http.put(asked.url)).headers["allow"].split(", ")) == {"GET", "HEAD", "POST"}
+
+
+@asynccontextmanager
+async def serving(answer: Callable[[Request], Any]) -> AsyncIterator[tuple[rpc.Connections, int]]:
+    """The node's HTTP server with one route, and its port."""
+    config = Config()
+    config.keep_alive_timeout = 2 * DEADLINE_S
+    connections = rpc.Connections(Starlette(routes=[Route("/", answer, methods=["GET", "POST"])]), config)
+    async with trio.open_nursery() as nursery:
+        [listener] = await nursery.start(partial(trio.serve_tcp, connections.serve, 0, host="127.0.0.1"))
+        yield connections, listener.socket.getsockname()[1]
+        connections.cut()
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_download_closes_its_connection_if_asked() -> None:
+    async def answer(_: Request) -> Response:
+        return rpc._Download(iter([b"model"]), headers={"content-length": "5"})
+
+    async with serving(answer) as (_, port):
+        for _ in range(10):  # trio schedules at random
+            assert (await whole_response(port, "GET / HTTP/1.1\r\nhost: a")).endswith(b"model")
+
+
+async def test_idle_connections_give_way_and_busy_ones_make_a_refusal_that_names_the_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(rpc, "MAX_CONNECTIONS", 2)
+    working = []
+
+    async def answer(request: Request) -> Response:
+        if request.method == "GET":
+            working.append(request)
+            await trio.sleep_forever()
+        return Response(b'{"result": 1}')
+
+    async with serving(answer) as (connections, port):
+        with RpcClient(f"http://127.0.0.1:{port}") as client:
+            idle = [await trio.open_tcp_stream("127.0.0.1", port) for _ in range(2)]
+            await eventually(lambda: len(connections._open) == 2)
+            assert await trio.to_thread.run_sync(client.call, "head") == 1
+
+        busy = []
+        for count in (1, 2):
+            busy.append(await trio.open_tcp_stream("127.0.0.1", port))
+            await busy[-1].send_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n")
+            await eventually(lambda count=count: len(working) == count)
+        with (
+            client,
+            pytest.raises(UnreachableError, match=r"503 \(this node is answering 2 requests, which is its limit"),
+        ):
+            await trio.to_thread.run_sync(client.call, "head")
+        for stream in (*idle, *busy):
+            await stream.aclose()

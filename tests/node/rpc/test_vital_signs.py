@@ -5,7 +5,7 @@ import pytest
 from prometheus_client.metrics_core import Metric
 
 from bflnode.node.config.home import Home
-from bflnode.node.rpc.vital_signs import recent_rounds, vital_signs
+from bflnode.node.rpc.vital_signs import basic_signs, recent_rounds, vital_signs
 from bflnode.node.runtime.disk_use import disk_use
 from tests.consensus.harness import Harness
 from tests.node.nodes import opened
@@ -77,7 +77,8 @@ async def test_a_node_alone_names_its_problem_and_its_disk(tmp_path: Path) -> No
 
 
 async def test_others_than_the_owner_get_no_series_of_private_warnings(tmp_path: Path) -> None:
-    found = await signs(home_of(tmp_path / "home", missing(1)))
+    async with opened([home_of(tmp_path / "home", missing(1))]) as [node]:
+        found = values(basic_signs(node))
     assert found["bflnode_warning screened"] == 0
     assert found.keys().isdisjoint(f"bflnode_warning {cause}" for cause in ("labels", "recipe", "evaluation"))
 

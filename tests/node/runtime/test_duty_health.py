@@ -15,6 +15,7 @@ from bflnode.node.duties import runner
 from bflnode.node.duties.failures import FailureLog
 from bflnode.node.privacy.outputs.label_warnings import LabelWarning
 from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.rpc.public import PublicMethods
 from bflnode.node.runtime.duty_health import account_findings, dataset_label_findings, task_findings
 from bflnode.node.runtime.round_log import ROUND_LOGGER, RoundLog
 from bflnode.node.state.journal import Journal
@@ -44,8 +45,8 @@ async def test_any_exception_is_reported_until_the_duty_succeeds_and_only_the_ow
                 result = await by_command(node, command)
                 assert (result.exit_code, "KeyError: 'patient Meier'" in result.stdout) == (exit_code, True)
             assert "patient Meier" in await get(node, "/")
-            public = [json.dumps(await methods.call_for_others(name, {})) for name in ("health", "status")]
-            for text in (*public, await get(node, "/", via="proxy"), await get(node, "/readyz")):
+            public = [json.dumps(await PublicMethods(methods.node, "").call(name, {})) for name in ("health", "status")]
+            for text in (*public, await get(node, "/", is_anonymous=True), await get(node, "/readyz")):
                 assert "times in a row" in text
                 assert "Meier" not in text
             defect.undo()

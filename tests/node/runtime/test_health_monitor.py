@@ -14,8 +14,8 @@ import trio
 
 from bflnode.consensus.chain.genesis import default_parameters
 from bflnode.consensus.chain.specification import MAX_PHASE_MS
-from bflnode.node.api.client import RpcClient
 from bflnode.node.config.home import Home
+from bflnode.node.queries.reader import client_at
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime import health_monitor as watch
 from bflnode.node.runtime.health import Cause, Finding
@@ -111,7 +111,7 @@ async def test_a_wrong_clock_is_told_to_whose_it_is_until_it_is_right_again(tmp_
         fast.configuration_file.write_text(settings.replace("[p2p]", f"[p2p]\npersistent_peers = {json.dumps(peers)}"))
         process = fork_node(fork_server().client, fast, "tests.node.diagnosis.fast_clock:main")
         await eventually(fast.address_file.exists)
-        with RpcClient(json.loads(fast.address_file.read_text())["rpc"]) as client:
+        with client_at(fast, json.loads(fast.address_file.read_text())["rpc"]) as client:
 
             def clocks() -> list[str]:
                 return [text for text in client.call("health")["reasons"] if "clock" in text]

@@ -98,6 +98,7 @@ def test_what_was_found_is_sent_and_waits_for_a_block(harness: Harness, home: Ho
         async with opened([home]) as [node], trio.open_nursery() as nursery:
             url: str = await nursery.start(rpc.serve, node)
             extract = ("evidence", "extract", file, "--send", "--rpc", url, "--home", home.root, "--json")
+            extract += ("--rpc-token-file", home.rpc_token_file)
             result = await trio.to_thread.run_sync(run, *extract)
             bodies = [transaction.body for transaction in node.mempool.candidates()]
             nursery.cancel_scope.cancel()

@@ -17,7 +17,7 @@ from contextvars import ContextVar
 from dataclasses import replace
 from pathlib import Path
 from time import monotonic
-from typing import TypeVar
+from typing import Self, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
@@ -40,6 +40,7 @@ from bflnode.fl.tensors.sketch import OTHER_FROZEN_WEIGHTS
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration, shard_path
+from bflnode.node.config.testnet_file import owner_homes
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.storage.durable import sync_folder, sync_tree, write_durably
 from bflnode.storage.errors import disk_errors
@@ -115,9 +116,20 @@ class Approval(BaseModel):
 class RecipeStore:
     """The recipes of one home. Methods raise `DatasetError`, and `StorageError` if the disk fails."""
 
-    def __init__(self, home: Home) -> None:
+    def __init__(self, home: Home, *, is_trusted: bool = False) -> None:
         self._home = home
         self._root = home.root.absolute() / "data" / "recipes"
+        self._is_trusted = is_trusted
+
+    @classmethod
+    def for_task(cls, home: Home, requester: AccountId | None = None) -> Self:
+        """The store for the new code of a task, by default of this home's own task.
+
+        In a reachable testnet, `training.sandbox` is for the code of guests, so the host's tasks do without it.
+        """
+        return cls(
+            home, is_trusted=any(requester is None or one.load_account() == requester for one in owner_homes(home))
+        )
 
     def add(
         self,
@@ -398,7 +410,7 @@ class RecipeStore:
             requesters=versions[0].requesters if versions else (),
             validates=False,
             node_config={},
-            sandbox=is_inherited or load_configuration(self._home).training.sandbox,
+            sandbox=is_inherited or (load_configuration(self._home).training.sandbox and not self._is_trusted),
             readable=versions[0].readable if versions else (),
         )
 

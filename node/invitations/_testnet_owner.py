@@ -8,23 +8,9 @@ from collections.abc import Collection
 
 from bflnode.consensus.codec.types import AccountId
 from bflnode.node.config.home import Home
-from bflnode.node.config.testnet_file import node_homes, open_testnet_file
+from bflnode.node.config.testnet_file import owner_homes
 from bflnode.node.state.decision_file import DecisionFile
 from bflnode.node.stewardship.decisions import sign
-
-
-def owner_homes(home: Home) -> tuple[Home, ...]:
-    """All nodes of the reachable testnet that has made this home; empty for any other home, including a guest's.
-
-    Raises:
-        HomeError: the testnet's file is damaged.
-    """
-    if not home.is_in_testnet():
-        return ()
-    root = home.root.resolve()
-    with open_testnet_file(root.parent) as content:
-        is_owned = "address" in content["options"] and root.name in content["nodes"]
-    return node_homes(root.parent) if is_owned else ()
 
 
 def approved_by_owner(home: Home, request: DecisionFile, voters: Collection[AccountId]) -> DecisionFile:

@@ -17,6 +17,7 @@ from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import namesakes
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.config.testnet_file import owner_homes
 from bflnode.node.founding._reachable_testnet import is_reachable_testnet
 from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.state.decision_file import DecisionFile
@@ -25,7 +26,6 @@ from bflnode.node.stewardship.record_folder import RecordFolder
 from bflnode.node.stewardship.revocations import revoke_request
 from bflnode.node.stewardship.sent_decisions import MIN_CODE_DIGITS, SentDecisions, includes_actions, sent_key
 
-from ._testnet_owner import owner_homes
 from .invitation import MAX_ADDRESSES, TOKEN_BYTES, Invitation, Role
 
 

@@ -250,7 +250,7 @@ def _unused_environment(gate: Gate, task: TaskView, request: ApprovalRequest) ->
 
 def _code_details(gate: Gate, task: TaskView, folder: Path, request: ApprovalRequest) -> tuple[str, ...]:
     """Check a folder against the task without running it, and describe the approval that it would get."""
-    recipes, model = RecipeStore(gate.store.home), manifest_model(gate.store.home, task)
+    recipes, model = RecipeStore.for_task(gate.store.home, task.requester), manifest_model(gate.store.home, task)
     approval = recipes._earlier(recipe_name(folder), _require_hash(task, folder))
     python = request.python or approval.python
     approval = approval.model_copy(update={"sandbox": approval.sandbox or request.sandbox, "python": python})

@@ -65,7 +65,7 @@ def make_consortium(
             for home, dataset in zip(homes, datasets.values(), strict=True):
                 own_ports = next(ports), next(ports)
                 initialise_settings(home, node_settings(home, own_ports, options))
-                change_settings(home, {"training": {"epsilon": 0}})
+                change_settings(home, {"training": {"epsilon": 0, "sandbox": False}})
                 change_settings(home, config)
                 load_configuration(home)
                 stored = store_dataset(DatasetStore(home), genesis_context(home, genesis), FIRST, dataset)

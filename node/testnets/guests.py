@@ -29,8 +29,8 @@ from bflnode.storage.errors import disk_errors
 
 from ._reachable import invite_locally, limit_requesters
 from .demo import founders_in
-from .folder import Testnet, load_testnet
-from .homes import has_public_data, peer_addresses, share_names, spare_shard
+from .folder import Testnet, host_settings, load_testnet
+from .homes import peer_addresses, share_names, spare_shard
 from .models import approve_recipe
 
 
@@ -43,11 +43,15 @@ def setup_from_testnet(testnet: Testnet) -> HomeSetup:
 
 
 def setup_beside(genesis_file: Path) -> HomeSetup:
-    """`setup_from_testnet` for the readable testnet that holds this genesis file; otherwise the defaults."""
+    """`setup_from_testnet` for this user's testnet that holds this genesis file; otherwise the defaults.
+
+    A reachable testnet does not learn of such a home, so nothing would limit its requesters: it approves manually.
+    """
     with suppress(HomeError):
         testnet = load_testnet(genesis_file.parent)
         if testnet.homes[0].load_genesis().chain_id == read_genesis(genesis_file).chain_id:
-            return setup_from_testnet(testnet)
+            settings = {} if testnet.options.address else host_settings(testnet.options, has_own_data=True)
+            return replace(setup_from_testnet(testnet), settings=settings)
     return HomeSetup()
 
 
@@ -72,7 +76,7 @@ def add_guest(testnet: Testnet, wanted: NewHome, progress: Progress = silent) ->
             setup=replace(
                 setup,
                 network_key=network_key,
-                has_public_data=spare is not None and has_public_data(testnet.options),
+                settings=host_settings(testnet.options, has_own_data=spare is None),
                 accepts_task_epsilon=spare is not None,
             ),
         )

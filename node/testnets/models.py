@@ -134,6 +134,7 @@ def approve_recipe(
             validates=True,
             node_config={"partition-id": partition, "num-partitions": partitions, **options.node_config},
             expected=recipe.digest,
+            sandbox=False if options.address else None,  # there, `training.sandbox` is for the code of guests
         )
     if partition == 0 and recipe.loop is not None:
         _warn_of_other_shape(home, recipe.loop)

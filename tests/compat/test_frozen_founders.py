@@ -30,7 +30,7 @@ def consents(home):
     """All that joining would change for a founder who has agreed to the founding task."""
     store, settings = DatasetStore.of(home), tomllib.loads(home.configuration_file.read_text())
     approvals = [entry for entry in store.ledger.entries() if entry.event is Event.APPROVED]
-    return store.policy("shard"), settings.get("training"), approvals
+    return store.policy("shard"), settings.get("training", {}).get("epsilon"), approvals
 
 
 def tamper(folder, change):
@@ -45,7 +45,7 @@ def test_joining_gives_the_released_output_and_consents_to_nothing(number, tmp_p
     for site in SITES:
         before, agreed = recorded(folder, site), consents(Home(folder / site))
 
-        now = read(*joining(folder, site, "--approval", "manual", "--exact"))
+        now = read(*joining(folder, site, "--exact"))
 
         assert (now["chain_id"], now["code"]) == (before["chain_id"], before["code"])
         assert answer_changes(describe_outputs({"join": before}), describe_outputs({"join": now})) == {}

@@ -7,6 +7,7 @@ from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.node.config.home import Home
+from bflnode.node.config.settings import change_settings
 from bflnode.node.state.served_task import write_choice
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, network, publish
@@ -26,6 +27,7 @@ def published(manifest: TaskManifest, architecture: str, weights: bytes, terms: 
 def requester_home(root: Path, harness: Harness, *files: bytes) -> Home:
     """The requester's home, with those files of the task that have arrived."""
     home = home_of(root, harness, REQUESTER)
+    change_settings(home, {"training": {"sandbox": False}})
     for content in files:
         BlobStore(home.blobs).put(content)
     write_choice(home, harness.task_id.hex())

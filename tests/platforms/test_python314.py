@@ -239,7 +239,9 @@ def test_a_recipe_forks_unless_it_sets_another_start_method(small, tmp_path, met
     error, afterwards = small.run("python", "-c", IN_PROCESS, cwd=tmp_path).stdout.splitlines()
 
     assert (report in error, afterwards) == (True, kept)
-    assert report in run("recipe", "check", str(tmp_path / "recipe"), "--python", str(small.python)).output
+    assert (
+        report in run("recipe", "check", str(tmp_path / "recipe"), "--no-sandbox", "--python", str(small.python)).output
+    )
 
 
 @pytest.mark.slow

@@ -152,8 +152,8 @@ def recipe_check(
 ) -> None:
     """Train a recipe for one round on local data, and show its metrics or its traceback.
 
-    This runs the folder's code, with the interpreter and sandbox that `recipe add` would use, and otherwise with your
-    rights: review it first. It needs no node and approves nothing. A dataset that requires privacy needs the sandbox.
+    This runs the folder's code with the interpreter and sandbox that `recipe add` would use. Without the sandbox, it
+    has your rights. It needs no node and approves nothing. A dataset that requires privacy needs the sandbox.
     """
     from bflnode.fl.data.recipe_settings import values_text
     from bflnode.fl.recipes.check import check_recipe
@@ -203,7 +203,7 @@ def recipe_check(
 @recipe.command(
     "add",
     epilog=examples(
-        "bflnode recipe add my-recipe --data scans --requesters north --sandbox",
+        "bflnode recipe add my-recipe --data scans --requesters north",
         "bflnode recipe add my-app --data shard --python flower-env",
         "bflnode recipe add my-recipe --validate",
     ),

@@ -338,17 +338,9 @@ def _show_founders(founders: Sequence[dict[str, Any]]) -> None:
         facts([("validators", f"{listed(validators)}: {trust}")])
 
 
-@click.command(
-    epilog=examples(
-        "bflnode join genesis.json --home mine", "bflnode join genesis.json --home mine --yes --approval manual"
-    )
-)
+@click.command(epilog=examples("bflnode join genesis.json --home mine", "bflnode join genesis.json --home mine --yes"))
 @click.argument("genesis", type=FILE)
-@click.option(
-    "--yes",
-    is_flag=True,
-    help="Skip all prompts. Task approval is then automatic, unless --approval was given here or to `init`.",
-)
+@click.option("--yes", is_flag=True, help="Accept the network's terms without a prompt.")
 @click.option(
     "--exact",
     is_flag=True,
@@ -366,7 +358,8 @@ def join(
     """Join a new network as one of its founders.
 
     Verifies GENESIS, shows the network's terms and installs the genesis in your home. To verify it, the node recomputes
-    the genesis from your network file and the member files that all founders signed.
+    the genesis from your network file and the member files that all founders signed. Joining approves the founding
+    task. Later tasks wait for `bflnode task approve`.
 
     If an earlier version made GENESIS with an earlier edition, its founding task cannot be recomputed. Joining then
     approves no task and changes no privacy setting.
@@ -374,7 +367,7 @@ def join(
     from bflnode.node.founding.founding_file import comparison_code
     from bflnode.node.founding.joining import check_genesis, record_consent
     from bflnode.node.founding.joining import join as take
-    from bflnode.node.privacy.owner.setup import approve_founding_tasks, chosen_approval, set_approval
+    from bflnode.node.privacy.owner.setup import set_approval
     from bflnode.node.state.privacy_ledger import Approval
 
     _require_genesis_file(genesis)
@@ -385,7 +378,6 @@ def join(
     answer |= _terms(joining)
     if not as_json:
         _show_network(answer)
-    approval = approval or chosen_approval(home)
     if not (joining.is_task_checked or joining.is_task_outdated):
         approval = Approval.MANUAL  # an automatic node would register for the founding task unasked
     if answer["needs_exact_consent"] and joining.own.rows and joining.is_task_checked and not exact:
@@ -395,17 +387,10 @@ def join(
     if not yes:
         require_terminal("review the network's terms, then give --yes")
         click.confirm("Join this network?", abort=True)
-        approval = approval or click.prompt(
-            "Approve each later task yourself (manual), or let the node accept tasks within its privacy budget",
-            type=click.Choice(["manual", "automatic"]),
-            default="manual",
-        )
     if approval:
         set_approval(home, Approval(approval))  # before the genesis makes the home startable
     record_consent(joining, exact=exact)
     take(joining)
-    if approval == Approval.MANUAL and joining.is_task_checked:
-        approve_founding_tasks(home, joining.founded.genesis)
     emit(answer | {"home": str(home.root)} | approval_json(home), as_json, _show_joined)
 
 

@@ -481,7 +481,7 @@ def _accept_terms(home: "Home", request: JoinRequest, invitation: "Invitation") 
     founders = () if founding is None or is_guest else founding.peers_of(terms.role.replaces or home.load_account())
     peers = tuple(dict.fromkeys((*invitation.addresses, *founders)))
     is_rebuilt = terms.role.replaces is not None
-    setup = HomeSetup(peers=peers, network_key=invitation.network_key, is_invited=True, is_rebuilt=is_rebuilt)
+    setup = HomeSetup(peers=peers, network_key=invitation.network_key, is_rebuilt=is_rebuilt)
     with disk_errors(home.root, "setting up the home"):
         write_durably(home.invitation_file, invitation.to_text().encode(), mode=KEY_MODE)
         if is_new and is_guest:

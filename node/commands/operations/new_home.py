@@ -170,13 +170,13 @@ def note_existing_home(home: "Home", request: JoinRequest) -> None:
         notify(with_home("`bflnode start --address ADDRESS`, without --join, changes the address."))
 
 
-def warn_of_safeguards(home: "Home") -> None:
-    """Print a hold, and the safeguards that a home lacks."""
+def warn_of_hold(home: "Home") -> None:
+    """Say so if a rebuilt home waits for its owner."""
     from bflnode.node.config.home import HomeError
-    from bflnode.node.founding.safeguards import safeguard_warnings
+    from bflnode.node.privacy.datasets.rebuilt_home import ON_HOLD, is_on_hold
 
-    with suppress(HomeError):  # the node reports a damaged file, and may run with its flags
-        print_warnings(safeguard_warnings(home))
+    with suppress(HomeError):  # the node reports a damaged file
+        print_warnings([ON_HOLD] if is_on_hold(home) else [])
 
 
 def genesis_members(genesis: "Genesis", names: Mapping[str, str]) -> list[MemberRow]:

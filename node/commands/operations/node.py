@@ -33,7 +33,7 @@ from bflnode.node.commands.console.output import emit, facts, notify, paragraph,
 from bflnode.node.config.account_labels import with_names
 from bflnode.node.wait_notices import long_step
 
-from .new_home import JoinRequest, flag, warn_of_safeguards
+from .new_home import JoinRequest, flag, warn_of_hold
 from .start_join import (
     RoundFormatter,
     announce_guest,
@@ -166,7 +166,7 @@ def start(
         another += "; to change its address, run `bflnode stop` first" if address else ""
         raise CommandError(f"a node already runs on {home.root}: process {running.pid}, RPC {running.rpc}{another}")
     if home.genesis_file.exists():
-        warn_of_safeguards(home)
+        warn_of_hold(home)
     next_steps: list[str] = []
     if join is not None:
         logging.basicConfig(format="%(message)s")  # otherwise py-libp2p's first log call sets Python's raw format

@@ -72,7 +72,7 @@ class Network(Consortium):
         read("found", "network.toml", *(f"{name}/{name}.member" for name in members), "-o", "genesis.json")
         for name in members:
             do(name, "join genesis.json --yes --approval manual")
-            change_settings(home(name), {"training": {"control": name == SITE, "epsilon": 100}})
+            change_settings(home(name), {"training": {"control": name == SITE, "epsilon": 100, "sandbox": False}})
         save_recipes()
         if any(kind.dataset == "tickets" for kind in self.kinds.values()):
             read("encoder", "fetch", "tiny/bert", "--from", tiny_checkpoint("bert", Path("bert").absolute()))

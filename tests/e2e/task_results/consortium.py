@@ -76,7 +76,8 @@ class Consortium:
         read("found", "network.toml", *(f"{name}/{name}.member" for name in members), "-o", "genesis.json")
         for name in members:
             do(name, "join genesis.json --yes --approval manual")
-            change_settings(home(name), {"training": {"control": False, "epsilon": 100}, "storage": {"keep_rounds": 1}})
+            training = {"control": False, "epsilon": 100, "sandbox": False}
+            change_settings(home(name), {"training": training, "storage": {"keep_rounds": 1}})
         self._add_datasets()
         self.start(*members)
         self.wait_for_end("first")

@@ -100,7 +100,7 @@ class Hospitals(Consortium):
         read("found", "network.toml", *(f"{site}/{site}.member" for site in SITES), "-o", "genesis.json")
         for site in SITES:
             do(site, "join genesis.json --yes --approval manual")
-            change_settings(home(site), {"training": {"control": site == SITE, "epsilon": 100}})
+            change_settings(home(site), {"training": {"control": site == SITE, "epsilon": 100, "sandbox": False}})
             do(site, "data policy shard --privacy optional")
             do(site, f"data add scans {site}-scans --privacy optional")
         read("encoder", "fetch", "tiny/bert", "--from", tiny_checkpoint("bert", Path("bert").absolute()))

@@ -1,22 +1,30 @@
 """No command promises a part in a task that the chain will not give."""
 
+from contextlib import nullcontext
 from dataclasses import replace
 
+import numpy as np
 import pytest
 import trio
 
 from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.chain.transaction import TaskCancel
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.rounds.duties import Register
 from bflnode.consensus.store.tables import TASKS
 from bflnode.consensus.store.tree import StateView
+from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.loaders.options import split_off_tests
 from bflnode.node.config.settings import Tasks, change_settings, load_configuration
-from bflnode.node.privacy.context import ContextReader
+from bflnode.node.privacy.context import Context, ContextReader
+from bflnode.node.privacy.owner.enrolment import approval_entry, approve, register
+from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.owner.overview import pending_tasks
+from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.tasks import task_json
-from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
+from bflnode.node.state.privacy_ledger import Approval, Entry, Event, Ledger
 from bflnode.node.stewardship.approvals import PreparedApproval
 from bflnode.node.stewardship.descriptions import NEXT_ROUND, next_step
 from bflnode.node.tasks.policy import TaskPolicy
@@ -142,3 +150,24 @@ def test_an_approved_node_registers_only_while_a_round_remains_as_the_command_sa
     view = ContextReader(harness.genesis, bytes(32)).read(state).task(task.id.hex())
     said = next_step(task_json(state, task), view, has_account=True)
     assert (bool(chosen), "does not register" not in said) == (registers, registers)
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_review_survives_the_split_of_a_simultaneous_registration_but_no_import(tmp_path, is_replaced):
+    site = Site(tmp_path)
+
+    def add_scans(seed):
+        inputs = np.random.default_rng(seed).random((60, 1, 1, 2), "f4")
+        data = LabelledData(inputs, np.arange(60) % 2, ("healthy", "ill"))
+        store_dataset(site.gate.store, Context(), "scans", split_off_tests(data))
+
+    add_scans(0)
+    task = site.task(site.publish(schema=NO_BLOB))
+    reviewed = approval_entry(site.gate, site.context, task, "scans")
+    if is_replaced:
+        add_scans(1)
+    register(site.gate, site.context, task, "scans", Approval.AUTOMATIC)
+    assert site.gate.store.version("scans") != reviewed.version
+
+    with pytest.raises(PolicyError, match="changed meanwhile") if is_replaced else nullcontext():
+        approve(site.gate, site.context, task, "scans", reviewed=reviewed)

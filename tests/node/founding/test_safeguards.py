@@ -1,7 +1,12 @@
-"""A home has its network's safeguards, whichever command makes it. The invited rows run in `invitations/`."""
+"""Every real home approves manually and has the sandbox, whichever command makes it.
+
+The invited rows run in `invitations/`.
+"""
 
 import json
 import shutil
+import stat
+import tomllib
 from dataclasses import replace
 from pathlib import Path
 
@@ -9,14 +14,15 @@ import pytest
 
 from bflnode.consensus.chain.genesis import Origin
 from bflnode.node.config.home import Home
-from bflnode.node.config.settings import change_settings, load_configuration
+from bflnode.node.config.settings import load_configuration
+from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.founding.continuation import Continuation
 from bflnode.node.founding.initialisation import NewHome
-from bflnode.node.founding.safeguards import safeguard_warnings
-from bflnode.node.privacy.datasets.rebuilt_home import is_on_hold
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.testnets import homes
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.guests import add_guest
+from bflnode.node.testnets.homes import make_testnet
 from tests.compat.archives import unpack
 from tests.node.command_line import complaint, read, run
 from tests.node.founding.test_home_setup import (
@@ -35,18 +41,23 @@ SAFEGUARDS = {
     "found_alone: old key": ("manual", True, True),
     "found_alone: backup": ("manual", True, True),
     "found_alone: continued": ("manual", True, False),
-    "found_by_files: founder": ("automatic", False, False),
-    "found_by_files: new key": ("automatic", False, False),
-    "found_by_files: chose automatic": ("automatic", False, False),
-    "found_by_files: old key": ("automatic", False, True),
-    "found_by_files: backup": ("automatic", False, True),
+    "found_by_files: founder": ("manual", True, False),
+    "found_by_files: new key": ("manual", True, False),
+    "found_by_files: chose automatic": ("automatic", True, False),
+    "found_by_files: old key": ("manual", True, True),
+    "found_by_files: backup": ("manual", True, True),
     "0.5.0: new key": ("manual", True, False),
     "0.5.0: old key": ("manual", True, True),
     "invited": ("manual", True, False),
     "invited again": ("manual", True, True),
     "testnet: node": ("automatic", False, False),
     "testnet: guest": ("automatic", False, False),
-    "testnet: old key": ("automatic", False, False),
+    "testnet: old key": ("manual", True, False),
+    "testnet: its genesis": ("automatic", False, False),
+    "testnet: copied genesis": ("manual", True, False),
+    "reachable: node": ("automatic", True, False),
+    "reachable: guest": ("automatic", True, False),
+    "reachable: its genesis": ("manual", True, False),
 }
 
 
@@ -64,6 +75,8 @@ def init(genesis: Path, *options: object) -> Home:
 def first_home(network: str) -> Home:
     if network == "0.5.0":
         return Home(next(unpack("6/invited", Path("old")).rglob("north")))
+    if network == "reachable":
+        return make_testnet(Path("lab"), homes.TestnetOptions(validators=1, address="127.0.0.1")).homes[0]
     if network == "testnet":
         assert run("testnet", "init", "-o", "testnet", "--validators", 1).exit_code == 0
         return load_testnet(Path("testnet")).homes[0]
@@ -96,6 +109,8 @@ WAYS = {
     "backup": backup,
     "continued": continued,
     "guest": guest,
+    "its genesis": lambda home: init(home.root.parent / "genesis.json"),
+    "copied genesis": lambda home: init(Path(shutil.copy(home.genesis_file, "copy.json"))),
 }
 
 
@@ -105,19 +120,26 @@ def test_every_way_to_make_a_home_gives_the_safeguards_of_the_table(row):
     network, way = row.split(": ")
     home = WAYS[way](first_home(network))
     assert safeguards(home) == SAFEGUARDS[row]
-    assert len(safeguard_warnings(home)) == is_on_hold(home)
-    is_invited_network = network in ("found_alone", "0.5.0")
-    assert load_configuration(home).rpc.local_metrics == ("owner" if is_invited_network else "policy")
+    stored = tomllib.loads(home.configuration_file.read_text())
+    assert ("automatic" in stored["tasks"], "sandbox" in stored["training"]) == (True, True), "for older releases"
+    assert way == "backup" or stat.S_IMODE(home.root.stat().st_mode) == 0o700
+    settings = load_configuration(home)
+    assert settings.rpc.public_queries == (network in ("testnet", "reachable") and way in ("node", "guest"))
+    assert bool(settings.tasks.requesters) == (network == "reachable" and settings.tasks.automatic)
 
 
 @pytest.mark.slow
-def test_an_older_home_is_warned_until_its_owner_chooses():
-    found_alone()
-    change_settings(NORTH, {"tasks": {"automatic": None}, "training": {"sandbox": None}})
-    said = run("doctor", "--home", "north", "--json").stdout
-    assert ("approves tasks automatically" in said, "without the sandbox" in said) == (True, True)
-    change_settings(NORTH, {"tasks": {"automatic": True}, "training": {"sandbox": False}})
-    assert safeguard_warnings(NORTH) == []
+def test_a_testnet_of_the_users_data_has_no_public_queries():
+    assert run("testnet", "init", "-o", "own", "-v", 1, "--data", "full.csv", "--outcome", "died").exit_code == 0
+    [home] = load_testnet(Path("own")).homes
+    assert (safeguards(home), load_configuration(home).rpc.public_queries) == (("automatic", False, False), False)
+
+
+def test_a_reachable_testnets_host_needs_the_sandbox_only_for_the_code_of_guests():
+    home = first_home("reachable")
+    stores = [RecipeStore.for_task(home, requester) for requester in (None, home.load_account(), bytes(32))]
+    modes = [store._earlier("new", "0" * 64).sandbox for store in (*stores, RecipeStore(home))]
+    assert modes == [False, False, True, True]
 
 
 @pytest.mark.parametrize(("name", "is_upgraded"), [("shard", False), ("renamed", True)])

@@ -18,9 +18,6 @@ from bflnode.node.testnets import processes
 from tests.node.nodes import opened, small_network
 from tests.ready_python import starting_at_once
 
-FOR_ALL = {"genesis.json", "testnet.json", "config.toml", ".gitignore"}
-"""What a testnet's folder shows to every user: nothing of it is anybody's secret."""
-
 
 def mode(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
@@ -41,10 +38,10 @@ def files_open_to_all(folder: Path) -> set[str]:
     return {path.name for path in folder.rglob("*") if path.is_file() and is_open_to_all(path)}
 
 
-def test_other_users_read_of_a_new_testnet_only_what_is_public(shown: Path) -> None:
+def test_other_users_read_nothing_of_a_new_testnet(shown: Path) -> None:
     testnet = small_network(shown, validators=1, clusters=1, min_clients=1)
 
-    assert files_open_to_all(testnet.directory) == FOR_ALL
+    assert files_open_to_all(testnet.directory) == set()
     assert [path for path in (*testnet.private, *testnet.homes[0].private) if is_open_to_all(path)] == []
 
 
@@ -54,7 +51,7 @@ async def test_a_home_and_a_testnet_of_an_earlier_version_are_closed_when_they_s
     testnet = small_network(shown, validators=1, clusters=1, min_clients=1)
     (home,) = testnet.homes
     data = home.shard.parent
-    for folder in (testnet.directory / "spare", data):
+    for folder in (testnet.directory, home.root, testnet.directory / "spare", data):
         folder.chmod(0o755)  # as the umask left them
     assert {"shard0.npz", "shard.npz"} <= files_open_to_all(testnet.directory)
     with caplog.at_level(logging.WARNING):
@@ -64,11 +61,12 @@ async def test_a_home_and_a_testnet_of_an_earlier_version_are_closed_when_they_s
             processes.up(testnet, ())
         processes.down(testnet)
 
-    assert files_open_to_all(testnet.directory) <= FOR_ALL | {"lock"}
+    assert files_open_to_all(testnet.directory) == set()
     assert [record.getMessage() for record in caplog.records if "every user" in record.getMessage()] == [
         f"every user of this machine could open {folder}: now only the owner can"
-        for folder in (data, testnet.directory / "spare")
+        for folder in (data, f"{testnet.directory}, {testnet.directory / 'spare'}")
     ]
+    assert mode(home.root) == 0o700
 
 
 def test_a_group_that_may_read_on_purpose_still_may(tmp_path: Path) -> None:
@@ -117,7 +115,8 @@ def test_the_doctor_names_private_files_that_every_user_can_read(shown: Path) ->
     home = make_home(shown / "home")
     assert private_data_check(home, load_configuration(home)).verdict == "ok"
 
-    home.shard.parent.chmod(0o755)
+    for folder in (home.root, home.shard.parent):
+        folder.chmod(0o755)
     patients = shown / "patients.npz"
     patients.touch()
     found = private_data_check(home, load_configuration(home, {"training": {"shard": str(patients)}}))

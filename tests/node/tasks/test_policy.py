@@ -8,14 +8,16 @@ import pytest
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.genesis import default_deadlines
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
+from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING, Participant
 from bflnode.consensus.chain.terms import BFLN_TERMS, Pay, Terms, terms_in_force
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.rounds.duties import AcceptTask, Admit, Register
-from bflnode.consensus.store.tables import TASKS
+from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
 from bflnode.consensus.store.task_tables import BOOK, BookEntry, book_key
 from bflnode.consensus.store.tree import StateView
 from bflnode.node.config.settings import Tasks
+from bflnode.node.state.privacy_ledger import Approval, Entry, Event, Ledger
 from bflnode.node.tasks.policy import TaskPolicy, longest_round_ms
 from tests.consensus.harness import Harness
 
@@ -33,14 +35,14 @@ def reason(settings: dict[str, Any], *, terms: Terms | None = BFLN_TERMS, is_kno
     TASKS.put(view, task.id, task)
     if is_known:
         BOOK.put(view, book_key(requester, account), BookEntry(good=0, bad=0, tasks=1, noted=0))
-    policy = TaskPolicy(Tasks(**settings), account)
+    policy = TaskPolicy(Tasks(**{"automatic": True, **settings}), account)
     duty = Register(task.id, task.specification, task.terms)
     chosen = policy.chosen(view, (Admit(), duty))
     assert chosen == ((Admit(),) if policy.reasons else (Admit(), duty))
     return policy.reasons.get(task.id, "")
 
 
-def test_everything_that_fits_is_taken_unless_somebody_says_otherwise() -> None:
+def test_automatic_approval_takes_everything_that_fits() -> None:
     assert reason({}) == ""
     assert reason({}, terms=WORTH) == ""
 
@@ -96,9 +98,24 @@ def test_a_validator_accepts_by_what_judging_costs_it_alone() -> None:
         ({"longest_round": ROUND_S - 1}, False),
         ({"largest_model": 999}, False),
     ):
-        policy = TaskPolicy(Tasks(**settings), harness.account(1))
+        policy = TaskPolicy(Tasks(**{"automatic": True, **settings}), harness.account(1))
         assert bool(policy.chosen(harness.tree, [duty])) == is_taken
 
 
 def test_a_default_task_is_within_the_default_limits() -> None:
     assert longest_round_ms(default_deadlines()) < 1000 * Tasks().longest_round
+
+
+def test_by_default_a_node_only_returns_to_a_task_that_has_dropped_it(tmp_path) -> None:
+    harness, ledger = Harness(), Ledger(tmp_path / "ledger")
+    state, account = StateView(harness.tree), AccountId(bytes(32))
+    task = replace(harness.task, terms=terms_in_force(BFLN_TERMS, rules_of(LATEST_EDITION)))
+    TASKS.put(state, task.id, task)
+    policy, duty = TaskPolicy(Tasks(), account, ledger), Register(task.id, task.specification, task.terms)
+    assert policy.chosen(state, [duty]) == ()
+
+    dropped = Participant(account, 1, (), bytes(32), bytes(32), MISSES_BEFORE_LEAVING, True, 0)
+    PARTICIPANTS.put(state, participant_key(task.id, account), dropped)
+    with ledger.locked():
+        ledger.append(Entry(event=Event.REGISTRATION, task=task.id.hex(), dataset="shard", approval=Approval.AUTOMATIC))
+    assert policy.chosen(state, [duty]) == (duty,)

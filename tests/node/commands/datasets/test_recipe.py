@@ -22,6 +22,7 @@ FRIEND, STRANGER = (SecretKey.from_seed(bytes([number]) * 32).account for number
 @pytest.fixture(autouse=True)
 def _own_home(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path / "user"))
+    monkeypatch.setenv("BFLNODE_TRAINING__SANDBOX", "false")  # some checks have no home
 
 
 @pytest.fixture

@@ -23,8 +23,8 @@ from .datasets.rebuilt_home import ON_HOLD, is_on_hold
 from .datasets.store import DatasetStore
 from .datasets.withdrawal_checks import check_withdrawals
 from .disclosure._task_consents import CODE, TaskConsentError, can_lift_default, check_default_lifted
-from .disclosure.cohort_rules import check_cohort_policy, check_empty_columns, check_site_totals
-from .disclosure.consent import check_consent, check_metrics_consent, check_training_filters
+from .disclosure.cohort_rules import check_cohort_policy, check_empty_analyses, check_masked_sites, check_site_totals
+from .disclosure.consent import check_consent, check_metrics_consent, check_training_filters, check_unmasked_consent
 from .disclosure.exact import check_history, has_row_sets, other_analyses
 from .disclosure.thresholds import check_raised_thresholds
 from .guarantee import is_of_table
@@ -184,6 +184,8 @@ def _consent_and_filters(release: Release) -> None:
     if not (is_accepted_by_joining or release.is_member_file):
         check = check_consent if task.profile.needs_exact_consent else check_training_filters
         check(release.store, task, release.entry)
+    if not release.is_member_file:
+        check_unmasked_consent(release.store, task, release.entry)
 
 
 def _unchanged_data(release: Release) -> None:
@@ -196,14 +198,16 @@ def _unchanged_data(release: Release) -> None:
 
 def _cohort(release: Release) -> None:
     store, context, task, entry = release.store, release.context, release.task, release.entry
-    if task.profile.counts_in_pins and not release.is_member_file:
+    if release.is_member_file:
+        return
+    if task.profile.counts_in_pins:
         check_cohort_policy(store, task, entry)
-        check_empty_columns(store, task, entry)
+        check_empty_analyses(store, task, entry)
         check_site_totals(store, context, task, entry, list(other_analyses(store, context, task, entry.budget)))
+    check_masked_sites(store, context, task, entry)
 
 
 def _empty_cells(release: Release) -> None:
-    """The last check, so its refusal means that blanket consent covers everything else."""
     if has_row_sets(release.task):
         from .disclosure.differencing import check_empty_cells  # which imports the statistics
 

@@ -187,7 +187,7 @@ def status_reason(state: StateReader, task: Task) -> str:
         return reason
     last = SETTLED.get(state, settled_key(task.id, task.round)) if task.status is TaskStatus.CANCELLED else None
     if last is not None and last.aggregation is None and task.attempt + 1 == MAX_ATTEMPTS:
-        cause, remedy = void_round_cause(task, last)
+        cause, remedy = void_round_cause(state, task, last)
         return f"every attempt at learning round {task.round} was void, because {cause}; {remedy}"
     if last is not None and (spoilt := spoilt_cause(last)):
         return f"learning round {task.round} was spoilt, because {spoilt[0]}; {spoilt[1]}"

@@ -314,7 +314,7 @@ def cancellation_cause(state: StateReader, task: Task, last: SettledRound | None
     if has_lapsed(state, task):
         return f"and refunded; {OUTDATED}", outdated_remedy(state, task)
     if last is not None and last.aggregation is None:
-        cause, remedy = void_round_cause(task, last)
+        cause, remedy = void_round_cause(state, task, last)
         return f"after learning round {task.round} was void: {cause}", remedy
     if last is not None and (spoilt := spoilt_cause(last)):
         return f"because {spoilt[0]}", f"{spoilt[1]}; then publish the task again"

@@ -10,8 +10,8 @@ from bflnode.consensus.economy.reputation import present_entry
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.registration import has_broken_too_often, is_expelled
-from bflnode.consensus.store.membership import is_left_out, is_removed
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, round_of, settled_key
+from bflnode.consensus.store.membership import current_key, is_left_out, is_removed
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, round_of, settled_key
 from bflnode.consensus.store.task_tables import VALUATIONS, Stage
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.reports._bars import bar_reason
@@ -171,9 +171,16 @@ def awaits_validation_key(state: StateReader, task: Task) -> bool:
     return valuation is not None and valuation.stage is Stage.UNSEAL
 
 
-def void_round_cause(task: Task, last: SettledRound) -> tuple[str, str]:
+def void_round_cause(state: StateReader, task: Task, last: SettledRound) -> tuple[str, str]:
     """Why a round ended without an aggregation, and the remedy. Its record shows how far the last attempt came."""
     committed = sum(client.committed is not None for client in last.clients)
+    if committed < task.fewest_clients and (masked := _masked_task_with_other_sites(state, task, last)):
+        return (
+            f"{committed} of {len(last.clients)} clients sent an update, probably since the task lacks a site of the "
+            f"masked task {masked.number}, which subtracting their results could expose",
+            "publish it again with all of those sites or with an epsilon, or ask each site to approve it with "
+            "`--allow other-sites`",
+        )
     if committed < task.fewest_clients:
         return (
             f"{committed} of {len(last.clients)} clients finished training before the deadline",
@@ -191,3 +198,15 @@ def void_round_cause(task: Task, last: SettledRound) -> tuple[str, str]:
         "check the logs of its clients and validators, and publish it again, with lower rates in [links] if "
         "transfers are slow",
     )
+
+
+def _masked_task_with_other_sites(state: StateReader, task: Task, first: SettledRound) -> Task | None:
+    """The newest task whose pinned cohort can make sites refuse the first round of a task without noise."""
+    if task.round > 1 or (task.terms is not None and task.terms.epsilon_milli):
+        return None
+    clients = {current_key(state, client.account) for client in first.clients}
+    for other in reversed(all_tasks(state)):
+        cohort = {current_key(state, account) for account in other.cohort}
+        if other.id != task.id and cohort & clients and cohort - clients:
+            return other
+    return None

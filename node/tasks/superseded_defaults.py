@@ -12,6 +12,8 @@ from bflnode.node.task_profile import task_profile
 def superseded_defaults(specification: TaskSpecification, terms: Terms) -> frozenset[str]:
     """The dotted keys of the settings in which a stored task has such a default."""
     profile = task_profile(specification, terms)
+    if profile.needs_exact_consent and not profile.hides_updates:  # exact sums left without masks
+        return frozenset({"secure_aggregation", "colluders"})
     if not profile.trains_locally:
         return frozenset()
     # The chain sets these terms in every task that trains, from edition 7, 8 and 9 on.

@@ -198,11 +198,18 @@ def _risks_of_sums(named: tuple[str, ...]) -> list[str]:
     """The names that no task without exact sums needs."""
     from bflnode.node.privacy.disclosure._task_consents import TASK_CONSENTS
     from bflnode.node.privacy.disclosure.consent import FEW_TEST_SAMPLES
-    from bflnode.node.privacy.disclosure.risks import CHANGED_DATA, METRICS_CONSENTS, REPEATED_QUERY, SMALL_FILTER
+    from bflnode.node.privacy.disclosure.risks import (
+        CHANGED_DATA,
+        METRICS_CONSENTS,
+        OTHER_SITES,
+        REPEATED_QUERY,
+        SITE_TOTALS,
+        SMALL_FILTER,
+    )
     from bflnode.node.stewardship._approval_plan import STEPS
 
-    others = {CHANGED_DATA, FEW_TEST_SAMPLES, REPEATED_QUERY, SMALL_FILTER, *TASK_CONSENTS, *STEPS}
-    return [one for one in named if one not in others and one not in METRICS_CONSENTS]
+    others = {CHANGED_DATA, FEW_TEST_SAMPLES, OTHER_SITES, REPEATED_QUERY, SITE_TOTALS, SMALL_FILTER, *TASK_CONSENTS}
+    return [one for one in named if one not in (*others, *STEPS, *METRICS_CONSENTS)]
 
 
 @command_errors()

@@ -18,7 +18,7 @@ from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .filters import check_small_filters, filter_texts
 from .requests import Request, request_of
-from .risks import METRICS_CONSENTS, decisions, with_consents
+from .risks import METRICS_CONSENTS, decisions, is_already_approved, with_consents
 
 BLANKET_KINDS = frozenset({"describe", "linear", "logistic", "cox", "evaluate"})
 """The analyses of version 0.3.0. Never add to it: owners gave their consent before later analyses existed."""
@@ -49,6 +49,8 @@ class NamedConsent:
 FEW_TEST_SAMPLES = "few-test-samples"
 """The consent to a task's `min_test_samples`, which needs no `--exact`."""
 
+UNMASKED_SUMS = "unmasked-sums"
+
 NAMED_CONSENTS: Mapping[str, NamedConsent] = MappingProxyType(
     {
         "per-site": NamedConsent(
@@ -58,6 +60,11 @@ NAMED_CONSENTS: Mapping[str, NamedConsent] = MappingProxyType(
         "histograms": NamedConsent(
             "exact histograms of every tree node are summed, and members can read single rows in the deep ones",
             lambda task, _: task.profile.reveals_rows,
+        ),
+        UNMASKED_SUMS: NamedConsent(
+            "this site's own exact sums leave without secure aggregation, and can show the whole row of a person with "
+            "a rare value",
+            lambda task, _: task.profile.needs_exact_consent and not task.profile.hides_updates,
         ),
         "site-metrics": NamedConsent(
             "this site's own test count and metric of the initial and every round's model are published permanently",
@@ -100,9 +107,20 @@ def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
         if not task.is_founding and (beyond := beyond_blanket_consent(store, task, name)):
             raise PolicyError(f"it has {beyond[0]}, which needs your consent to this task: run `{command}`")
     given = {one for approval in decisions(store, task, entry) for one in approval.consents}
+    given.add(UNMASKED_SUMS)  # which has its own check
     if lacking := [NAMED_CONSENTS[one].risk for one in needed if one not in given]:
         raise PolicyError(f"{' and '.join(lacking)}, which needs its own consent: run `{command}`")
     check_small_filters(store, task, entry)
+
+
+def check_unmasked_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+    """Raise `PolicyError` if a site would join exact sums without masks unasked, also in a founding task."""
+    consent = NAMED_CONSENTS[UNMASKED_SUMS]
+    if not consent.is_needed(task, Request()) or task.takes_part or is_already_approved(store, task, entry):
+        return
+    if not any(UNMASKED_SUMS in approval.consents for approval in decisions(store, task, entry)):
+        command = with_consents(approve_command(task), needed_consents(store, task))
+        raise PolicyError(f"{consent.risk}, which needs its own consent: run `{command}`")
 
 
 def check_metrics_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:

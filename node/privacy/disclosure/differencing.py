@@ -44,12 +44,11 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import PIN, Entry, Event
 
 from .cohorts import released_cohort
-from .consent import approve_command
 from .exact import has_row_sets, is_evaluation, other_analyses
 from .filters import filter_objections
 from .pin_files import save_pin
 from .requests import analysis_task
-from .risks import CHANGED_DATA, OVERLAPPING_GROUPS, decisions, is_accepted
+from .risks import CHANGED_DATA, EMPTY_CELLS, OVERLAPPING_GROUPS, is_accepted, is_already_approved, risk_error
 from .row_pins import comparison, earlier_pin, earlier_use, pin_id, remembered_for, use_of
 
 MATRIX_ROUND = int(Stage.TASK_CHECK) + 1
@@ -167,38 +166,28 @@ def warnings(
             f"the differences between its rows or groups and those of other analyses single out {people.by_overlap} of "
             f"this site's people. {consequence}"
         )
-    if people.by_empty_cells:
-        found.append(
-            f"empty cells set {people.by_empty_cells} of this site's people apart, in groups of fewer than "
-            f"{check.min_cell} (in {check.empty_cell_places()}). Unless other sites have such people too, members can "
-            f"compute their values by subtraction. Your approval allows this. To prevent it, "
-            f"{check.empty_cell_remedy()}"
-        )
     return found
 
 
-class EmptyCellsError(PolicyError):
-    """A refusal that ends when the owner approves this very task."""
-
-
 def check_empty_cells(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
-    """Raise `EmptyCellsError` if empty cells set a few people apart, and the owner has given only blanket consent.
+    """Raise `RiskError` if empty cells set a few people apart.
 
-    A registered task is not checked again: it is for a later task to be compared with it.
+    An approved or registered task is not checked again: it is for a later task to be compared with it.
     """
     if not has_row_sets(task) or entry.event not in (Event.APPROVED, Event.REGISTRATION):
         return
     if task.takes_part and last_registration(store.ledger.entries(task.key)) is not None:
         return
-    if any(one.is_exact and one.has_data_of(entry) for one in decisions(store, task, entry)):
+    if is_accepted(store, task, entry, EMPTY_CELLS) or is_already_approved(store, task, entry):
         return
     check = _Check(store, context, task, entry)
-    if check.isolated().by_empty_cells:
-        raise EmptyCellsError(
-            f"empty cells set groups of fewer than {check.min_cell} of this site's people apart, whose values members "
-            f"could compute by subtraction. To prevent that, {check.empty_cell_remedy()}. Otherwise it needs your "
-            f"consent to this task: run `{approve_command(task)}`"
+    if people := check.isolated().by_empty_cells:
+        finding = (
+            f"empty cells set {people} of this site's people apart, in groups of fewer than {check.min_cell} (in "
+            f"{check.empty_cell_places()}). Unless other sites have such people too, members can compute their values "
+            f"by subtraction. To prevent that, {check.empty_cell_remedy()}"
         )
+        raise risk_error(store, task, entry, EMPTY_CELLS, finding)
 
 
 def _has_statistics(task: TaskView) -> bool:

@@ -5,6 +5,7 @@ list and the checks cannot disagree. `consent` has the risks that follow from a 
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import islice
 from types import MappingProxyType
 
 from bflnode.node.privacy.context import TaskView
@@ -19,6 +20,7 @@ OTHER_SITES = "other-sites"
 SITE_MEANS = "site-means"
 OVERLAPPING_GROUPS = "overlapping-groups"
 SMALL_FILTER = "small-filter"
+EMPTY_CELLS = "empty-cells"
 
 RISKS: Mapping[str, str] = MappingProxyType(
     {
@@ -26,18 +28,23 @@ RISKS: Mapping[str, str] = MappingProxyType(
         "withdrawn, added or corrected since",
         REPEATED_QUERY: "members can compare this result with a similar earlier one, and learn one person's outcome",
         SITE_TOTALS: "members can subtract a result without this site, and learn this site's totals",
-        OTHER_SITES: "members can learn the totals of a site that stays out or joins, without that site's consent",
+        OTHER_SITES: "members can learn the totals or update of a site that stays out or joins, without its consent",
         SITE_MEANS: "members can combine this result with an earlier one, and learn each site's size and means",
         OVERLAPPING_GROUPS: "the node does not stop an analysis whose groups differ from others in only a few people, "
         "whose values members can then learn",
         SMALL_FILTER: "the task runs although a filter keeps or excludes only a few of this site's people, who can be "
         "exposed unless other sites have such people too",
+        EMPTY_CELLS: "members can subtract two sums, and learn the values of the few people whom missing values set "
+        "apart, unless other sites have such people too",
     }
 )
 """Each text completes "I accept that"."""
 
 DIFFERENCING_RISKS = frozenset(RISKS) - {SMALL_FILTER}
 """The risks that `task approve --allow-differencing` accepts at once."""
+
+PAIR_RISKS = DIFFERENCING_RISKS - {EMPTY_CELLS}
+"""Those that an approval accepts only for the tasks so far, which it lists in `Entry.overrides`."""
 
 METRICS_CONSENTS = ("site-metrics", "pooled-metrics")
 """The consents that `task approve --share-metrics` stands for."""
@@ -86,6 +93,16 @@ def is_accepted(store: DatasetStore, task: TaskView, entry: Entry, risk: str, ot
         return True
     theirs = store.ledger.entries(other.key) if task.takes_part else ()
     return any(task.key in one.overrides and risk in accepted_risks(one) for one in theirs)
+
+
+def is_already_approved(store: DatasetStore, task: TaskView, entry: Entry) -> bool:
+    """Whether an entry follows a recorded approval or registration of the same data, and is no new approval itself.
+
+    A check that asks this applies once. So a decision stays valid that was made before the check existed.
+    """
+    recorded = islice(decisions(store, task, entry), 1, None)
+    is_decided = (one.is_exact or one.event is Event.REGISTRATION for one in recorded if one.has_data_of(entry))
+    return not entry.is_exact and any(is_decided)
 
 
 def decisions(store: DatasetStore, task: TaskView, entry: Entry) -> Iterator[Entry]:

@@ -7,9 +7,7 @@ from bflnode.consensus.codec.types import Hash
 from bflnode.node.privacy.accounting.budget import last_registration
 from bflnode.node.privacy.accounting.recovery import recover
 from bflnode.node.privacy.context import Context, TaskView
-from bflnode.node.privacy.disclosure._masked_sites import needs_owner
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Approval
 
 from ._binding import choose_dataset, require_usable
@@ -22,11 +20,6 @@ def register_by_node(gate: Gate, context: Context, task: TaskView, old_salt: Cal
     binding = gate.ledger.binding(task.key)
     if task.participant is None and binding is None:
         choice = require_usable(gate, context, task, choose_dataset(gate, context, task))
-        if needs_owner(gate.store, context, task):
-            raise PolicyError(
-                "it can expose a site of an earlier masked task that it leaves out, and so needs your approval: run "
-                f"`bflnode task approve {task.key[:12]}`"
-            )
         return register(gate, context, task, choice.dataset, Approval.AUTOMATIC, note=choice.note)
     name = _bound_name(gate, task, old_salt)
     return register(gate, context, task, name, (binding and binding.approval) or Approval.UNKNOWN)

@@ -23,8 +23,7 @@ from bflnode.node.privacy.accounting.budget import (
 )
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import load_former_use, needs_new_approval
-from bflnode.node.privacy.disclosure._masked_sites import needs_owner
-from bflnode.node.privacy.disclosure.cohort_rules import abstain_command, awaits_abstention
+from bflnode.node.privacy.disclosure.cohort_rules import abstain_command, awaits_abstention, check_masked_sites
 from bflnode.node.privacy.disclosure.cohorts import (
     _full_noise_reason,
     member_names,
@@ -34,6 +33,7 @@ from bflnode.node.privacy.disclosure.cohorts import (
 )
 from bflnode.node.privacy.disclosure.filters import filter_texts
 from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
+from bflnode.node.privacy.disclosure.risks import RiskError
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import epsilon_asked, unconditional_epsilon
 from bflnode.node.privacy.policy import load_policies
@@ -120,7 +120,7 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
         awaited = awaited_approval(task.requester, task.terms, listed, is_enabled=is_enabled, is_founding=is_founding)
         is_manual = bool(awaited) or needs_new_approval(gate.store, task)
         needs_decision = decision is None and (
-            is_manual or _has_filters(gate, task) or needs_owner(gate.store, context, task)
+            is_manual or _has_filters(gate, task) or _may_expose_site(gate, context, task)
         )
         needs_consent = profile.needs_code_approval or profile.needs_exact_consent or bool(selection_of(task.terms))
         has_prerequisite = has_manifest or needs_consent or not profile.has_model
@@ -169,6 +169,22 @@ def _has_filters(gate: Gate, task: TaskView) -> bool:
         with suppress(DatasetError):
             if filter_texts(gate.store, task, name):
                 return True
+    return False
+
+
+def _may_expose_site(gate: Gate, context: Context, task: TaskView) -> bool:
+    """Whether a task that trains without noise needs a named risk because of its sites."""
+    if task.is_private or task.profile.needs_exact_consent or task.participant is not None:
+        return False
+    for name in gate.store.names():
+        try:
+            check_masked_sites(gate.store, context, task, gate.store.describe(Event.APPROVED, name))
+        except RiskError:
+            with suppress(UnknownArchitecture):
+                if fits(gate.store, task, name):
+                    return True
+        except DatasetError:
+            continue
     return False
 
 

@@ -20,7 +20,6 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.query_types import Query, QueryPart, QueryRisk
 from bflnode.node.privacy.context import NO_TASK, Context, TaskView
 from bflnode.node.privacy.datasets.new_splits import split_warning
-from bflnode.node.privacy.disclosure._masked_sites import site_warnings
 from bflnode.node.privacy.disclosure.cohort_rules import newcomer_warning
 from bflnode.node.privacy.disclosure.cohorts import member_names
 from bflnode.node.privacy.disclosure.consent import NAMED_CONSENTS, needed_consents
@@ -71,12 +70,14 @@ def task_query(
             "minimum": specification.clients_min,
             "maximum": specification.clients_max,
             "colluders": task.profile.colluders,
-            "members": member_names(gate.store.home, map(account_text, task.pinned or task.members)),
+            "members": member_names(
+                gate.store.home, map(account_text, task.pinned or task.members * task.profile.hides_updates)
+            ),
         },
         "filters": [],
         "consents": {},
         "risks": [],
-        "warnings": site_warnings(gate.store.home, context, task),
+        "warnings": [],
         "refusal": "",
     }
     if visibility := site_sums_text(task.terms):

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from bflnode.node.privacy.budget_text import SITE_FIGURES
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.disclosure._task_consents import CODE, NO_PRIVACY, TASK_CONSENTS, TaskConsentError
-from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, newcomer_warning
+from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, masked_cohorts, newcomer_warning
 from bflnode.node.privacy.disclosure.cohorts import names_text
 from bflnode.node.privacy.disclosure.consent import (
     NAMED_CONSENTS,
@@ -88,6 +88,8 @@ def task_risks(gate: Gate, context: Context, task: TaskView, name: str, *, asks_
 
 def absence_warnings(gate: Gate, context: Context, task: TaskView, name: str) -> list[str]:
     """An override also decides for the sites that are left out, so it names them."""
+    if not task.profile.counts_in_pins:
+        return []
     others = list(other_analyses(gate.store, context, task, gate.store.policy(name).budget))
     if not (absent := absent_sites(gate.store, task, others)):
         return []
@@ -99,8 +101,21 @@ def absence_warnings(gate: Gate, context: Context, task: TaskView, name: str) ->
 
 def _optional_risks(gate: Gate, context: Context, task: TaskView, entry: Entry) -> Iterator[tuple[str, list[str]]]:
     """The safeguards that act only after the approval, once the sites or the pooled sums are known."""
-    if not task.profile.counts_in_pins:
+    if task.is_private:
         return
+    store, name = gate.store, entry.dataset
+    if task.profile.counts_in_pins:
+        yield from _row_risks(gate, context, task, entry)
+    if (absent := absence_warnings(gate, context, task, name)) or any(masked_cohorts(store, context, task, entry)):
+        yield OTHER_SITES, absent
+    if task.profile.hides_updates and (newcomer := newcomer_warning(store, context, task)):
+        yield SITE_TOTALS, [newcomer]
+    others = list(other_analyses(store, context, task, entry.budget)) if task.profile.counts_in_pins else []
+    if others and has_intercept_pair(store, task, others):
+        yield SITE_MEANS, []
+
+
+def _row_risks(gate: Gate, context: Context, task: TaskView, entry: Entry) -> Iterator[tuple[str, list[str]]]:
     store, name = gate.store, entry.dataset
     others = list(other_analyses(store, context, task, entry.budget))
     if small := small_filters(store, task, name):
@@ -111,9 +126,3 @@ def _optional_risks(gate: Gate, context: Context, task: TaskView, entry: Entry) 
     if has_row_sets(task) and (small or others or task.takes_part or row_set_warnings(store, context, task, entry)):
         also = f"without it, `--allow {SMALL_FILTER}` suffices only if other sites have such people too"
         yield OVERLAPPING_GROUPS, [also] if small else []
-    if absent := absence_warnings(gate, context, task, name):
-        yield OTHER_SITES, absent
-    if newcomer := newcomer_warning(store, context, task):
-        yield SITE_TOTALS, [newcomer]
-    if has_intercept_pair(store, task, others):
-        yield SITE_MEANS, []

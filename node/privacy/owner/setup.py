@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import replace
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
@@ -22,10 +23,12 @@ from bflnode.node.privacy.disclosure.consent import needed_consents
 from bflnode.node.privacy.disclosure.filters import small_filters
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import limit_agreed
+from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 from bflnode.storage.errors import disk_errors
 
 from .enrolment import Consent, approval_entry, approve, candidates
+from .risk_list import EXACT, task_risks
 
 _log = logging.getLogger(__name__)
 
@@ -81,8 +84,13 @@ def give_named_consents(home: Home, genesis: Genesis) -> None:
     for task in (one for one in context.tasks if one.profile.needs_exact_consent or selection_of(one.terms)):
         if FIRST not in gate.store.names():
             continue
+        named = needed_consents(gate.store, task)
         waits = not task.profile.has_model and candidates(gate, context, task).get(FIRST)  # such as for empty cells
-        if (named := needed_consents(gate.store, task)) or small_filters(gate.store, task, FIRST) or waits:
+        if waits:
+            with suppress(PolicyError):  # no consent helps, and the registration gives the reason
+                risks = task_risks(gate, context, task, FIRST)
+                named = [risk.name for risk in risks if risk.is_required and risk.name != EXACT]
+        if named or small_filters(gate.store, task, FIRST) or waits:
             with gate.ledger.locked():  # the registration still has to pass the gate
                 gate.ledger.append(approval_entry(gate, context, task, FIRST, Consent.EXACT, named=named))
 

@@ -191,7 +191,8 @@ async def test_exact_sums_of_the_earlier_key_count_as_changed_data(founder: Home
         task = bytes.fromhex((await command(north, "task", "show", name))["id"])
         await eventually(lambda: site.participant.reason_against(task) and has_schema(site, task))
         await command(site, "data", "policy", "shard", "--privacy", "optional")
-        return task, await by_command(site, "task", "approve", name, "--exact", "--yes", *options)
+        consents = ("--exact", "--allow", "unmasked-sums", *options)
+        return task, await by_command(site, "task", "approve", name, "--yes", *consents)
 
     async with running([founder], **IDLE) as (north,):
         async with running([await admit(north, "old", "south")]) as (south,):

@@ -131,10 +131,10 @@ class Consortium:
         self.tasks.append(Task(view, sum_task(specification, terms, blobs.get)))
         return self.tasks[-1]
 
-    def start(self, *analyses, name="trial", overriding=(), **options):
+    def start(self, *analyses, name="trial", overriding=(), named=(), **options):
         task = self.publish(*analyses, **options)
         for at, site in enumerate(self.sites):
-            site.join(task, name, Consent.DIFFERENCING if at in overriding else Consent.EXACT)
+            site.join(task, name, Consent.DIFFERENCING if at in overriding else Consent.EXACT, named)
         return task
 
     def play(self, task, rounds=100):

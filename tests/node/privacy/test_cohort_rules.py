@@ -25,7 +25,7 @@ def describe(world, sites=3, **shape):
 
 
 def consent(site, level=Consent.EXACT):
-    approve(site.gate, site.context(), site.task, "shard", level)
+    approve(site.gate, site.context(), site.task, "shard", level, named=["unmasked-sums"] * (not site.task.is_masked))
 
 
 def query(site):

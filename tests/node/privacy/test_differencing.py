@@ -62,7 +62,8 @@ def trial(tmp_path):
 @pytest.mark.parametrize("is_one_task", [True, False])
 @pytest.mark.slow
 def test_the_ordinary_plan_of_a_trial_needs_no_override(trial, is_one_task):
-    tasks = [trial.play(trial.start(*plan), rounds=5) for plan in ([PLAN] if is_one_task else zip(PLAN))]
+    plans = [PLAN] if is_one_task else zip(PLAN)
+    tasks = [trial.play(trial.start(*plan, named=["empty-cells"]), rounds=5) for plan in plans]
 
     assert [task.objections for task in tasks] == [[]] * len(tasks)
     assert {outcome for task in tasks for outcome in task.outcomes} <= {"running", "finished"}
@@ -172,17 +173,19 @@ def test_a_withdrawal_needs_an_override_only_at_its_own_site(trial):
 
 
 @pytest.mark.slow
-def test_empty_cells_that_isolate_a_person_give_a_warning_and_no_objection(tmp_path):
+def test_empty_cells_that_isolate_a_person_need_a_consent_and_no_objection(tmp_path):
     rows = colon_rows()
     rows[2]["age"] = ""
     trial = Consortium(tmp_path, rows, DICTIONARY, unit="id")
     assert trial.run(EVERYONE) == DONE
-    task = trial.start({"analysis": "logistic", "outcome": "status", "event": "1", "formula": "age"})
+    task = trial.publish({"analysis": "logistic", "outcome": "status", "event": "1", "formula": "age"})
 
     queries = [task_query(site.gate, site.context(), site.view(task)) for site in trial.sites]
+    for site in trial.sites:
+        site.join(task, named=["empty-cells"])
 
-    warned = [any("empty cells set 1 of" in text for text in query["warnings"]) for query in queries]
-    assert (warned, trial.play(task).outcomes) == ([True, False, False], DONE)
+    asked = [any(risk["name"] == "empty-cells" for risk in query["risks"]) for query in queries]
+    assert (asked, trial.play(task).outcomes) == ([True, False, False], DONE)
 
 
 @pytest.mark.slow

@@ -1,14 +1,14 @@
-"""Blanket consent never covers sums that differ in a few people because of empty cells."""
+"""Sums that differ in a few people because of empty cells need a consent of their own."""
 
 import pytest
 
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.disclosure.differencing import EmptyCellsError
+from bflnode.node.privacy.disclosure.risks import RiskError
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.owner.enrolment import Consent, approve, register
+from bflnode.node.privacy.owner.enrolment import Consent, approval_entry, approve, register
 from bflnode.node.privacy.owner.overview import pending_tasks
-from bflnode.node.privacy.owner.query import task_query
 from bflnode.node.privacy.owner.setup import genesis_context
+from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.stewardship.approvals import Choices, prepare_approval
 from bflnode.node.testnets.folder import load_testnet
@@ -60,8 +60,8 @@ def consortium(folder, changes, min_cell=5):
 def asks(site, task):
     try:
         register(site.gate, site.context(), site.view(task), "trial", Approval.AUTOMATIC)
-    except EmptyCellsError:
-        return True
+    except RiskError as refusal:
+        return refusal.risk == "empty-cells"
     return False
 
 
@@ -103,24 +103,45 @@ def test_enough_incomplete_people_and_a_shrunken_group_need_no_question(tmp_path
     assert not asks(site, trial.publish(model("obstruct + age")))
 
 
-def test_an_approval_warns_and_covers_one_task_also_after_a_restore(tmp_path):
+def test_an_approval_names_the_risk_and_covers_one_task_also_after_a_restore(tmp_path):
     trial, site = consortium(tmp_path, ONE_GAP)
     first = trial.publish(CRUDE)
     for one in trial.sites:
         one.join(first, consent=Consent.NONE)
     second = trial.publish(ADJUSTED)
 
-    prepared = prepare_approval(site.gate, site.context(), site.view(second), Choices())
-    prepared.record()
+    for consent in (Consent.NONE, Consent.EXACT):
+        with pytest.raises(PolicyError, match=r"empty cells set 1 of .* --exact --allow empty-cells`"):
+            prepare_approval(site.gate, site.context(), site.view(second), Choices("", consent))
+    with pytest.raises(RiskError, match="empty cells set 1 of"):
+        site.join(second, named=["overlapping-groups"])
 
-    assert any("empty cells set 1 of" in text for text in prepared.offer["query"]["warnings"])
-    for one in trial.sites:
+    site.join(second, named=["empty-cells"])
+    for one in trial.sites[1:]:
         one.join(second, consent=Consent.NONE)
     assert [trial.play(task).outcomes for task in (first, second)] == [["finished"]] * 2
     third = trial.publish(model("time"), model("time + age"))
     assert asks(site, third)
     site.lose_privacy_records()
     assert asks(site, trial.publish(CRUDE))
+
+
+def test_an_approval_from_before_the_named_risk_stays_valid(tmp_path):
+    trial, site = consortium(tmp_path, ONE_GAP)
+    task = trial.publish(CRUDE, ADJUSTED)
+    with site.gate.ledger.locked():
+        site.gate.ledger.append(approval_entry(site.gate, site.context(), site.view(task), "trial", Consent.EXACT))
+
+    assert not asks(site, task)
+
+
+def test_a_subset_without_rows_of_this_site_needs_the_consent_of_an_absent_site(tmp_path):
+    trial, site = consortium(tmp_path, [{"obstruct": "0"}] * 400)
+    task = trial.publish(CRUDE | {"subset": "obstruct == 1"})
+
+    with pytest.raises(RiskError, match=r"no rows for 1 of the task's 1 analyses.*--allow site-totals`"):
+        site.join(task)
+    site.join(task, named=["site-totals"])
 
 
 def test_a_testnet_approves_its_own_founding_plan(tmp_path):
@@ -148,7 +169,7 @@ def test_a_testnet_approves_its_own_founding_plan(tmp_path):
     assert result.exit_code == 0, result.output
     home = load_testnet(tmp_path / "net").homes[0]
     gate, context = Gate(DatasetStore.of(home)), genesis_context(home, home.load_genesis())
-    assert any("empty cells set 1 of" in text for text in task_query(gate, context, context.tasks[0])["warnings"])
+    assert gate.ledger.binding(context.tasks[0].key).consents == ("empty-cells",)
     assert register(gate, context, context.tasks[0], "shard", Approval.AUTOMATIC).task == context.tasks[0].id
 
 

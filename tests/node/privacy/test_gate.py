@@ -342,7 +342,7 @@ def test_exact_sums_on_unknown_data_advise_leaving_because_no_approval_resumes_t
     site = Site(tmp_path, settings='rounds = 2\nepsilon = 0\nsolver = "newton"')
     site.command("data", "policy", "shard", "--privacy", "optional")
     number = site.publish()
-    approve(site.gate, site.context, site.task(number), "shard", Consent.EXACT)
+    approve(site.gate, site.context, site.task(number), "shard", Consent.EXACT, named=["unmasked-sums"])
     site.register(number)
     site.home.privacy_ledger.unlink()
     site.home.data_key_file.unlink()

@@ -6,19 +6,20 @@ import pytest
 
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.consensus.chain.terms import NO_BLOB
-from bflnode.node.privacy.disclosure._masked_sites import needs_owner, site_warnings
+from bflnode.consensus.codec.keys import account_text
+from bflnode.node.privacy.disclosure.risks import RiskError
 from bflnode.node.privacy.owner._node_registration import register_by_node
-from bflnode.node.privacy.owner.enrolment import approve
+from bflnode.node.privacy.owner.enrolment import Consent, approval_entry, approve
 from bflnode.node.privacy.owner.overview import pending_tasks
+from bflnode.node.privacy.owner.risk_list import task_risks
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.stewardship.approvals import task_warnings
+from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.stewardship.approvals import Choices, prepare_approval
 
-from .sites import Site
+from .sites import Site, patients
 
 OTHERS = tuple(bytes([number]) * 32 for number in (1, 2, 3))
 EXACT, MASKED = SumTerms(Method.NEWTON, 1), SumTerms(Method.NEWTON, 1, is_masked=True)
-ANALYSIS = SumTerms(Method.DESCRIBE, 1, is_masked=True)
 
 
 @pytest.fixture(scope="module")
@@ -44,71 +45,130 @@ def publish(site, sums=None, *, start=4, least=4, is_named=False, **terms):
     return site.task(number)
 
 
-def finish_masked(site, sums=MASKED, *, takes_part=True):
-    publish(site, sums)
-    own = (site.home.load_account(),) * takes_part
-    site.change(-1, is_open=False, status=TaskStatus.DONE, pinned=(*own, *OTHERS))
+def finish_masked(site, sums=MASKED, *, takes_part=True, dataset="shard"):
+    task, cohort = publish(site, sums), (site.home.load_account(),) * takes_part + OTHERS
+    site.change(-1, is_open=False, status=TaskStatus.DONE, pinned=cohort)
+    entry = replace(site.gate.store.describe(Event.REGISTRATION, dataset), task=task.key, cost=None)
+    released = Entry(event=Event.MASKED, task=task.key, cost=None, cohort=tuple(map(account_text, cohort)))
+    with site.gate.ledger.locked():
+        for one in (entry, released) * takes_part:
+            site.gate.ledger.append(one)
 
 
+def required(site, task):
+    return [risk.name for risk in task_risks(site.gate, site.context, task, "shard") if risk.is_required]
+
+
+def start(site, *others):
+    """Register for the newest task, beside these sites."""
+    site.register(-1)
+    site.change(-1, members=(site.home.load_account(), *others), status=TaskStatus.RUNNING)
+
+
+def accept(site, *named):
+    prepare_approval(site.gate, site.context, site.task(-1), Choices("shard", named=named)).record()
+
+
+@pytest.mark.parametrize("earlier", [MASKED, SumTerms(Method.MEAN, 1, is_masked=True)])
 @pytest.mark.parametrize(
-    ("settings", "cause", "waits"),
+    ("settings", "is_risky"),
     [
-        ({"sums": EXACT, "start": 3, "is_named": True}, "this task leaves out 03030303", True),
-        ({"start": 3}, "this task does not wait for all of", True),
-        ({"sums": MASKED, "start": 3}, "this task does not wait for all of", True),
-        ({"sums": ANALYSIS, "least": 3}, "this task does not wait for all of", True),
-        ({"least": 3}, "may stay out of this task", False),
-        ({}, "may stay out of this task", False),
-        ({"is_named": True}, "", False),
-        ({"sums": MASKED}, "", False),
-        ({"start": 3, "is_named": True, "epsilon_milli": 2000}, "", False),
-        ({"start": 3, "is_named": True, "schema": NO_BLOB}, "", False),
+        ({"sums": EXACT, "start": 3, "is_named": True}, True),
+        ({"start": 3}, True),
+        ({"sums": MASKED, "start": 3}, True),
+        ({"least": 3}, False),
+        ({"is_named": True}, False),
+        ({"sums": MASKED}, False),
+        ({"start": 3, "is_named": True, "epsilon_milli": 2000}, False),
     ],
 )
-def test_the_warning_and_the_wait_follow_from_the_chain(site, settings, cause, waits):
+def test_a_task_that_plans_to_run_without_a_masked_site_needs_a_named_consent(site, earlier, settings, is_risky):
+    finish_masked(site, earlier)
+
+    assert ("other-sites" in required(site, publish(site, **settings))) == is_risky
+
+
+def test_a_masked_task_on_another_dataset_does_not_count(tmp_path):
+    site = Site(tmp_path)
+    site.command("data", "add", "other", patients(tmp_path, "other"), "--task", "0", "--privacy", "optional")
+    site.command("data", "policy", "shard", "--privacy", "optional")
+    finish_masked(site, dataset="other")
+
+    assert required(site, publish(site, start=3)) == []
+
+
+def test_neither_automatic_nor_plain_approval_leaves_out_a_masked_site(site):
     finish_masked(site)
-    task = publish(site, **settings)
+    task = publish(site, start=3)
 
-    warnings = [one for one in site_warnings(site.home, site.context, task) if "without this site" not in one]
+    with pytest.raises(PolicyError, match=r"does not wait for all of .* --allow other-sites`"):
+        register_by_node(site.gate, site.context, task, bytes)
+    assert [one["task"] for one in pending_tasks(site.gate, site.context)] == [task.key]
+    with pytest.raises(PolicyError, match=r"--allow other-sites`"):
+        accept(site)
+    accept(site, "other-sites")
+    register_by_node(site.gate, site.context, task, bytes)
 
-    assert [cause in one for one in warnings] == [True] * bool(cause), warnings
-    assert needs_owner(site.gate.store, site.context, task) == waits
 
-
-def test_a_task_on_other_data_than_tables_has_the_warning_too(site):
+def test_nothing_leaves_if_a_masked_site_fails_to_register_and_each_absent_site_is_named_once(site):
     finish_masked(site)
-    site.change(-1, terms=replace(site.task(-1).terms, schema=NO_BLOB))
-    task = publish(site, start=3, is_named=True, schema=NO_BLOB)
+    publish(site, least=3)
+    start(site, *OTHERS[:2])
 
-    assert "this task leaves out" in " ".join(task_warnings(site.gate, site.context, task, ""))
+    with pytest.raises(RiskError, match=r"the cohort lacks 03030303.* --allow other-sites`"):
+        site.train(-1, 1)
+    accept(site, "other-sites")
+    site.train(-1, 1)
+
+    publish(site, start=3)
+    start(site, *OTHERS[:2])
+    site.train(-1, 1)
+    publish(site, start=3)
+    start(site, *OTHERS[1:])
+    with pytest.raises(RiskError, match="the cohort lacks 01010101"):
+        site.train(-1, 1)
 
 
-def test_two_analyses_are_left_to_the_gates_own_rules(site):
-    finish_masked(site, ANALYSIS)
-
-    assert site_warnings(site.home, site.context, publish(site, ANALYSIS, start=3, is_named=True)) == []
-    assert "leaves out" in site_warnings(site.home, site.context, publish(site, EXACT, start=3, is_named=True))[0]
-
-
-def test_automatic_approval_waits_until_the_owner_has_approved_one_task_with_that_gap(site):
+def test_a_task_that_has_released_an_update_finishes(site):
     finish_masked(site)
-    first = publish(site, start=3)
+    publish(site)
+    start(site, *OTHERS)
+    site.train(-1, 1)
 
-    with pytest.raises(PolicyError, match="needs your approval"):
-        register_by_node(site.gate, site.context, first, bytes)
-    assert [one["task"] for one in pending_tasks(site.gate, site.context)] == [first.key]
-    approve(site.gate, site.context, first, "shard")
-    register_by_node(site.gate, site.context, first, bytes)
+    site.change(-1, members=site.task(-1).members[:-1])
 
-    same, other = publish(site, start=3), publish(site, start=3, is_named=True)
-    assert [needs_owner(site.gate.store, site.context, one) for one in (same, other)] == [False, True]
+    site.train(-1, 2)
 
 
-@pytest.mark.parametrize("earlier", [MASKED, EXACT])
-def test_a_newcomer_is_warned_that_masks_may_not_hide_it(site, earlier):
-    finish_masked(site, earlier, takes_part=False)
+@pytest.mark.parametrize("is_masked", [True, False])
+def test_a_newcomer_whom_masks_cannot_hide_must_accept_that(site, is_masked):
+    finish_masked(site, MASKED if is_masked else EXACT, takes_part=False)
+    if not is_masked:
+        site.change(-1, pinned=(), members=OTHERS)
+    task = replace(publish(site, MASKED), members=OTHERS)
 
-    (warning,) = site_warnings(site.home, site.context, publish(site, MASKED))
+    assert required(site, task) == ["exact", "site-totals"]
+    assert required(site, publish(site, EXACT)) == ["exact", "unmasked-sums"]
 
-    assert "without this site" in warning
-    assert site_warnings(site.home, site.context, publish(site, EXACT)) == []
+
+@pytest.mark.parametrize("is_founding", [False, True])
+def test_exact_sums_without_masks_need_a_named_consent(site, is_founding):
+    publish(site, EXACT)
+    site.change(-1, is_founding=is_founding)
+    arguments = site.gate, site.context, site.task(-1), "shard", Consent.EXACT
+
+    with pytest.raises(PolicyError, match=r"--exact --allow unmasked-sums`"):
+        register_by_node(*arguments[:3], bytes)
+    with pytest.raises(PolicyError, match=r"without secure aggregation.* --exact --allow unmasked-sums`"):
+        approve(*arguments)
+    approve(*arguments, named=["unmasked-sums"])
+    register_by_node(*arguments[:3], bytes)
+
+
+def test_an_approval_of_unmasked_sums_from_before_that_consent_stays_valid(site):
+    task = publish(site, EXACT)
+    with site.gate.ledger.locked():
+        site.gate.ledger.append(approval_entry(site.gate, site.context, task, "shard", Consent.EXACT))
+
+    start(site, *OTHERS)
+    site.train(-1, 1)

@@ -29,6 +29,7 @@ pytestmark = pytest.mark.usefixtures("cached_baselines")
 DATA = ("south.csv", "--schema", "schema.toml", "--unit", "patient")
 PEOPLE = ("south1", "south2", "south3")
 EXACT = {"epsilon": 0, "solver": "newton"}
+CONSENTS = ("--exact", "--allow", "unmasked-sums")
 PRIVATE = {"epsilon": 1, "solver": "gradient"}
 
 
@@ -79,8 +80,9 @@ async def decisions(south):
     await command(south, "data", "policy", "shard", "--privacy", "optional")
     withdrawal = await command(south, "data", "withdraw", *PEOPLE, "--confirm-list", "--yes")
     found = {"withdrawal": [(one["name"], "differencing" in one["text"]) for one in withdrawal["tasks"]]}
-    code, text = await said(south, "task", "approve", "next-exact", "--exact", "--yes")
-    found["exact sums"] = code, set(re.findall(r"--allow ([a-z-]+)", text)), "the very people who withdrew" in text
+    code, text = await said(south, "task", "approve", "next-exact", *CONSENTS, "--yes")
+    risks = set(re.findall(r"--allow ([a-z-]+)", text)) - {"unmasked-sums"}
+    found["exact sums"] = code, risks, "the very people who withdrew" in text
     pending = (await command(south, "status"))["pending_tasks"]
     found["approvable"] = {one["name"]: not one["obstacle"] for one in pending}
     added = await said(south, "data", "add", "shard", "fewer.csv", *DATA[1:], "--force")
@@ -194,7 +196,7 @@ async def test_restored_rebuilt_and_replaced_homes_refuse_and_warn_as_the_lost_o
             await command(south, "data", "policy", "shard", "--privacy", "optional")
             shutil.copytree(lost.root / "config", "restored/config")
             shutil.copytree(lost.privacy_ledger.parent, "restored" / lost.privacy_ledger.parent.relative_to(lost.root))
-            await train(north, south, "exact", EXACT, "--exact")
+            await train(north, south, "exact", EXACT, *CONSENTS)
         for name, settings in (("next-exact", EXACT), ("next-private", PRIVATE)):
             last = await publish(north, name, settings)
         await examine("lost", lost, has_approvals=True, has_data_key=True)

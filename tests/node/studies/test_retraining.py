@@ -105,7 +105,7 @@ def test_a_study_of_four_is_repeated_by_three_once_the_fourth_has_consented(net)
     until_seen(net, "south", number, "done")
 
 
-def test_a_task_without_noise_that_leaves_out_a_site_of_a_masked_one_warns_everybody(net):
+def test_a_task_without_noise_that_leaves_out_a_site_of_a_masked_one_needs_a_named_consent(net):
     def published(*settings):
         options = (f"--set={one}" for one in ("outcome=state", "epsilon=0", "rounds=2", *settings))
         done = run("task", "publish", "--name", f"exact{len(settings)}", *options, "--yes", *at(net, "north"))
@@ -128,9 +128,9 @@ def test_a_task_without_noise_that_leaves_out_a_site_of_a_masked_one_warns_every
 
     number, plan = published("solver=gradient", f"sites={THREE}")
 
-    warning = "this task leaves out west, whose data is in the masked sums of task 'exact3'"
+    warning = "the task leaves out west, whose data is in the masked sums of task 'exact3'"
     assert warning in plan
-    assert warning in said("west", "task", "show", number)
-    assert warning in said("south", "task", "pending")
+    assert "--allow other-sites" in said("south", "task", "pending")
     assert warning in said("south", "task", "approve", number)
+    read("task", "approve", number, "--allow", "other-sites", *at(net, "south"))
     assert poll(lambda: read("task", "show", number, *at(net, "south"))["clients"] or None, 60) == 1

@@ -64,6 +64,22 @@ def test_tables_default_to_newton_with_local_noise_from_a_zero_model(folder, sch
 
 
 @pytest.mark.parametrize(
+    ("settings", "is_masked"),
+    [
+        ({}, True),
+        ({"schema": SCHEMA, "solver": "newton"}, True),
+        ({"participants": 2}, False),
+        ({"min_participants": 2}, False),
+        ({"secure_aggregation": False}, False),
+        ({"pay": "shapley", "validation": "sites/east.csv"}, False),
+    ],
+)
+def test_exact_sums_are_masked_wherever_that_is_possible(folder, settings, is_masked):
+    task = drafted(folder, {"schema": NUMERIC, "epsilon": 0, "participants": 3} | settings)
+    assert (task.body.terms.sums.method, task.body.terms.sums.is_masked) == (Method.NEWTON, is_masked)
+
+
+@pytest.mark.parametrize(
     "settings",
     [
         {"training.epochs": 1},

@@ -29,7 +29,7 @@ from bflnode.node.privacy.datasets.table_content import with_view_digest
 from bflnode.node.privacy.disclosure.cohort_rules import analyses_without_site
 from bflnode.node.privacy.disclosure.consent import needed_consents
 from bflnode.node.privacy.disclosure.exact import noiseless_tasks, with_footprint
-from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS, with_consents
+from bflnode.node.privacy.disclosure.risks import PAIR_RISKS, with_consents
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import has_fixed_delta, is_of_table
 from bflnode.node.privacy.policy import PolicyError, load_policies
@@ -118,7 +118,7 @@ def approval_entry(
     entry = with_view_digest(gate.store, task, entry)
     if task.profile.needs_exact_consent and consent:
         entry = replace(entry, is_exact=True, allows_differencing=consent is Consent.DIFFERENCING)
-    if entry.allows_differencing or DIFFERENCING_RISKS.intersection(named):
+    if entry.allows_differencing or PAIR_RISKS.intersection(named):
         others = noiseless_tasks(gate.store, context, task, entry.budget)
         keys = (other.key for other in (*others, *analyses_without_site(gate.store, context, task)))
         entry = replace(entry, overrides=tuple(dict.fromkeys(keys)))

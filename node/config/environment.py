@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from difflib import get_close_matches
 
 from .home import HomeError
+from .migration import REMOVED_SETTING
 
 PREFIX = "BFLNODE_"
 
@@ -53,6 +54,10 @@ def setting_variables() -> dict[tuple[str, ...], str]:
         name, known = variable.upper().removeprefix(PREFIX), setting_defaults()
         path = tuple(name.lower().split("__"))
         is_section = any(path == other[:-1] for other in known) and os.environ[variable].lstrip().startswith("{")
+        if path == ("rpc", REMOVED_SETTING):
+            if os.environ[variable] == "owner":  # which now always holds
+                continue
+            raise HomeError(f"unset the environment variable {variable}: local metrics always need the token")
         if path not in known and not is_section:
             remedy = _remedy(name, ["__".join(other).upper() for other in known])
             raise HomeError(f"the environment variable {variable!r} is unknown: unset it, or {remedy}")

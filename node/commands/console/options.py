@@ -181,7 +181,7 @@ def _as_home(context: click.Context, parameter: click.Parameter, value: Path) ->
     from bflnode.fl.support.devices import DeviceSetting, device_setting
     from bflnode.node.config.broken_links import require_intact_links
     from bflnode.node.config.environment import require_known_variables
-    from bflnode.node.config.home import Home
+    from bflnode.node.config.home import Home, require_owner
 
     def configured_device() -> DeviceSetting:
         from bflnode.node.config.settings import load_configuration
@@ -193,6 +193,9 @@ def _as_home(context: click.Context, parameter: click.Parameter, value: Path) ->
     is_new = context.command.name == "init"
     if not context.resilient_parsing:
         value = follow_link(value)
+        # --rpc needs no home, and --home may override a group's value. Whatever opens these calls `Home.require`.
+        if rpc_url() is None and not isinstance(context.command, click.Group):
+            require_owner(value)
     if not is_new and os.access(value / "testnet.json", os.F_OK) and not Home(value).genesis_file.exists():
         value = _first_node(context, value)
     command = context.find_root().invoked_subcommand
@@ -296,6 +299,7 @@ def reading_options(function: Function) -> Function:
         "--rpc",
         metavar="URL",
         expose_value=False,
+        is_eager=True,
         callback=_note_rpc,
         help="JSON-RPC URL of a node to use instead of the node in --home.",
     )(with_token)

@@ -10,6 +10,8 @@ from .home_layout import HomeLayout
 
 def require_intact_links(home: HomeLayout) -> None:
     """Raise `HomeError` for a broken link among the home's settings, keys, datasets, records and stores."""
+    if home.root.resolve().parent.parts[-2:] == ("data", "previous"):  # its links follow the files of the next home
+        return
     folders = (home.root, home.configuration_file.parent, home.chain.parent, home.privacy_ledger.parent, home.data_sets)
     for folder in folders:
         with suppress(OSError), os.scandir(folder) as entries:  # each file's reader reports other faults

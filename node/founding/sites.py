@@ -196,7 +196,7 @@ def _as_folder(path: Path, place: Path) -> Path:
 def stated_settings(folder: Path, wish: Wish) -> dict[str, Any]:
     """The settings in the sites' network file and in the wish, before any data is read; raises `HomeError`."""
     file = folder / NETWORK_FILE
-    stated = parse_table(read_bytes(file, "network"), file) if file.is_file() else {}
+    stated = parse_table(read_bytes(file, "network"), file) if file.is_file() or file.is_symlink() else {}
     stated = with_inline_schema(stated, folder)
     require_valid_values(NetworkFile, stated, file, overridden=flatten(wish.settings))
     stated = with_model_description(merge_settings(with_absolute_paths(stated, folder), wish.settings))

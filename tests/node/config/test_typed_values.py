@@ -178,6 +178,13 @@ def test_a_broken_link_in_a_home_is_never_an_absent_file(tmp_path, name):
     assert "is a broken link" in run("keys", "show", "--home", home.root).output
 
 
+def test_the_home_of_a_previous_chain_may_link_to_a_removed_dataset(tmp_path):
+    previous = Home(tmp_path / "data/previous/first")
+    previous.shard.parent.mkdir(parents=True)
+    previous.shard.symlink_to(Home(tmp_path).shard)
+    load_configuration(previous)
+
+
 def test_a_link_that_breaks_under_a_running_node_lifts_no_policy(tmp_path):
     (tmp_path / "config").symlink_to(tmp_path / "unmounted")
     with pytest.raises(StorageError, match="config is a broken link"):

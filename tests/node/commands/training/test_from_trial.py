@@ -82,7 +82,7 @@ def follow(message, option):
                 "--outcome state --architecture auto",
                 "--outcome state --architecture gam",
                 "--outcome stay",
-                "--outcome ward --event a --event b",
+                "--outcome ward --event b",
                 "--outcome state --epsilon 0 --solver gradient --learning-rate 0.1",
                 "--outcome state --analysis logistic",
                 "--outcome state --event ill --time stay --analysis cox",

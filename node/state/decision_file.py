@@ -129,7 +129,7 @@ def describe(action: Action, actions: Sequence[Action] = ()) -> str:
             role = f"with a stake of {tokens}, which votes" if action.amount else "without stake: it does not validate"
             if any((other.kind, other.account) == (ActionKind.OFFER_STAKE, action.account) for other in actions):
                 role = "at first without stake"
-            return f"Make {who} a member named {action.name!r}, {role}. Members can read all blocks and models."
+            return f"Make {who} a member named {action.name!r}, {role}. Members can read all blocks and results."
         case ActionKind.REMOVE_MEMBER:
             return f"Remove {who} permanently. Its tasks are stopped; its balance and stake go to the admission pool."
         case ActionKind.REPLACE_KEY:

@@ -29,6 +29,7 @@ from .congestion import congestion_checks
 from .data_faults import data_faults, recipe_access
 from .devices import device_checks
 from .packages import torch_checks
+from .stored_copies import stored_copy_checks
 
 FREE_DISK_WARNING_BYTES = 2 * 1024**3
 """A gigabyte is a few rounds of large models."""
@@ -57,6 +58,7 @@ def machine_checks(patient: Patient) -> list[Check]:
         *(warning("safeguards", THIS_NODE, cause, advice) for cause, advice in _missing_safeguards(patient.home)),
         *(ok("sandbox", THIS_NODE, text) for text in recipe_access(patient.home)),
         *(_signer_checks(patient.home) if patient.running is None else ()),
+        *(stored_copy_checks(patient) if patient.running is None else ()),
     ]
 
 

@@ -280,7 +280,7 @@ def _addresses(wanted: NewFounder) -> tuple[dict[str, Any], str]:
 
 def _begin_again(home: Home) -> None:
     """Take back a founder's joining as long as its node has no chain, since founders may have to change something."""
-    if home.network_file.is_file() and not home.chain.exists():
+    if home.network_file.is_file() and not (home.chain.exists() or home.signer_wal.exists()):
         home.genesis_file.unlink(missing_ok=True)
         home.dictionary_file.unlink(missing_ok=True)
 

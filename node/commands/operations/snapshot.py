@@ -106,8 +106,7 @@ def snapshot_delete(height: int, home: "Home", as_json: bool) -> None:
 @contextmanager
 def _opened(home: "Home", *, to_read: bool = False) -> Iterator[_Snapshots]:
     """The node at `--rpc`, else the one that runs on the home, else the home's files."""
-    from bflnode.node.config.settings import load_configuration
-    from bflnode.node.state.stored_chain import open_store, store_to_read
+    from bflnode.node.state.stored_chain import store_to_read
     from bflnode.storage.home_lock import HomeLock, lock_to_read
     from bflnode.storage.snapshot_store import SnapshotStore
 
@@ -115,20 +114,17 @@ def _opened(home: "Home", *, to_read: bool = False) -> Iterator[_Snapshots]:
         if client is not None:
             yield client
             return
-    settings = load_configuration(home)
-    lock, store = (lock_to_read, store_to_read) if to_read else (HomeLock, open_store)
-    with lock(home.root), store(home) as chain:
-        yield _OfHome(SnapshotStore(home.snapshots), chain, settings.sync.snapshots_kept, settings.storage.keep_blocks)
+    with lock_to_read(home.root) if to_read else HomeLock(home.root), store_to_read(home) as chain:
+        yield _OfHome(SnapshotStore(home.snapshots), chain, home)
 
 
 class _OfHome:
     """Works on the files of a stopped home; the caller holds its lock."""
 
-    def __init__(self, store: "SnapshotStore", chain: "ChainStore", kept: int, keep_blocks: int) -> None:
+    def __init__(self, store: "SnapshotStore", chain: "ChainStore", home: "Home") -> None:
         self._store = store
         self._chain = chain
-        self._kept = kept
-        self._keep_blocks = keep_blocks
+        self._home = home
 
     def snapshots(self) -> "list[chain_types.Snapshot]":
         from bflnode.node.sync.snapshots import describe
@@ -136,11 +132,19 @@ class _OfHome:
         return [describe(self._store, found) for found in self._store.list()]
 
     def create_snapshot(self) -> "chain_types.Snapshot":
+        from bflnode.node.config.settings import load_configuration
         from bflnode.node.sync.snapshots import describe, freeze, prune
 
+        settings, account = load_configuration(self._home), self._home.load_account()
         with freeze(self._chain) as frozen:
             made = self._store.create(frozen.header, frozen.commit, frozen.entries())
-        prune(self._store, self._chain, self._kept, keep_blocks=self._keep_blocks)
+        prune(
+            self._store,
+            self._chain,
+            settings.sync.snapshots_kept,
+            keep_blocks=settings.storage.keep_blocks,
+            account=account,
+        )
         return describe(self._store, made)
 
     def delete_snapshot(self, height: int) -> dict[str, Any]:

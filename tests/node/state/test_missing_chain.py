@@ -1,0 +1,98 @@
+"""No query creates a chain store, and none vouches for a chain that is missing or has no blocks."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from bflnode.node.config.home import Home
+from bflnode.node.diagnosis.doctor import patient_of
+from bflnode.node.diagnosis.stored_copies import stored_copy_checks
+from bflnode.node.state.recovery import open_chain
+from bflnode.node.state.stored_chain import LostChainError
+from bflnode.storage.signer_wal import SignerWal
+from tests.consensus.harness import Harness
+from tests.node.command_line import complaint, read, run
+from tests.node.stored_homes import home_of, home_with
+
+BLOCKS = 3
+CHECKS = ("chain verify", "chain check", "reward audit", "chain export out.chain", "chain rollback --yes")
+OTHERS = ("status", "chain head", "snapshot list", "snapshot create", "chain prune")
+
+
+@pytest.fixture(scope="module")
+def harness() -> Harness:
+    made = Harness(actors=4, specifications=())
+    for _ in range(BLOCKS):
+        made.block()
+    return made
+
+
+@pytest.fixture
+def home(harness: Harness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
+    """The home of a validator that has run."""
+    monkeypatch.chdir(tmp_path)
+    made = home_of(tmp_path / "home", harness)
+    with SignerWal(made.signer_wal, harness.keys[0], harness.genesis.chain_id) as wal:
+        wal.abstain(BLOCKS)
+    return made
+
+
+def unmount(home: Home, folder: str, leaves: str) -> Path:
+    path = home.root / folder
+    path.rename("other-disk")
+    if leaves == "folder":
+        path.mkdir()
+    elif leaves == "link":
+        path.symlink_to("nowhere")
+    return path
+
+
+def verdicts(home: Home) -> list[tuple[str, str]]:
+    return [(check.name, check.verdict.value) for check in stored_copy_checks(patient_of(home, None))]
+
+
+UNMOUNTED = [(folder, leaves) for folder in ("data/chain", "data") for leaves in ("folder", "link")]
+
+
+@pytest.mark.parametrize(("folder", "leaves"), [*UNMOUNTED, ("data/chain", "nothing")])
+def test_every_command_says_that_the_chain_is_missing_and_writes_none(home: Home, folder: str, leaves: str) -> None:
+    path = unmount(home, folder, leaves)
+    for command in (*CHECKS, *OTHERS):
+        assert "the chain is missing" in complaint(run(*command.split(), "--home", home.root), 1), command
+    assert verdicts(home) == [("stored-chain", "failed")]
+    assert (path.exists(), list(path.glob("*"))) == (leaves == "folder", [])
+
+
+@pytest.mark.parametrize(("folder", "leaves"), UNMOUNTED)
+def test_a_node_starts_without_its_disk_only_once_the_advice_is_followed(home: Home, folder: str, leaves: str) -> None:
+    path = unmount(home, folder, leaves)
+    with pytest.raises(LostChainError, match=f"Mount its disk.*remove the (empty )?{leaves}"):
+        open_chain(home, home.load_account())
+    path.rmdir() if leaves == "folder" else path.unlink()
+    with open_chain(home, home.load_account()) as store:
+        assert store.tip().height == 0
+
+
+def test_a_lost_chain_is_imported_from_an_archive(home: Home) -> None:
+    read("chain", "export", "all.chain", "--home", home.root)
+    assert verdicts(home) == []
+    shutil.rmtree(home.chain)
+    assert read("chain", "import", "all.chain", "--home", home.root)["after"] == BLOCKS
+
+
+def test_a_chain_that_is_being_fetched_again_is_not_vouched_for(home: Home, caplog: pytest.LogCaptureFixture) -> None:
+    shutil.rmtree(home.chain)
+    open_chain(home, home.load_account()).close()
+    assert "is missing, although this node has run" in caplog.text
+    for command in CHECKS:
+        assert "no block" in complaint(run(*command.split(), "--home", home.root), 1), command
+    assert verdicts(home) == [("stored-chain", "warning")]
+
+
+def test_a_new_home_answers_from_its_genesis_and_gets_no_store(harness: Harness, tmp_path: Path) -> None:
+    home = home_with(tmp_path, harness.genesis, harness.keys[0])
+    assert read("status", "--home", home.root)["height"] == 0
+    assert read("snapshot", "list", "--home", home.root) == []
+    assert f"{home.chain}: this home has no blocks" in complaint(run("chain", "verify", "--home", home.root), 1)
+    assert (verdicts(home), home.chain.exists()) == ([], False)

@@ -13,7 +13,8 @@ from bflnode.fl.tables.checks.questions import open_questions
 from bflnode.fl.tables.checks.rules import check_row_rules
 from bflnode.fl.tables.schemas._stored_mapping import StoredMapping
 from bflnode.fl.tables.schemas.labels import SEPARATOR, LabelRules, ReadLabels, read_labels
-from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
+from bflnode.fl.tables.schemas.mapping import NO_UNIT, NOTHING_ANSWERED, Answers
+from bflnode.fl.tables.schemas.persons import find_unit
 from bflnode.fl.tables.schemas.translation import left_out_rows
 from bflnode.fl.tables.values.cells import as_text
 from bflnode.fl.tables.values.table import Column, Table, name_key, setting_for
@@ -47,6 +48,9 @@ LABEL_COLUMNS = (
     "findinglabels",
 )
 
+DICOM_UNIT = "dicom_patient_id"
+"""The name of the privacy unit where the files' headers name the patients."""
+
 SPLIT_COLUMNS = ("split", "subset", "partition")
 
 _Key = tuple[str, ...]
@@ -59,7 +63,9 @@ class LabelOptions:
     Attributes:
         table: the labels table.
         target: the column with the class, or several one-hot columns separated by commas.
-        unit: the column that identifies the patient. If it is set, images without patients are refused.
+        unit: the column that identifies the patient. If it is set, images without patients are refused, unless it
+            is `NO_UNIT`. `DICOM_UNIT` stands for the patient ID in the files.
+        finds_unit: False for images that no task trains on, whose DICOM patient IDs then do not matter.
         image_column: the column with the file names.
         task_classes: as `LoadOptions.task_classes`.
         _stored_mapping: applies to a labels table that has no column mapping file.
@@ -68,6 +74,7 @@ class LabelOptions:
     table: Path | None = None
     target: str = ""
     unit: str = ""
+    finds_unit: bool = True
     image_column: str = ""
     task_classes: tuple[str, ...] = ()
     _stored_mapping: StoredMapping | None = field(default=None, compare=False, repr=False)
@@ -90,7 +97,9 @@ def place_by_table(
     Raises:
         DatasetError: a column is missing, or rows are ambiguous or contradict each other.
     """
-    patient = _column(table, options.unit or answers.unit, PATIENT_COLUMNS)
+    stated = options.unit or answers.unit
+    names_no_column = stated in (NO_UNIT, DICOM_UNIT)
+    patient = _column(table, "" if names_no_column else stated, PATIENT_COLUMNS)
     key = _column(table, options.image_column, IMAGE_COLUMNS) or patient or _column(table, "", ("id", "name"))
     key = key or table.columns[0]
     keys = _texts(key)
@@ -100,11 +109,14 @@ def place_by_table(
             f"{table.path}: column {key.name!r} names none of the images, such as {examples(names[:1])}: "
             "name the column with the file names with --image-column"
         )
+    if patient is None and not stated and options.finds_unit:
+        others = replace(table, columns=tuple(column for column in table.columns if column is not key))
+        patient = _column(table, find_unit(others, [options.target]), ())
     used = {row for rows in rows_of.values() for row in rows}
     excluded = _excluded_rows(table, answers, notes)
     left_out = {name for name, rows in rows_of.items() if not excluded.isdisjoint(rows)}
     target, read = _labels(table, options, (key, patient), answers, used - excluded)
-    labels = read.names
+    labels, patient = read.names, None if names_no_column else patient
     split = _column(table, "", SPLIT_COLUMNS)
     patients, parts = ([""] * table.rows if column is None else _texts(column) for column in (patient, split))
     placed = {}

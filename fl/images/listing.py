@@ -12,7 +12,9 @@ import numpy as np
 from bflnode.fl.data.class_names import number_of, unknown
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.checks.mapped_cells import without_cells
+from bflnode.fl.tables.schemas._stored_mapping import with_no_unit
 from bflnode.fl.tables.schemas.labels import LabelRules, read_labels
+from bflnode.fl.tables.schemas.mapping import NO_UNIT, declares_no_unit
 from bflnode.fl.tables.schemas.persons import BLANK, hash_identifiers
 from bflnode.fl.tables.values.table import Column, Kind
 
@@ -21,7 +23,7 @@ from .file import IMAGE_SUFFIXES, UnreadableImage, decode_image
 from .file_tree import list_files, read_files
 from .formats import REMEDIES, full_suffix
 from .label_table import mapping_name, read_label_member, read_label_table
-from .labels import NO_LABELS, LabelOptions, place_by_table
+from .labels import DICOM_UNIT, NO_LABELS, LabelOptions, place_by_table
 from .layout import SPLITS, Placement, infer_layout, part_in_path
 from .report import describe_left_out, examples
 
@@ -63,6 +65,8 @@ class ImageListing:
         others: files that are not images.
         class_names: empty for unlabelled images.
         unit: the patient column or `FOLDER_UNIT`; empty without patients.
+        stated_unit: the `LabelOptions.unit` that the owner has given, also by the column mapping; empty if the files
+            decide. `NO_UNIT` if nothing is looked for.
         has_own_classes: whether the class names come from the files instead of from a task.
         unread: unreadable images outside the layout, with the cause.
         notes: warnings for the owner.
@@ -74,6 +78,7 @@ class ImageListing:
     others: list[PurePosixPath]
     class_names: tuple[str, ...] = ()
     unit: str = ""
+    stated_unit: str = field(default=NO_UNIT, kw_only=True)
     has_own_classes: bool = False
     unread: dict[PurePosixPath, str] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
@@ -116,20 +121,29 @@ def list_images(
         )
     if class_names is not None:  # macOS encodes accents differently, and its copy must give the same dataset
         names.sort(key=lambda name: [unicodedata.normalize("NFC", part) for part in name.parts])
-    listing = ImageListing(path, [], others, class_names or (), has_own_classes=class_names is None)
+    listing = ImageListing(
+        path, [], others, class_names or (), has_own_classes=class_names is None, stated_unit=labels.unit
+    )
+    names_column = labels.unit not in ("", NO_UNIT, DICOM_UNIT)
     labels = replace(labels, task_classes=class_names or labels.task_classes)
     layout = infer_arrangement(names, listing.class_names)
     from_table = _from_table(listing, names, labels, layout)
-    if labels.unit and not from_table and layout.steps and not layout.layout.has_patients:
+    if not (labels.unit or from_table) and labels._stored_mapping and declares_no_unit(labels._stored_mapping.text):
+        listing.stated_unit = NO_UNIT
+    if names_column and not from_table and layout.steps and not layout.layout.has_patients:
         # A dataset that was stored with wrapper folders as its patients keeps that unit, and must stay replaceable.
         layout = Arrangement(infer_layout(names, listing.class_names), (), (), None)
         listing.notes.append(f"{labels.unit!r} is the privacy unit, so no folder is skipped")
     placed = from_table or _with_folder_labels(listing, _from_folders(listing, names, layout), labels.task_classes)
-    if labels.unit and not listing.unit:
+    if names_column and not listing.unit:
         raise DatasetError(
             f"{path} does not say which {labels.unit!r} each image belongs to: arrange it as "
             "<class>/<patient>/<image>, or give --labels a table with that column"
         )
+    if listing.stated_unit == NO_UNIT:
+        listing._mapping = with_no_unit(listing._mapping)
+    elif not labels.finds_unit:
+        listing.stated_unit = NO_UNIT
     label_of = _number_classes(listing, placed, "label" if from_table else "folder")
     patient_of = _hash_patients(listing, placed, is_column=bool(from_table)) if listing.unit else {}
     listing.entries = [
@@ -146,9 +160,8 @@ def _from_table(
     layout, masks = found.layout, set(found.masks)
     folder_of = {name: one.class_name for name in names if name not in masks and (one := found.place(name))}
     folders = set(folder_of.values())
-    is_asked = bool(
-        options.table or options.target or options.image_column or (options.unit and not layout.has_patients)
-    )
+    needs_column = options.unit not in ("", NO_UNIT, DICOM_UNIT) and not layout.has_patients
+    is_asked = bool(options.table or options.target or options.image_column or needs_column)
     has_task_folders = bool(folders) and not unknown(folders, listing.class_names)
     tables = [name for name in listing.others if full_suffix(name) in TABLE_SUFFIXES]
     chosen = [name for name in tables if _is_called_labels(name)]
@@ -172,7 +185,8 @@ def _from_table(
         return {}
     if not is_asked and _are_class_folders(placed, folder_of):
         return {}
-    if not unit and layout.has_patients:
+    listing.stated_unit = options.unit or answers.unit
+    if not (unit or listing.stated_unit) and layout.has_patients:
         notes.append("the table has no patient column, so each image is its own privacy unit: name one with --unit")
     listing.unit, listing.notes, listing._mapping = unit, notes, without_cells(answers._text)
     read = (table.path.name, mapping_name(PurePosixPath(table.path.name)).name)
@@ -239,7 +253,10 @@ def _from_folders(listing: ImageListing, names: Sequence[PurePosixPath], layout:
             f"segmentation needs a recipe, which reads folder:{listing.path}. To classify the images, move the masks "
             "away and give a labels table with --labels"
         )
-    listing.notes += _layout_notes(layout, placed, listing.class_names)
+    has_patients = layout.layout.has_patients and listing.stated_unit not in (NO_UNIT, DICOM_UNIT)
+    if not has_patients:
+        placed = {name: replace(one, patient="") for name, one in placed.items()}
+    listing.notes += _layout_notes(layout, placed, listing.class_names, has_patients=has_patients)
     are_splits = len(folders) > 1 and all(folder.lower() in SPLITS for folder in folders)
     if has_labels or ((tables or are_splits) and unknown(folders, listing.class_names)):
         listing.notes.append(f"the classes are the folders' names ({examples(sorted(folders))}): {hint}")
@@ -247,7 +264,7 @@ def _from_folders(listing: ImageListing, names: Sequence[PurePosixPath], layout:
         # A class with only unsupported files must not vanish unnoticed: the reader refuses an empty class.
         unsupported = (layout.place(name) for name in listing.others if full_suffix(name) in REMEDIES)
         listing.class_names = tuple(unknown({one.class_name for one in unsupported if one}, sorted(folders)))
-    listing.unit = FOLDER_UNIT if layout.layout.has_patients else ""
+    listing.unit = FOLDER_UNIT if has_patients else ""
     return placed
 
 
@@ -272,15 +289,17 @@ def _training_folder_advice(path: Path, placed: _Placed, astray: Collection[Pure
     return f"; if the test images have no class folders, {step}"
 
 
-def _layout_notes(found: Arrangement, placed: _Placed, class_names: Sequence[str]) -> Iterator[str]:
+def _layout_notes(
+    found: Arrangement, placed: _Placed, class_names: Sequence[str], *, has_patients: bool
+) -> Iterator[str]:
     """State each inference beyond `<class>/<image>`, and how to correct it."""
-    if found.layout.has_patients:
+    if has_patients:
         count = len({one.patient for one in placed.values()})
         yield (
             f"the layout is {found}, with {count} {'patient' if count == 1 else 'patients'}: if the folders inside the "
-            "classes are not people, move the images up into the class folders"
+            f"classes are not people, give --unit {NO_UNIT}"
         )
-    elif found.steps:
+    elif found.steps and not found.layout.has_patients:
         yield f"the layout is {found}, so each image is its own privacy unit"
     if found.skipped is not None:
         yield f"folders such as {examples([found.skipped])} count as neither a class nor a patient"

@@ -6,6 +6,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import EXPLICIT_SPLIT, DatasetError, Shard, naming
 from bflnode.fl.images.reader import ImageFolder
+from bflnode.fl.tables.schemas.mapping import NO_UNIT
 
 from .options import LoadOptions, split_off_tests
 
@@ -23,6 +24,6 @@ def split_images(path: Path, images: ImageFolder, options: LoadOptions) -> Shard
             count = len(np.unique(images.train.units))
             raise DatasetError(
                 f"the images belong to {count} {'patient' if count == 1 else 'patients'}, too few to hold one out for "
-                "testing: add patients. Each folder inside a class folder counts as a patient: if these are not "
-                "people, move the images up into the class folders"
+                "testing: add patients. If the folders or identifiers do not stand for people, give "
+                f"--unit {NO_UNIT}"
             ) from error

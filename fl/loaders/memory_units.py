@@ -1,18 +1,50 @@
 """Takes the column that identifies each sample's person out of a program's data, so that no model receives it."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.tables.schemas.persons import BLANK, hash_identifiers
+from bflnode.fl.data.samples import DatasetError, printable
+from bflnode.fl.tables.schemas.mapping import NO_UNIT
+from bflnode.fl.tables.schemas.persons import BLANK, has_identifier_name, hash_identifiers, unit_candidates
 from bflnode.fl.tables.values.table import Column, Kind
 
 from .arrays import as_array, is_missing, is_pandas
+from .own_split import own_split
 
 Units = NDArray[np.uint64]
+
+
+def find_frame_unit(datasets: Iterable[Any]) -> str:
+    """The column or index level that identifies the person in the DataFrames of a program's data; empty if none does.
+
+    Raises:
+        DatasetError: there are several `unit_candidates`.
+    """
+    found: dict[str, None] = {}
+    for frame in (frame for data in datasets for frame in _frames(data)):
+        levels = ((name, frame.index.get_level_values(name)) for name in frame.index.names if isinstance(name, str))
+        named = (
+            pair for pair in (*levels, *frame.items()) if isinstance(pair[0], str) and has_identifier_name(pair[0])
+        )
+        found |= dict.fromkeys(one.name for one in unit_candidates(_column(cells, name) for name, cells in named))
+    if len(found) > 1:
+        raise DatasetError(
+            f'each of the columns {printable(", ".join(found))} may identify the person: give unit="COLUMN", or '
+            f'unit="{NO_UNIT}" if each row is a different person'
+        )
+    return next(iter(found), "")
+
+
+def _frames(data: Any) -> Iterator[Any]:
+    """The DataFrames of inputs in (inputs, targets), and in both halves of a split."""
+    if halves := own_split(data):
+        for half in halves:
+            yield from _frames(half)
+    elif isinstance(data, tuple) and data and is_pandas(data[0], "DataFrame"):
+        yield data[0]
 
 
 def columns_without_unit(data: Any, unit: str) -> tuple[Any, Units]:
@@ -49,11 +81,15 @@ def _absent(unit: str) -> DatasetError:
 
 def _hashes(identifiers: Any, unit: str) -> Units:
     """As for tables and images, so that withdrawals and the search for shared people find them."""
-    values = as_array(identifiers)
-    if values.ndim == 0 or values.shape[1:] not in ((), (1,)):
-        raise DatasetError(f"{unit!r} has the shape {values.shape}: give one identifier for each sample")
-    texts = ["" if is_missing(cell) else str(cell) for cell in values.reshape(-1).tolist()]
-    hashes = hash_identifiers(Column(unit, Kind.CATEGORY, texts=np.array(texts, dtype=object)))
+    hashes = hash_identifiers(_column(identifiers, unit))
     if missing := np.count_nonzero(hashes == BLANK):
         raise DatasetError(f"{unit!r} is missing for {missing} samples: fill it in, or remove these samples")
     return hashes
+
+
+def _column(identifiers: Any, name: str) -> Column:
+    values = as_array(identifiers)
+    if values.ndim == 0 or values.shape[1:] not in ((), (1,)):
+        raise DatasetError(f"{name!r} has the shape {values.shape}: give one identifier for each sample")
+    texts = ["" if is_missing(cell) else str(cell) for cell in values.reshape(-1).tolist()]
+    return Column(name, Kind.CATEGORY, texts=np.array(texts, dtype=object))

@@ -32,13 +32,13 @@ from .readers.in_memory import MemoryTable
 from .readers.limits import MAX_DRAFT_COLUMNS
 from .readers.reading import SharedRead, read_source
 from .schemas._finding_kinds import UnlistedFinding, UnmatchedFinding, WeakUnitFinding
-from .schemas._stored_mapping import StoredMapping, with_lines
+from .schemas._stored_mapping import StoredMapping, with_lines, with_no_unit
 from .schemas.columns import DATE, CategoryColumn, NumberColumn
 from .schemas.derived import can_derive
 from .schemas.findings import Finding, UnitFinding, mapping_line
-from .schemas.mapping import MAX_BYTES, Answers, answers_beside, parse_answers
+from .schemas.mapping import MAX_BYTES, NO_UNIT, Answers, answers_beside, parse_answers
 from .schemas.numeric_codes import unquoted_code_fault
-from .schemas.persons import BLANK, hash_identifiers, repetition_warning
+from .schemas.persons import BLANK, find_unit, found_unit_note, hash_identifiers
 from .schemas.python_values import texts_by_value
 from .schemas.schema import Schema
 from .schemas.schema_text import toml_key
@@ -59,7 +59,9 @@ class TableOptions:
         schema: of the network; None drafts one from the file.
         target: the column to predict, by its name in the file; needed without a schema.
         answers: the column mapping file, or a dataset's stored mapping; None takes the file beside the data, if any.
-        unit: the column that identifies the person (the privacy unit); empty takes `unit` from the answers file.
+        unit: the column that identifies the person (the privacy unit), or `NO_UNIT`. Empty takes `unit` from the
+            column mapping, or else from `find_unit`.
+        finds_unit: False for data that no task trains on, whose persons only the options and the mapping name.
         draft: how to draft the schema if there is none.
         schema_file: the file that has the schema, for advised commands; None if it is unknown.
         unoffered: columns left out of a data dictionary or a draft, which the column mapping may still name.
@@ -74,6 +76,7 @@ class TableOptions:
     target: str = ""
     answers: Path | StoredMapping | None = None
     unit: str = ""
+    finds_unit: bool = True
     draft: DraftOptions = AUTOMATIC
     schema_file: Path | None = field(default=None, compare=False)
     unoffered: Container[str] = ()
@@ -98,6 +101,7 @@ class SiteTable:
         findings: warnings and questions about the answers, the privacy unit and the way the file was read.
         mapped_cells: `LabelledData.mapped_cells` for the rows of `table`, if it was read with a schema.
         checks_hints: as in `TableOptions`.
+        is_unit_found: whether `find_unit` has chosen the table's privacy unit.
     """
 
     table: Table
@@ -107,6 +111,7 @@ class SiteTable:
     findings: tuple[Finding, ...] = ()
     mapped_cells: NDArray[np.uint32] | None = field(default=None, compare=False, repr=False)
     checks_hints: bool = True
+    is_unit_found: bool = False
 
     def check(self, schema: Schema) -> Checked:
         """Validate the table against the schema with which it was read, including the findings from reading."""
@@ -368,14 +373,21 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
         reading = replace(answers.reading, stored_units=options.schema.version == 1)
     reading = replace(reading, known_names=known_columns(options.schema, answers, options.unit, options.target))
     whole = (options.shared_read or SharedRead(progress)).second(path, reading)
-    if unit := options.unit or answers.unit:
+    stated = options.unit or answers.unit
+    drafted_inputs = (*options.draft.columns, *options.draft.numeric, *options.draft.categorical)
+    unit = stated or (find_unit(whole, (*reading.known_names, *drafted_inputs)) if options.finds_unit else "")
+    if unit == NO_UNIT:
+        whole, text = replace(whole, is_by_row=True), with_no_unit(text)
+    elif unit:
         try:
             column = whole.column(unit)
         except DatasetError as error:
             raise DatasetError(_with_doubts(f"{error}. Correct --unit, or `unit` in {place}", whole)) from error
         units = hash_identifiers(column, answers.reading.missing_in(column.name) or ())
         whole = replace(whole, unit=column.name, units=units)
-    return SiteTable(whole, 0, answers, text, checks_hints=options.checks_hints)
+    return SiteTable(
+        whole, 0, answers, text, checks_hints=options.checks_hints, is_unit_found=bool(unit and not stated)
+    )
 
 
 def known_columns(schema: Schema | None, answers: Answers, *named: str) -> tuple[str, ...]:
@@ -383,7 +395,8 @@ def known_columns(schema: Schema | None, answers: Answers, *named: str) -> tuple
     shared = (
         [] if schema is None else [schema.target, *(one.name for one in (*schema.columns, *schema.outcome_columns))]
     )
-    return tuple(filter(None, (*(answers.column.get(name, name) for name in shared), answers.unit, *named)))
+    names = (*(answers.column.get(name, name) for name in shared), answers.unit, *named)
+    return tuple(name for name in names if name not in ("", NO_UNIT))
 
 
 def _with_doubts(message: str, table: Table) -> str:
@@ -408,7 +421,7 @@ def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
         whole, questions = parse_table(whole, schema, answers)
         findings += [*questions, *check_column_rules(whole, schema, answers)]
     used = without_left_out(whole, answers)
-    findings += check_privacy_unit(used, schema, answers)
+    findings += check_privacy_unit(used, schema, answers, is_found=site.is_unit_found)
     if schema is not None:
         findings += _time_zones.check_for_training(_time_columns(used, schema, answers), answers.reading)
     cells = None if schema is None else match_cells(whole, answers)
@@ -417,12 +430,13 @@ def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
     return replace(site, table=used, left_out=whole.rows - used.rows, findings=tuple(findings), mapped_cells=cells)
 
 
-def check_privacy_unit(table: Table, schema: Schema | None, answers: Answers) -> Iterator[Finding]:
-    """Report an undeclared privacy unit, missing identifiers, and a unit that is also an input or the target."""
+def check_privacy_unit(table: Table, schema: Schema | None, answers: Answers, *, is_found: bool) -> Iterator[Finding]:
+    """Report a privacy unit from `find_unit`, missing identifiers, and a unit that is also an input or the target."""
     if table.units is None:
-        if warning := repetition_warning(table):
-            yield Finding("", warning)
         return
+    if is_found:
+        yield Finding("", found_unit_note(table))
+    otherwise = f". If it does not identify the person, give --unit {NO_UNIT}" * is_found
     is_blank = table.units == BLANK
     if schema is not None and schema.target in table.parsed:
         is_blank &= translated_labels(table, schema, answers)[0] != NOTHING
@@ -432,10 +446,12 @@ def check_privacy_unit(table: Table, schema: Schema | None, answers: Answers) ->
         text = f'is the privacy unit and cannot be an input: name another --unit, or write column.{toml_key(name)} = ""'
         if schema is not None and name == schema.target:
             text = "is the target and cannot be the privacy unit: give --unit the column that identifies the person"
-        yield Finding(name, text, is_serious=True)
+        yield Finding(name, text + otherwise, is_serious=True)
     if is_blank.any():
         text = f"is the privacy unit, but is missing in {is_blank.sum()} of {table.rows} rows: fill it in"
-        yield Finding(table.unit, f'{text}, or write leave_out.{toml_key(table.unit)} = [""]', is_serious=True)
+        yield Finding(
+            table.unit, f'{text}, or write leave_out.{toml_key(table.unit)} = [""]{otherwise}', is_serious=True
+        )
 
 
 def load_table(path: Path, options: TableOptions, progress: Progress = silent) -> SiteData:

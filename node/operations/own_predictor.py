@@ -176,10 +176,10 @@ class OwnPredictor(Predictor):
         options = LoadOptions(
             class_names=names,
             input_shape=self.input_shape,
-            table=TableOptions(target=target, schema=Schema.from_bytes(schema) if schema else None),
+            table=TableOptions(finds_unit=False, target=target, schema=Schema.from_bytes(schema) if schema else None),
             preprocessing=self.preprocessing,
             text=text,
-            labels=LabelOptions(target=target),
+            labels=LabelOptions(finds_unit=False, target=target),
         )
         if not Path(source).exists() and dataset_file(home, source).is_file():
             return read_data(str(dataset_file(home, source)), options).test

@@ -3,7 +3,7 @@
 import logging
 import os
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -18,10 +18,12 @@ from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.loaders.arrays import is_pandas
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.memory import MemoryData, in_common_form, load_memory, read_memory, with_common_class_labels
+from bflnode.fl.loaders.memory_units import find_frame_unit
 from bflnode.fl.loaders.options import FILE_SPLIT_ADVICE, RANDOM_SPLIT, LoadOptions
 from bflnode.fl.loaders.own_split import own_split
 from bflnode.fl.support.anonymous_file import anonymous_file
 from bflnode.fl.tables.loading import TableOptions
+from bflnode.fl.tables.schemas.mapping import NO_UNIT
 from bflnode.node.data._examples import explicit_source, split_source
 from bflnode.node.data.datasets import FOLDER, TABLE, kind_and_place, shown
 from bflnode.node.founding.network_file import MAX_NAME, MOST_FOUNDERS, common_classes
@@ -48,6 +50,7 @@ def partition_dataset(
     data = explicit_source(data) if isinstance(data, str) else data
     if isinstance(data, str | os.PathLike) and kind_and_place(os.fspath(data))[0] in (TABLE, FOLDER):
         raise DatasetError(f'{data} cannot be partitioned: give each site its own, as in sites={{"north": ..., ...}}')
+    unit = unit or _found_unit([data])
     whole = _read(data, LoadOptions(seed=seed, is_for_new_model=True, labels=LabelOptions(unit=unit)))
     assert isinstance(whole, Shard), "folders were refused"
     _require_unit({"the dataset": whole}, unit)
@@ -69,7 +72,8 @@ def read_sites(sources: Mapping[str, Data], table: TableOptions, seed: int) -> S
             "each site splits its table by a keyed hash, which differential privacy relies on: give one table per "
             "site, and name the person's column in `unit`"
         )
-    unit = table.unit if table.schema is None else ""  # with a dictionary, it is a column of the tables only
+    # With a dictionary, the unit is a column of the tables only.
+    unit = table.unit or _found_unit(sources.values()) if table.schema is None else ""
     options = LoadOptions(seed=seed, table=table, is_for_new_model=True, labels=LabelOptions(unit=unit))
     datasets, labelled = dict[str, Shard | FolderDataset](), dict[str, Shard]()
     for name, source in {**sources, **_read_memory_sites(sources, seed, unit)}.items():
@@ -112,9 +116,17 @@ def random_split_note(datasets: SiteDatasets, sources: Mapping[str, Data]) -> st
     return f"At {'each site' if len(names) == len(datasets) else ', '.join(names)}, {RANDOM_SPLIT}: {remedy}."
 
 
+def _found_unit(sources: Iterable[Data]) -> str:
+    """One column for all sites, since it leaves the inputs."""
+    if unit := find_frame_unit(sources):
+        text = '%r is taken as the privacy unit, and is no input. If it does not identify the person, give unit="%s"'
+        _log.warning(text, unit, NO_UNIT)
+    return unit
+
+
 def _require_unit(datasets: SiteDatasets, unit: str) -> None:
     for name, one in datasets.items():
-        if unit and not (isinstance(one, Shard) and one.unit):
+        if unit not in ("", NO_UNIT) and not (isinstance(one, Shard) and one.unit):
             raise DatasetError(f"{name} has no {unit!r}: leave out `unit`, and give data that is split by person")
 
 
@@ -167,7 +179,7 @@ def _read_memory_sites(sources: Mapping[str, Data], seed: int, unit: str) -> dic
     found, given = {}, {name: source for name, source in sources.items() if _is_in_memory(source)}
     for name, source in with_common_class_labels(given, seed).items():
         with _naming_site(name):
-            found[name] = read_memory(source, seed, unit)
+            found[name] = read_memory(source, seed, "" if unit == NO_UNIT else unit)
     return in_common_form(found)
 
 
@@ -189,7 +201,7 @@ def _read(data: Data, options: LoadOptions) -> Shard | FolderDataset:
     if isinstance(data, MemoryData):
         return data.to_shard(options.seed)
     if _is_in_memory(data):
-        return load_memory(data, options.seed, options.labels.unit)
+        return load_memory(data, options.seed, "" if options.labels.unit == NO_UNIT else options.labels.unit)
     if is_pandas(data, "DataFrame"):
         return _read_frame(data, options)
     kind, path = kind_and_place(os.fspath(data))

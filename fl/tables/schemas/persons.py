@@ -2,12 +2,13 @@
 
 import hashlib
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Sequence
 from decimal import Decimal
 
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.support.bulk import short_hashes, sorted_distinct
 from bflnode.fl.tables.values.cells import (
     SIGNS,
@@ -20,9 +21,9 @@ from bflnode.fl.tables.values.cells import (
     tidy_batches,
 )
 from bflnode.fl.tables.values.raw import NumericCells
-from bflnode.fl.tables.values.table import Column, Table
+from bflnode.fl.tables.values.table import Column, Table, name_key
 
-from .schema_text import toml_value
+from .mapping import NO_UNIT
 
 BLANK = 0
 """The hash of a missing identifier."""
@@ -41,6 +42,7 @@ _IDENTIFIER = re.compile(
     rf"|.*{_PERSON}id|id{_PERSON}|{_PERSON}?(?:mrn|ssn|pseudonym)|{_PERSON}(?:name|code)"
 )
 _POSSIBLE_IDENTIFIER = re.compile(rf"{_PERSON}|[pu]?id|uuid|identifier|studyid|(?:full)?name|email(?:address)?")
+_PERSON_WORD = re.compile(_PERSON)
 _NAME_PART = re.compile(r".*(?:first|last|given|family|maiden|middle|sur|fore|vor|nach)name")
 _GROUPED = re.compile(r"[1-9][0-9]{0,2}([ ,.'])[0-9]{3}(?:\1[0-9]{3})*")
 _DECIMAL = re.compile(r"[-+]?[0-9]{1,60}(?:[.,][0-9]*)?(?:e\+[0-9]{1,2})?")
@@ -106,6 +108,11 @@ def count_persons(places: NDArray[np.int64], persons: NDArray[np.uint64] | None)
     return np.bincount(present)
 
 
+def has_identifier_name(name: str) -> bool:
+    """Whether `is_identifier` can hold for a column of this name."""
+    return any(pattern.fullmatch(_letters(name)) for pattern in (_POSSIBLE_IDENTIFIER, _IDENTIFIER))
+
+
 def is_identifier(column: Column) -> bool:
     """Whether the column's name suggests that it identifies a person."""
     name = _letters(column.name)
@@ -130,41 +137,75 @@ def is_personal(column: Column) -> bool:
 def likely_persons(table: Table) -> NDArray[np.uint64]:
     """Return `unit_keys` by the declared privacy unit, or else by an identifier that repeats."""
     repeated = _repeated_identifier(table)
-    return unit_keys(table.units if repeated is None else hash_identifiers(repeated[0]), table.rows)
+    return unit_keys(table.units if repeated is None else hash_identifiers(repeated), table.rows)
 
 
 def persons_across_sites(table: Table) -> NDArray[np.uint64]:
     """As `likely_persons`, but an identifier counts even if it does not repeat here: it may at another site."""
     column = max(filter(is_identifier, table.columns), key=is_named_identifier, default=None)
-    if column is None or table.units is not None or _repeated_identifier(table):
+    if column is None or table.units is not None or table.is_by_row or _repeated_identifier(table):
         return likely_persons(table)
     return unit_keys(hash_identifiers(column), table.rows)
 
 
-def repetition_warning(table: Table) -> str:
-    """Return a warning if an identifier repeats although no privacy unit is declared; otherwise an empty string."""
-    repeated = _repeated_identifier(table)
-    if repeated is None:
-        return ""
-    column, persons = repeated
+def unit_candidates(columns: Iterable[Column], variables: Collection[str] = ()) -> list[Column]:
+    """The columns that seem to identify persons.
+
+    A name such as `patient_id` always counts, and `patient` or `subject` unless it is a category. A name such as `id`
+    counts only if its values repeat, because row numbers change between exports.
+
+    Args:
+        columns: of one table.
+        variables: the names of its inputs and its target, among which only a name such as `patient_id` counts.
+    """
+    taken, found = set(map(name_key, variables)), []
+    for column in filter(is_identifier, columns):
+        hashes, is_named = hash_identifiers(column), is_named_identifier(column)
+        hashes = hashes[hashes != BLANK]
+        is_likely = _PERSON_WORD.fullmatch(_letters(column.name)) or len(sorted_distinct(hashes)) < len(hashes)
+        if len(hashes) and (is_named or (is_likely and name_key(column.name) not in taken)):
+            found.append(column)
+    return found
+
+
+def find_unit(table: Table, variables: Collection[str] = ()) -> str:
+    """The name of the only one of a table's `unit_candidates`; empty if there is none.
+
+    Raises:
+        DatasetError: there are several, or the only one has a single value, as anonymisers write it.
+    """
+    found = unit_candidates(table.columns, variables)
+    remedy = (
+        f"give --unit COLUMN, or --unit {NO_UNIT} if each row is a different person (in the column mapping file, "
+        'unit = "COLUMN" or unit = "")'
+    )
+    if found[1:]:
+        names = printable(", ".join(column.name for column in found))
+        raise DatasetError(f"{table.path}: each of the columns {names} may identify the person: {remedy}")
+    if found and table.rows > 1 and len(sorted_distinct(hash_identifiers(found[0]))) == 1:
+        raise DatasetError(f"{table.path}: {found[0].name!r} gives all rows to one person: {remedy}")
+    return found[0].name if found else ""
+
+
+def found_unit_note(table: Table) -> str:
+    """Tells the owner of the privacy unit that `find_unit` has chosen."""
+    assert table.units is not None, "the table has that unit"
+    persons = len(sorted_distinct(unit_keys(table.units, table.rows)))
     return (
-        f"{column.name!r} repeats: {table.rows} rows seem to belong to {persons} persons. Differential privacy and "
-        "the train/test split apply per row, so a person with several rows is protected less. Analyses assume "
-        "one row per person, and would report intervals that are too narrow. Give --unit, or write "
-        f"unit = {toml_value(column.name)} in the column mapping file"
+        f"{table.unit!r} is taken as the privacy unit: {table.rows} rows belong to {persons} persons. If it does not "
+        f"identify the person, give --unit COLUMN or --unit {NO_UNIT}"
     )
 
 
-def _repeated_identifier(table: Table) -> tuple[Column, int] | None:
-    """The undeclared identifier column with the fewest persons, and their number, if it repeats."""
-    if table.units is not None:
+def _repeated_identifier(table: Table) -> Column | None:
+    """The undeclared identifier column with the fewest persons, if it repeats."""
+    if table.units is not None or table.is_by_row:
         return None
     counted = (
         (column, len(sorted_distinct(unit_keys(hash_identifiers(column), table.rows))))
-        for column in table.columns
-        if is_identifier(column)
+        for column in unit_candidates(table.columns, [one.name for one in table.parsed.values()])
     )
-    return min((pair for pair in counted if pair[1] < table.rows), key=lambda pair: pair[1], default=None)
+    return min((pair for pair in counted if pair[1] < table.rows), key=lambda pair: pair[1], default=(None,))[0]
 
 
 def _letters(name: str) -> str:

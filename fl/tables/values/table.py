@@ -273,6 +273,7 @@ class Table:
         parsed: by name in a schema, the column parsed as the schema's type; filled by `parsing`.
         unit: the column that identifies the person; empty if none is declared.
         units: (rows,) hashes of that column.
+        is_by_row: whether the owner has said that each row is a different person.
         reading: the settings with which the file was read.
     """
 
@@ -285,6 +286,7 @@ class Table:
     parsed: Mapping[str, Column] = field(default_factory=dict, repr=False)
     unit: str = ""
     units: NDArray[np.uint64] | None = field(default=None, repr=False)
+    is_by_row: bool = field(default=False, kw_only=True)
     reading: Reading = field(default_factory=Reading, kw_only=True)
     _by_key: dict[str, list[Column]] = field(default_factory=dict, init=False, repr=False, compare=False)
 

@@ -92,7 +92,7 @@ def _obstacle(before: Shard, now: Shard) -> str:
     if not now.unit or now.train.units is None:
         return "no column identifies the person; give --unit COLUMN if the file has one"
     if not before.unit or before.train.units is None:
-        return "it was imported without --unit"
+        return "it had no privacy unit"
     if name_key(before.unit) != name_key(now.unit):
         return f"its persons were identified by {printable(before.unit)}, and not by {printable(now.unit)}"
     return "it was stored without exact values" if before.train.exact is None or now.train.exact is None else ""

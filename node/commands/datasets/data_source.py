@@ -26,8 +26,9 @@ def source_options(function: Function) -> Function:
         "--unit",
         default="",
         metavar="COLUMN",
-        help="For several records per person: the column of the table or labels table that identifies the person (the "
-        "privacy unit). Images in CLASS/PATIENT/ folders need no option.",
+        help="The column that identifies the person (the privacy unit), or `none` if each row or image is a different "
+        "person. Default: the column with a name such as patient_id, the folders in CLASS/PATIENT/, or DICOM's "
+        "patient ID.",
     )
     text = click.option(
         "--text", default="", metavar="COLUMN", help="For a text encoder: the column of the table that has the text."

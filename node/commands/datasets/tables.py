@@ -47,7 +47,8 @@ unit_option = click.option(
     "--unit",
     default="",
     metavar="COLUMN",
-    help="For tables with several rows per person: the column that identifies the person (the privacy unit).",
+    help="The column that identifies the person (the privacy unit), or `none` if each row is a different person. "
+    "Default: the column with a name such as patient_id.",
 )
 
 

@@ -12,6 +12,7 @@ import click
 
 from bflnode.fl.tables.checks.code_hints import without_absent_anchors
 from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
+from bflnode.fl.tables.schemas.mapping import NO_UNIT
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import schema_text
 from bflnode.fl.tables.views.roles import offered
@@ -44,7 +45,8 @@ def trial_home(home: Home, request: JoinRequest) -> NewHome | None:
     inherited = {key: value for key, value in _reading_options(trial, kind, path).items() if key not in reading}
     wanted = describe_home(home, replace(request, reading=reading | inherited), home.genesis_file)
     if "unit" in inherited:
-        notify(printable(f"As in the trial, the column {inherited['unit']} identifies a person."))
+        column = "no column" if inherited["unit"] == NO_UNIT else f"the column {inherited['unit']}"
+        notify(printable(f"As in the trial, {column} identifies a person."))
     if dictionary is None:
         notify("The trial has no table, so the network needs no data dictionary.")
         return wanted

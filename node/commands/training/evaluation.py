@@ -259,10 +259,10 @@ def _read_labelled(home: "Home", found: "learning_types.Model", source: str, tex
     options = LoadOptions(
         class_names=description(home, found).class_names,
         input_shape=model.network.input_shape,
-        table=table_of_task(home, bytes.fromhex(found["schema"]), TableOptions(target=target)),
+        table=table_of_task(home, bytes.fromhex(found["schema"]), TableOptions(finds_unit=False, target=target)),
         preprocessing=model.manifest.preprocessing,
         text=text,
-        labels=LabelOptions(target=target),
+        labels=LabelOptions(finds_unit=False, target=target),
     )
     with reading_bar() as progress:
         dataset = read_data(source, replace(options, progress=progress))

@@ -8,6 +8,8 @@ importing the export again, or by confirming its loss. Functions raise as `Datas
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
+from itertools import chain
 
 from bflnode.fl.data.overlap import fingerprints, shared_records, shared_units, without_known
 from bflnode.fl.data.samples import DatasetError, Shard
@@ -20,6 +22,7 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event
 
 from ._used_persons import Use, file_state, use_of
+from .row_units import forms_without_unit
 from .store import DatasetStore, budget_name
 from .used_data import may_lack_tasks, predates_ledger
 from .withdrawal_checks import identified_keys, withdrawals
@@ -168,20 +171,24 @@ def _import_command(store: DatasetStore, lost: LostExport) -> str:
     return f"`bflnode data add {lost.dataset or 'NAME'} FILE --force{' --new-persons' * leaves_out}`"
 
 
-def record_before_withdrawals(store: DatasetStore, context: Context, name: str, export: Shard) -> None:
-    """Record an export if a lost task used it before some of its persons withdrew. Their rows are not kept.
+def record_earlier_forms(store: DatasetStore, context: Context, name: str, export: Shard, *, is_private: bool) -> None:
+    """Record an export that has just been imported, if a lost task used it in another form.
 
-    `export` is the `stored_form` of a dataset that has just been imported.
+    That is with persons who have withdrawn since, whose rows are not kept, or without a privacy unit.
     """
     used, budget = store.used_persons, store.policy(name).budget
     with store.ledger.locked():
         lost = {one.task for one in lost_exports(store, context) if one.budget == budget}
         recorded = {use_of(one)[0] for one in used.lost_releases() if one.budget == budget}
         tasks = [(task.id, task.participant) for task in context.tasks if task.key in lost and task.participant]
-        for form in _earlier_forms(store, export, budget) if lost else ():
+        if not lost:
+            return
+        stored = partial(store.stored_form, name, is_private=is_private)
+        for form in chain(_earlier_forms(store, stored(export), budget), map(stored, forms_without_unit(export))):
             version = store.version_for(name, form)
             if version in recorded or any(store.commits_to(task, own.data_commitment, version) for task, own in tasks):
                 used.add(budget, fingerprints(store.comparable(form), used.key()), [version])
+                used.identify(stored(export), budget)
 
 
 def _earlier_forms(store: DatasetStore, export: Shard, budget: str) -> Iterator[Shard]:

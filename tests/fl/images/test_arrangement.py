@@ -77,7 +77,7 @@ def test_the_advice_on_unlabelled_test_images_works(tmp_path: Path, unlabelled: 
 
 def test_the_advice_on_too_few_patients_works(tmp_path: Path) -> None:
     write_tree(tmp_path, {f"{'ab'[number % 2]}/batch/{number}.png": picture(number) for number in range(10)})
-    with pytest.raises(DatasetError, match=r"belong to 1 patient, .* move the images up into the class folders"):
+    with pytest.raises(DatasetError, match=r"belong to 1 patient, .* give --unit none"):
         load("imagefolder", tmp_path)
     for file in list(tmp_path.glob("*/batch/*")):
         file.rename(file.parent.parent / file.name)

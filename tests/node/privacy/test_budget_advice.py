@@ -70,7 +70,7 @@ def test_the_advised_epsilon_runs_to_the_end_and_the_next_larger_one_is_refused(
 def test_a_used_up_budget_advises_no_epsilon(new_site):
     site = new_site(2.0)
     take_part(site, site.publish(), "shard")
-    assert refusal(site, 2000, "later").endswith("no smaller epsilon fits either, so reject the task")
+    assert "no smaller epsilon fits either, so reject the task" in refusal(site, 2000, "later")
 
 
 def test_the_number_of_further_tasks_counts_down_to_the_refusal(tmp_path):

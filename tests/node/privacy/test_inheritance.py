@@ -95,7 +95,7 @@ class Owner:
 
 @pytest.fixture(scope="module")
 def template(tmp_path_factory):
-    [home] = founded(tmp_path_factory.mktemp("template"))
+    [home] = founded(tmp_path_factory.mktemp("template"), init=("--unit", "none"))
     home.shard.unlink()
     return home
 

@@ -95,4 +95,7 @@ def test_the_report_shows_the_new_policy(tmp_path):
     site = Site(tmp_path)
     site.command("data", "policy", "shard", "--privacy", "optional")
     action = site.command("data", "report")["report"]["actions"][-1]
-    assert action_text(action) == "set the policy of dataset shard to: privacy optional; requesters: any"
+    assert (
+        action_text(action)
+        == "set the policy of dataset shard to: privacy optional; requesters: any; privacy unit patient"
+    )

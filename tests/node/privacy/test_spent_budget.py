@@ -28,7 +28,7 @@ def test_a_restore_charges_each_draw_of_a_count_once_even_if_the_numbers_are_equ
 @pytest.mark.parametrize(("visits", "name"), [(1, "visits"), (4, "visits"), (4, "renamed")])
 def test_an_epsilon_per_row_is_not_reported_as_one_per_person(tmp_path, visits, name):
     site, path = Site(tmp_path), patients(tmp_path, "south", 60, visits)
-    site.command("data", "add", "visits", path)
+    site.command("data", "add", "visits", path, "--unit", "none")
     site.register(0, "visits")
     site.train(0, 1)
     site.command("data", "remove", "visits")

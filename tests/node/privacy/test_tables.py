@@ -119,9 +119,9 @@ def test_next_export_keeps_offer_and_split_and_drops_the_views(site, monkeypatch
 
 @pytest.mark.parametrize("unit", [("--unit", "patient"), ()])
 def test_restrictions_pass_between_tables_and_stored_datasets(site, unit):
-    added = register(site, *unit, "--min-colluders", "2")
+    added = register(site, *(unit or ("--unit", "none")), "--min-colluders", "2")
     assert any("no column identifies the person" in text for text in added["warnings"]) != bool(unit)
-    stored = site.command("data", "add", "copy", site.folder / "south.csv")
+    stored = site.command("data", "add", "copy", site.folder / "south.csv", *(() if unit else ("--unit", "none")))
     assert (stored["table"], stored["policy"]["min_colluders"]) == (None, 2)
     assert stored["policy"]["unit"] == "patient" * bool(unit)
     site.command("data", "policy", "copy", "--min-colluders", "3")

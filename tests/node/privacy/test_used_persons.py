@@ -108,15 +108,14 @@ def test_a_dataset_of_other_persons_gets_the_homes_identifier_column(site, optio
 
 
 def test_a_separate_budget_takes_a_likely_identifier_and_says_what_it_cannot_compare(tmp_path):
-    site = Site(tmp_path)
+    site = Site(tmp_path, init=("--unit", "none"))
     site.register(0)
     path = patients(tmp_path, "march")
     path.write_text(path.read_text().replace("patient,", "PatientNo,"))
     answer = site.command("data", "add", "march", path, "--disjoint")
     assert answer["policy"]["unit"] == "PatientNo"
-    assert any("PatientNo is taken as the privacy unit" in one for one in answer["warnings"])
     assert "Tasks have used shard without identifiers" in answer["note"]
-    unnamed = ("data", "add", "april", patients(tmp_path, "april"))
+    unnamed = ("data", "add", "april", patients(tmp_path, "april"), "--unit", "none")
     assert "give --unit" in run(*unnamed, "--new-persons", "--home", site.home.root).output
     assert "cannot notice" in site.command(*unnamed, "--disjoint")["note"]
 
@@ -422,7 +421,7 @@ def test_a_spoilt_record_of_a_replaced_dataset_holds_new_budgets_until_its_expor
     site.add("shard", 1)
     spoil(site, earlier, fingerprints, index)
     site.add("later", 3, "--new-persons")
-    with pytest.raises(PolicyError, match="does not know the persons.*`bflnode data add shard FILE --force`"):
+    with pytest.raises(PolicyError, match=r"does not know the persons.*`bflnode data add shard FILE --force`"):
         site.learn("later")
 
     site.command("data", "add", "shard", site.folder / "north.csv", "--force")  # the member file has counted it

@@ -101,7 +101,7 @@ def test_every_dataset_becomes_the_file_that_an_export_without_the_person_gives(
     clean = Owner(Home(shutil.copytree(owner.home.root, tmp_path / "clean" / "north")))
     for one, held in ((owner, rows), (clean, [row for row in rows if row["code"] != "north7"])):
         path = one.file(held, (*COLUMNS, "mrn"))
-        one.add("plain", path, schema("age", "pulse"))
+        one.add("plain", path, schema("age", "pulse"), "--unit", "none")
         one.add("by-mrn", path, schema("pulse", "weight"), "--unit", "mrn")
         one.add("visits", path, schema("age", "pulse", "weight"), *UNIT)
         one.add("table", path, DICTIONARY, *UNIT)

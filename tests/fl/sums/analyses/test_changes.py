@@ -34,7 +34,7 @@ def imported(folder, causes, *, levels=("Cardiac", "Renal", "Other"), visits=1, 
         ages = [first_age, *draw.integers(30, 80, len(values) - 1)]
         rows = [f"{1000 + row // visits},{cause},{ages[row]},{draw.integers(2)}" for row, cause in enumerate(values)]
         (table := folder / f"{site}.csv").write_text("\n".join(["patient_id,cause,age,died", *rows]))
-        shard = load("table", table, LoadOptions(table=TableOptions(schema=study.schema)))
+        shard = load("table", table, LoadOptions(table=TableOptions(schema=study.schema, finds_unit=False)))
         save_shard(stored := folder / f"{site}.npz", split_by_key(shard, bytes(32)))
         study.shards.append(load_shard(stored))
     return study

@@ -7,7 +7,7 @@ import pytest
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.loading import TableOptions, load_table
-from bflnode.fl.tables.schemas.persons import hash_identifiers, repetition_warning
+from bflnode.fl.tables.schemas.persons import find_unit, hash_identifiers
 from tests.fl.tables.checks.test_parsing import NUMBER, schema_of, write
 from tests.fl.tables.tables import column_of, table_of
 
@@ -29,20 +29,36 @@ def test_unusable_unit_is_refused(tmp_path: Path, unit: str, message: str) -> No
         load_table(path, TableOptions(schema=schema_of(x=NUMBER), unit=unit))
 
 
-def test_repeated_identifier_is_warned_about_until_declared(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    rows, options = (
-        [["x", "PatientID", "y"], ["1", "7", "0"], ["1", "7", "1"]],
-        TableOptions(schema=schema_of(x=NUMBER)),
-    )
-    assert load_table(write(tmp_path / "a.csv", rows, 'unit = "patient_id"'), options).unit == "PatientID"
+def test_the_identifier_is_the_unit_unless_the_owner_says_otherwise(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    rows, schema = [["x", "PatientID", "y"], ["1", "7", "0"], ["1", "7", "1"], ["2", "8", "1"]], schema_of(x=NUMBER)
+    assert load_table(write(tmp_path / "a.csv", rows, 'unit = "patient_id"'), TableOptions(schema=schema)).unit
+    for path, unit in ((write(tmp_path / "b.csv", rows, 'unit = ""'), ""), (write(tmp_path / "c.csv", rows), "none")):
+        site = load_table(path, TableOptions(schema=schema, unit=unit))
+        assert (site.unit, site.data.units, site.answers_text.strip()) == ("", None, b'unit = ""')
     assert not caplog.text
-    assert load_table(write(tmp_path / "a.csv", rows), options).data.units is None
-    assert "'PatientID' repeats" in caplog.text
+    assert load_table(path, TableOptions(schema=schema)).unit == "PatientID"
+    assert "'PatientID' is taken as the privacy unit: 3 rows belong to 2 persons" in caplog.text
 
 
-def test_categories_and_unique_identifiers_raise_no_warning() -> None:
-    repeating = {name: list(range(20)) * 2 for name in ("admission_type_id", "number_inpatient", "last_name")}
-    assert not repetition_warning(table_of(**repeating, student=["yes", "no"] * 20, mrn=[None, None, *range(38)]))
+@pytest.mark.parametrize("name", ["PatientID", "patient_nbr", "subject", "mrn", "USUBJID"])
+def test_a_persons_identifier_is_found_even_if_it_does_not_repeat(name: str) -> None:
+    assert find_unit(table_of(**{name: list(range(40))}, id=list(range(40)))) == name
+
+
+def test_categories_sites_and_row_numbers_are_no_persons() -> None:
+    names = ("admission_type_id", "number_inpatient", "last_name", "site_id", "hospital_id", "subject")
+    table = table_of(**dict.fromkeys(names, list(range(20)) * 2), student=["yes", "no"] * 20, id=list(range(40)))
+    assert find_unit(table, variables=["subject"]) == ""
+    assert find_unit(table_of(id=list(range(20)) * 2)) == "id"
+
+
+def test_several_identifiers_and_a_constant_one_are_refused() -> None:
+    with pytest.raises(DatasetError, match="each of the columns record_id, id may identify the person: give --unit"):
+        find_unit(table_of(record_id=list(range(40)), id=list(range(20)) * 2))
+    with pytest.raises(DatasetError, match="'mrn' gives all rows to one person"):
+        find_unit(table_of(mrn=["anonymous"] * 3))
 
 
 def test_draft_counts_persons_for_levels_and_classes() -> None:

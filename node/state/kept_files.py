@@ -15,7 +15,8 @@ from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError
 
-from .results import kept_result, required_files
+from .file_access import required_files
+from .results import kept_result
 from .task_history import TaskHistory
 
 MAX_NAMED = 5

@@ -134,15 +134,6 @@ def other_clusters_models(reader: StateReader, task: Task, account: AccountId) -
     return frozenset(result_models(reader, task)) - used
 
 
-def required_files(
-    reader: StateReader, task: Task, result: KeptResult, account: AccountId, *, is_validator: bool
-) -> frozenset[BlobId]:
-    """The files of a result that a node fetches if it lacks them. Only a follower omits other clusters' models."""
-    if result.is_own or is_validator:
-        return result.shared
-    return result.shared - other_clusters_models(reader, task, account)
-
-
 def has_cluster_models(settled: SettledRound | None) -> bool:
     """Whether any client received another model from a round than its global model."""
     if settled is None or (aggregation := settled.aggregation) is None:

@@ -31,6 +31,7 @@ from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.rpc.public import PublicMethods
 from bflnode.node.state._dataset_choices import recorded_choice, save_advance_choice
 from bflnode.node.state.privacy_ledger import RELEASES, Event
 from bflnode.node.stewardship.approvals import Choices, prepare_approval
@@ -139,7 +140,7 @@ async def test_automatic_approval_trains_on_the_named_dataset_then_on_the_namesa
             assert text in " ".join(shown.output.split())
         assert (await answer(node, "journal", "--task", "other"))[0]["dataset_choice"] == BY_ORDER
         assert (await answer(node, "data", "report"))["report"]["uses"][-1]["dataset_choice"] == BY_ORDER
-        assert "current" not in str(await RpcMethods(node, "").call_for_others("model", {"task": "other"}))
+        assert "current" not in str(PublicMethods(node, "")._inspector.model(task="other"))
 
 
 @pytest.mark.slow
@@ -222,7 +223,7 @@ async def test_a_terminal_asks_and_a_script_does_not(tmp_path):
             else:
                 await command(node, *publish, verb, "--yes")
                 assert (await answer(node, "task", "pending"))[0]["dataset_choice"] == BY_ORDER
-                assert "current" not in str(await RpcMethods(node, "").call_for_others("status", {}))
+                assert "current" not in str(await PublicMethods(node, "").call("status", {}))
                 shown = await at_terminal(node, "current\n", "task", verb, verb)
             await until_done([node])
             assert ("Which one should it use?" in shown, sent_from(node)) == (True, ({"current"}, ROWS))

@@ -149,7 +149,8 @@ async def test_a_named_dataset_is_checked_before_paying_and_outlasts_the_command
     async with serving(tmp_path) as node:
         home = node.home
         assert "there is no dataset" in complaint(await by_command(node, *publish, "absent"), 1)
-        misfit = await by_command(node, *publish, "current", "--set", "architecture=mlp/1x4x4/10")
+        other = ("task", "publish", "--name", "study", *TASK[2:], "--set", "architecture=mlp/1x4x4/10")
+        misfit = await by_command(node, *other, "--approve", "--yes", "--data", "current")
         assert "has inputs of (1, 8, 8)" in complaint(misfit, 1)
         await command(node, "data", "policy", "current", "--privacy", "required")
         assert "requires differential privacy" in complaint(await by_command(node, *publish, "current"), 1)

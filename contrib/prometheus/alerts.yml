@@ -149,7 +149,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the disk will be full within three days at the current rate"
-          description: "`bflnode_home_bytes` says which part of the home grows. If none does, something else fills the disk."
+          description: "`du` on the node's home says which part of it grows. If none does, something else fills the disk."
           runbook: docs/how-to/troubleshooting.md#disk-full
           runbook_url: '{{ or $externalLabels.bflnode_docs "http://127.0.0.1:8000" }}/how-to/troubleshooting.html#disk-full'
 

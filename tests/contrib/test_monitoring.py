@@ -6,13 +6,16 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import httpx
 import pytest
+import trio
 
-from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.rpc.server import serve
 from tests.consensus.harness import Harness
-from tests.node.nodes import opened
+from tests.node.nodes import bearer, opened
 from tests.node.stored_homes import home_of
 from tests.test_docs import _link_fault
+from tests.waiting import DEADLINE_S
 
 ROOT = Path(__file__).parent.parent.parent
 ALERTS = ROOT / "contrib" / "prometheus" / "alerts.yml"
@@ -25,12 +28,20 @@ CHOICE = re.compile(r'(bflnode_\w+)\{[^}]*?(\w+)!?="([^"]+)"')
 async def test_metrics_of_alerts_and_dashboard_exist_with_their_labels(tmp_path: Path) -> None:
     harness = Harness()
     harness.block()
-    async with opened([home_of(tmp_path / "home", harness)]) as [node]:
-        text = (await RpcMethods(node, "").metrics()).decode()
-    known = set(re.findall(r"^# TYPE (\S+)", text, flags=re.MULTILINE))
+    async with opened([home_of(tmp_path / "home", harness)]) as [node], trio.open_nursery() as nursery:
+        url = await nursery.start(serve, node)
+        async with httpx.AsyncClient(base_url=url, trust_env=False, timeout=DEADLINE_S) as client:
+            text, anonymous = [(await client.get("/metrics", headers=one)).text for one in (bearer(node.home), {})]
+        nursery.cancel_scope.cancel()
+    known, basic = (set(re.findall(r"^# TYPE (\S+)", one, flags=re.MULTILINE)) for one in (text, anonymous))
     panels = json.loads(DASHBOARD.read_text(encoding="utf-8"))["panels"]
     asked = [target["expr"] for panel in panels for target in panel.get("targets", ())]
-    asked += re.findall(r"expr: (.+?)\n +(?:for|labels):", ALERTS.read_text(encoding="utf-8"), flags=re.DOTALL)
+    alerts = re.findall(r"expr: (.+?)\n +(?:for|labels):", ALERTS.read_text(encoding="utf-8"), flags=re.DOTALL)
+    assert set(NAME.findall(" ".join(alerts))) - basic == set(), "the shipped configuration sends no token"
+    for panel in panels:
+        needs_token = not basic.issuperset(NAME.findall(str(panel.get("targets"))))
+        assert ("the node's token" in panel.get("description", "")) == needs_token, panel["title"]
+    asked += alerts
     assert len(asked) > 30
     used = {name for expression in asked for name in NAME.findall(expression)}
     assert used - known == set()

@@ -18,6 +18,7 @@ import trio
 from bflnode.node.api.client import RpcClient, fetch_model
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.rpc.server import serve
+from bflnode.node.stewardship.login_links import create_code
 from tests.node.nodes import opened, small_network
 from tests.waiting import DEADLINE_S, eventually
 
@@ -48,9 +49,14 @@ def nginx(folder: Path, rpc: str) -> Iterator[str]:
             process.kill()
 
 
-def check_dashboard(origin: str) -> None:
+def check_dashboard(origin: str, code: str) -> None:
     base = f"{origin}/bflnode/"
     with httpx.Client(verify=ssl.create_default_context(), trust_env=False, timeout=DEADLINE_S) as browser:
+        statuses = {path: browser.get(base + path).status_code for path in ("", "tasks", "model", "metrics", "livez")}
+        assert statuses == {"": 401, "tasks": 401, "model": 401, "metrics": 200, "livez": 200}
+        assert browser.get(base, headers={"accept": "text/html"}, follow_redirects=True).url.path == "/bflnode/login"
+        assert str(browser.get(f"{base}login?code={code}", follow_redirects=True).url).startswith(base)
+        assert {cookie.secure for cookie in browser.cookies.jar} == {True}
         page = browser.get(base, headers={"origin": origin}).raise_for_status().text
         links = set(re.findall(r'(?:href|src)="(?!data:)([^"]*)"', page))
         assert links
@@ -80,15 +86,17 @@ async def test_rpc_and_dashboard_work_with_tls_a_host_name_and_a_prefix(
             with RpcClient(url) as client, pytest.raises(UnreachableError, match="SSL_CERT_FILE"):
                 client.call("status")
             monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "certificate.pem"))
-            with RpcClient(url) as client, pytest.raises(RpcError, match="need the RPC token"):
-                client.call("ban", target="192.0.2.7")
-            with RpcClient(f"{url}/", home.rpc_token_file.read_text().strip()) as client:
+            with RpcClient(url) as client, pytest.raises(RpcError, match="needs the RPC token"):
+                client.call("status")
+            token = home.rpc_token_file.read_text().strip()
+            with RpcClient(f"{url}/", token) as client:
                 assert client.call("ban", target="192.0.2.7")["target"] == "192.0.2.7"
-            expected = fetch_model(rpc, identifier=model)
-            assert fetch_model(url, identifier=model) == fetch_model(f"{url}?identifier={model}") == expected
-            check_dashboard(origin)
+            expected = fetch_model(rpc, token, identifier=model)
+            assert fetch_model(url, token, identifier=model) == expected
+            assert fetch_model(f"{url}?identifier={model}", token) == expected
+            check_dashboard(origin, create_code(home))
 
-    settings = {"rpc": {"host_names": [HOST]}, "training": {"enabled": False}}
+    settings = {"rpc": {"host_names": [HOST], "public_queries": False}, "training": {"enabled": False}}
     async with opened([home], **settings) as [node], trio.open_nursery() as nursery:
         await trio.to_thread.run_sync(visit, await nursery.start(serve, node))
         nursery.cancel_scope.cancel()

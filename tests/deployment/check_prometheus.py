@@ -28,12 +28,13 @@ def folder():
 
 def scraped_after(moment):
     """The names of the series in a successful scrape after that time."""
+    query = {"query": f'{{job="bflnode"}} and on () (up == 1 and timestamp(up) > {moment})'}
 
-    def values(query):
-        return httpx.get(f"{URL}/api/v1/query", params={"query": query}, trust_env=False).json()["data"]["result"]
+    def names():
+        answer = httpx.get(f"{URL}/api/v1/query", params=query, trust_env=False, timeout=60).json()
+        return {one["metric"]["__name__"] for one in answer["data"]["result"]}
 
-    eventually("Prometheus scrapes the node", lambda: values(f"up == 1 and timestamp(up) > {moment}"), interval_s=0.5)
-    return {one["metric"]["__name__"] for one in values('{job="bflnode"}')}
+    return eventually("Prometheus scrapes the node", names, interval_s=0.5)
 
 
 @pytest.mark.parametrize("has_token", [False, True])
@@ -41,7 +42,7 @@ def test_only_a_copy_of_the_token_adds_the_private_series(folder, no_network, ha
     home, etc = folder / "home", Path(shutil.copytree(CONTRIB / "prometheus", folder / "etc"))
     environment = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin", "BFLNODE_HOME": str(home)}
     run("sh", "-ec", FOUND, "sh", write_table(folder), cwd=folder, env=environment)
-    text = (etc / "prometheus.yml").read_text().replace("15s", "1s")
+    text = (etc / "prometheus.yml").read_text().replace("15s", "3s")
     (etc / "prometheus.yml").write_text(text.replace("# authorization", "authorization") if has_token else text)
     os.chown(etc, 65534, 65534)
     options = (f"--config.file={etc}/prometheus.yml", f"--storage.tsdb.path={etc}/data")

@@ -8,11 +8,11 @@ There is no index, which would grow with every update ever made. The encoded rec
 those that contain it are decoded.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
 
-from bflnode.consensus.chain.task import LearningRound, SettledRound, Task
+from bflnode.consensus.chain.task import LearningRound, RoundClient, SettledClient, SettledRound, Task
 from bflnode.consensus.chain.terms import task_files
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.rounds.screening import measured_positions
@@ -49,14 +49,14 @@ def recent_uses(history: StateReader, blob: BlobId) -> Iterator[FileUse]:
     for task in reversed(recent_tasks(history)):
         rounds = (SETTLED.prefix + settled_key(task.id, number) for number in (task.round, task.round - 1))
         for key in (ROUNDS.prefix + task.id, TASKS.prefix + task.id, *rounds):
-            if blob in (history.get(key) or b""):
+            if bytes(blob) in (history.get(key) or b""):
                 yield from _uses(history, key, blob)
 
 
 def all_uses(history: StateReader, sources: Iterable[StateReader], blob: BlobId) -> Iterator[FileUse]:
     """The uses in all records of `sources`, the state and its archives. This reads every round: call it in a thread."""
     for key, value in chain.from_iterable(source.scan(prefix) for source in sources for prefix in _SEARCHED):
-        if blob in value or key.endswith(blob):
+        if bytes(blob) in value or key.endswith(blob):
             yield from _uses(history, key, blob)
 
 
@@ -99,6 +99,7 @@ def _round_uses(record: LearningRound | SettledRound, blob: BlobId) -> Iterator[
         computed += [*aggregation.outputs, *([aggregation.opening.samples] if aggregation.opening else [])]
     if blob in computed:
         yield None, True
-    for position, client in enumerate(record.clients):
+    clients: Sequence[RoundClient | SettledClient] = record.clients
+    for position, client in enumerate(clients):
         if client.revealed is not None and client.revealed.model == blob:
             yield client.account, position in measured_positions(record)

@@ -12,7 +12,7 @@ import trio
 from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB, manifest_id, plan_id
 from bflnode.consensus.codec.rejection import Rejection
-from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.economy.scheduling import open_tasks, task_index
 from bflnode.consensus.lightclient.proof_file import analysis_files
 from bflnode.consensus.rounds.duties import last_settled
@@ -26,7 +26,6 @@ from bflnode.node.task_profile import profile_of
 from bflnode.storage.errors import QuotaError
 
 from .exchange import Exchange
-from .result_fetcher import ResultFetcher
 
 _log = logging.getLogger(__name__)
 
@@ -37,16 +36,9 @@ MAX_PAUSE_S = 10.0
 """While a manifest is unavailable, the pause doubles up to this."""
 
 
-async def keep_manifests(chain: Chain, exchange: Exchange, account: AccountId | None = None) -> None:
-    """Fetch missing manifests, and the results that `account` keeps, until cancelled."""
+async def keep_manifests(chain: Chain, exchange: Exchange) -> None:
+    """Fetch missing manifests until cancelled."""
     exchange.are_sites_uploading = lambda: any(one.phase is Phase.AVAILABLE for one in running_rounds(chain.tree))
-    async with trio.open_nursery() as nursery:
-        if account is not None:
-            nursery.start_soon(ResultFetcher(chain, exchange, account).run)
-        await _keep_task_files(chain, exchange)
-
-
-async def _keep_task_files(chain: Chain, exchange: Exchange) -> None:
     pause_s, listed_at, limits = PAUSE_S, None, dict[BlobId, int]()
     while True:
         changed, is_complete = chain.changed, True

@@ -66,7 +66,7 @@ class ResultFetcher:
 
     def repair(self, lost: Mapping[BlobId, int]) -> None:
         """Also fetch these files, each if the quota has so many bytes free. They replace those of the last call."""
-        if lost.keys() - self._lost.keys():
+        if lost.keys() - self.unavailable:  # the others are being retried
             self._waiting.cancel()
         self._lost = dict(lost)
 

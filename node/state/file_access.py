@@ -95,10 +95,10 @@ def _public_results(history: StateReader, task: Task) -> set[BlobId]:
         return {state_among(one.outputs) for one in aggregations}
     if not profile.has_clusters:
         return {one.outputs[-1] for one in aggregations}
-    return {model for one in aggregations for model in _pooled_models(task, one)} & set(result_models(history, task))
+    return {model for one in aggregations for model in pooled_models(task, one)} & set(result_models(history, task))
 
 
-def _pooled_models(task: Task, aggregation: Aggregation) -> list[BlobId]:
+def pooled_models(task: Task, aggregation: Aggregation) -> list[BlobId]:
     """The outputs of a round that do not give away a single site's update.
 
     A cluster of one site has that site's update as its model, and Krum selects one update. If the global model contains

@@ -24,7 +24,8 @@ IMAGES = 'architecture = "linear/1x2x2/2"\nrounds = 3\ntraining.learning_rate = 
 TEXTS = 'encoder = "tiny/bert"\ntext = "text"\ntarget = "topic"\nclasses = ["card", "loan"]\n'
 SELECT = 'select = "loss"\npatience = 1\n'
 EXACT = "--data shard --exact --allow-differencing"
-METRICS = "--data points --share-metrics"
+POINTS = "--data points --allow other-sites --allow site-totals"
+METRICS = f"{POINTS} --share-metrics"
 
 
 @dataclass(frozen=True)
@@ -47,7 +48,7 @@ KINDS = {
     "prior-rows": Kind(f'{IMAGES}{SELECT}rule = "prior-rows"\nclusters = 2', METRICS),
     "paa": Kind(f'{IMAGES}{SELECT}rule = "paa"\nsimilarity = "updates"\nclusters = 2', METRICS),
     "mean": Kind(f"{IMAGES}{SELECT}secure_aggregation = true", METRICS, is_masked=True),
-    "optimiser": Kind(f'{IMAGES}server_optimiser = "adam"\ncompression = "int8"', "--data points"),
+    "optimiser": Kind(f'{IMAGES}server_optimiser = "adam"\ncompression = "int8"', POINTS),
     "recipe": Kind(f'recipe = "softmax"\nrounds = 3\n{SELECT}', METRICS),
     "newton": Kind(f'{TABLE}rounds = 3\nepsilon = 2\nselect = "loss"', "--data shard --share-metrics"),
     "gam": Kind(f'{TABLE}architecture = "gam"\nrounds = 7', "--data shard"),

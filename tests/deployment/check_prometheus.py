@@ -32,7 +32,7 @@ def scraped_after(moment):
 
     def names():
         answer = httpx.get(f"{URL}/api/v1/query", params=query, trust_env=False, timeout=60).json()
-        return {one["metric"]["__name__"] for one in answer["data"]["result"]}
+        return {one["metric"]["__name__"] for one in answer["data"]["result"]} or None
 
     return eventually("Prometheus scrapes the node", names, interval_s=0.5)
 

@@ -40,9 +40,9 @@ class Kind:
 KINDS = {
     "images": Kind("Image classifier", IMAGES, "--data scans", SITES[:2]),
     "plain": Kind("Image classifier", f'{IMAGES}local_training = "plain"', "--data scans", SITES[:2]),
-    "masked": Kind("Image classifier", f"{IMAGES}secure_aggregation = true", "--data scans", SITES),
+    "masked": Kind("Image classifier", f"{IMAGES}secure_aggregation = true", "--data scans --allow site-totals", SITES),
     "texts": Kind("Pretrained encoder", f"{TEXTS}rounds = 1", "--data notes"),
-    "recipe": Kind("Recipe", 'recipe = "softmax"\nrounds = 1', "--data scans"),
+    "recipe": Kind("Recipe", 'recipe = "softmax"\nrounds = 1', "--data scans --allow other-sites"),
     "table": Kind("Tabular model", f"{TABLE}rounds = 2\nepsilon = 2", "--data shard"),
     "trees": Kind(
         "Boosted trees", f'{TABLE}architecture = "trees"\ndepth = 1\nrounds = 2', f"{EXACT} --allow histograms", SITES

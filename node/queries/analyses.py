@@ -2,12 +2,14 @@
 
 from bflnode.consensus.chain.task import SettledRound, Task, TaskStatus
 from bflnode.consensus.codec.keys import account_text, parse_account
+from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.lightclient.proof_file import analysis_files
 from bflnode.consensus.store.membership import current_key
 from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.fl.sums.analyses.notes import note
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.errors import InspectionError
+from bflnode.node.state.file_access import withholding_reason
 from bflnode.node.state.served_task import has_stopped_training, last_successful_round
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
@@ -24,8 +26,16 @@ def analysis(inspector: Inspector, task: str = "") -> AnalysisInfo:
 
 
 def with_membership(inspector: Inspector, task: Task, found: AnalysisInfo) -> AnalysisInfo:
-    """Add what the members' decisions show and a proof does not: names, and a caution about new train/test splits."""
+    """Add what the members' decisions show and a proof does not: names, and a caution about new train/test splits.
+
+    Raises:
+        InspectionError: the result is not here, and peers do not send it to this node.
+    """
     sources = inspector.sources
+    if found["status"] == "unavailable":
+        state = BlobId(bytes.fromhex(found["state"]))
+        if reason := withholding_reason(sources.history, task, inspector.account_id, state):
+            raise InspectionError(f"this node does not get the result of task {task.number}: {reason}")
     if found["status"] == "finished" and (cautions := split_cautions(sources.history, task, sources.home)):
         notes = [*(note("new-split", text) for text in cautions), *found["typed_notes"]]
         found = {**found, "notes": [*cautions, *found["notes"]], "typed_notes": notes}

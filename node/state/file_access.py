@@ -91,10 +91,9 @@ def _public_results(history: StateReader, task: Task) -> set[BlobId]:
     numbers = {last, task.best.round} if profile.has_model and task.best is not None else {last}
     rounds = (SETTLED.get(history, settled_key(task.id, number)) for number in numbers)
     aggregations = [one.aggregation for one in rounds if one is not None and one.aggregation is not None]
-    if not profile.has_model:
-        return {state_among(one.outputs) for one in aggregations}
     if not profile.has_clusters:
-        return {one.outputs[-1] for one in aggregations}
+        pooled = (one.outputs for one in aggregations if len(one.labels) > 1)
+        return {outputs[-1] if profile.has_model else state_among(outputs) for outputs in pooled}
     return {model for one in aggregations for model in pooled_models(task, one)} & set(result_models(history, task))
 
 

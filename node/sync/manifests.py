@@ -22,6 +22,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.state.chain import Chain
+from bflnode.node.state.file_access import public_files
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.errors import QuotaError
 
@@ -77,4 +78,5 @@ def _wanted(reader: StateReader) -> Iterator[BlobId]:
         if ended is not None and manifest_id(ended.terms) != NO_BLOB and last_settled(reader, ended):
             yield manifest_id(ended.terms)
         if ended is not None and not profile_of(ended).has_model and (number := last_settled(reader, ended)):
-            yield from analysis_files(ended, SETTLED.get(reader, settled_key(ended.id, number)))
+            files = analysis_files(ended, SETTLED.get(reader, settled_key(ended.id, number)))
+            yield from public_files(reader, ended).intersection(files)

@@ -6,7 +6,7 @@ import pytest
 
 from bflnode.consensus.chain.specification import Combination
 from bflnode.consensus.chain.sum_terms import Method
-from bflnode.consensus.chain.task import Phase
+from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.chain.transaction import SumOutcome, TaskCancel
 from bflnode.consensus.rounds.sums import state_after
@@ -107,6 +107,20 @@ def test_of_an_analysis_only_the_last_state_is_public():
     assert state_after(harness.settled(2)) == blob("state", 1)
     assert OUTSIDER in receivers(harness, blob("state", 1))
     assert receivers(harness, blob("state", 0)) == receivers(harness, update_of(harness, 2)) == set(SITES[:3])
+
+
+def test_the_sums_of_one_site_give_no_public_result():
+    harness = network(actors=10)
+    harness.registers = False
+    shape = sums.SHAPE | {"rounds": 1, "clients_start": 1, "clients_min": 1}
+    begin(harness, sums.terms(Method.NEWTON, is_masked=False, colluders=0), SITES[:1], **shape)
+    harness.block(harness.commit(SITES[0]))
+    harness.block(harness.sign(SITES[0], replace(harness.reveal(SITES[0]).body, size=sums.SIZE)))
+    sums.vote(harness)
+    harness.block(sums.aggregate(harness))
+    harness.block(*(harness.attest(actor) for actor in harness.validators))
+    assert harness.task.status is TaskStatus.DONE
+    assert receivers(harness, harness.settled(1).aggregation.outputs[-1]) == {SITES[0]}
 
 
 def test_taking_part_in_one_task_opens_no_other():

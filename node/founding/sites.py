@@ -369,7 +369,7 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
             f"{place}: name the column with the site in data.site, or give a folder with a file for each"
         )
     given = given_schema(place, wish)
-    whole = read_site(place, TableOptions(schema=given), progress)
+    whole = read_site(place, TableOptions(schema=given, finds_unit=False), progress)  # `client_id` may be the site
     # Parsed columns refer to the file's columns, so each part keeps all of them once there is a schema.
     parts = parted(whole.table, column, keep_column=given is not None)
     tables = {name: replace(whole, table=part) for name, part in parts.items()}

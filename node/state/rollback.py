@@ -11,7 +11,7 @@ from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.durable import atomic_file, sync_folder
 from bflnode.storage.errors import disk_errors
 
-ROLLED_BACK = "rolled-back"
+ROLLED_BACK = "chain.rolled-back"
 """The archives' folder, beside the chain and the signer WAL."""
 
 _NAME = re.compile(r"(\d+)-(\d+)-[0-9a-f]+\.chain")

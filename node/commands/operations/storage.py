@@ -221,8 +221,8 @@ def chain_rollback(height: int | None, yes: bool, home: "Home", as_json: bool) -
 
     Blocks are final: a rollback undoes nothing in the network, and the node fetches the same blocks from its peers
     again. It helps only if this node computed a wrong state and a fixed version computes the right one. The latest
-    blocks move to an archive in data/rolled-back, from which `chain import` restores them, and the state is recomputed
-    from the genesis; with --to at the current height, no block is removed.
+    blocks move to an archive in data/chain.rolled-back, from which `chain import` restores them, and the state is
+    recomputed from the genesis; with --to at the current height, no block is removed.
 
     The signer's write-ahead log (WAL) is not changed, so the node does not vote until it has passed the last height
     that it signed. Never delete data/signer.wal to end that wait: the chain could fork.

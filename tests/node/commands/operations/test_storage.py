@@ -210,7 +210,7 @@ def test_the_commands_that_rollbacks_print_restore_every_block(tmp_path: Path, s
 
 
 def test_a_rollback_that_cannot_save_its_blocks_removes_none(home: Home) -> None:
-    home.chain.with_name("rolled-back").touch()
+    home.chain.with_name("chain.rolled-back").touch()
     assert "saving the blocks" in complaint(run("chain", "rollback", "--yes", "--home", home.root), 1)
     assert read("chain", "head", "--home", home.root)["height"] == BLOCKS
 

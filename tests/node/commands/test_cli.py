@@ -351,7 +351,8 @@ class Network:
         self.folder = folder
 
     def init(self, *arguments: str | Path) -> Result:
-        return run("init", "--home", self.home, "--genesis", self.genesis, *arguments)
+        genesis = () if "--genesis" in arguments else ("--genesis", self.genesis)
+        return run("init", "--home", self.home, *genesis, *arguments)
 
     def shard(self, shape: tuple[int, int, int] = ARCHITECTURE.input_shape, classes: int = 2) -> Path:
         path = self.folder / "data.npz"

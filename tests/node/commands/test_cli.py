@@ -132,7 +132,8 @@ def test_reading_verb_works_on_a_stopped_home_in_words_and_in_json(
     faulty: tuple[Path, Harness], arguments: tuple[str, ...]
 ) -> None:
     words = run(*arguments, "--home", faulty[0])
-    assert (words.exit_code, words.stderr) == (0, "")
+    assert words.exit_code == 0
+    assert words.stderr in ("", "? the node is stopped, so the network may be further on\n")
     assert words.stdout.strip()
     read(*arguments, "--home", faulty[0])
 

@@ -118,12 +118,12 @@ def test_an_epsilon_that_would_round_to_no_noise_is_refused(tmp_path):
 @pytest.mark.parametrize(
     ("init", "join", "typed", "mode"),
     [
-        ((), ("--yes",), "", "automatic"),
+        ((), ("--yes",), "", "manual"),
         ((), ("--yes", *MANUAL), "", "manual"),
         (MANUAL, ("--yes",), "", "manual"),
         (MANUAL, ("--yes", "--approval", "automatic"), "", "automatic"),
-        ((), (), "y\n\n", "manual"),
-        ((), (), "y\nautomatic\n", "automatic"),
+        ((), (), "y\n", "manual"),
+        (("--approval", "automatic"), (), "y\n", "automatic"),
     ],
 )
 def test_join_sets_the_approval_mode_and_states_the_real_limit(tmp_path, monkeypatch, init, join, typed, mode):
@@ -137,10 +137,10 @@ def test_join_sets_the_approval_mode_and_states_the_real_limit(tmp_path, monkeyp
     assert (status["approval"], status["pending_tasks"], len(approved_tasks(home))) == (mode, [], mode == "manual")
 
 
-def test_a_newcomer_can_choose_manual_approval(tmp_path):
+def test_a_newcomer_approves_manually(tmp_path):
     founded(tmp_path)
     own = ("--home", tmp_path / "new", "--data", patients(tmp_path, "new"))
-    assert read("init", "--genesis", tmp_path / "genesis.json", *own, *MANUAL)["approval"] == "manual"
+    assert read("init", "--genesis", tmp_path / "genesis.json", *own)["approval"] == "manual"
     assert read("status", *own[:2])["privacy"]["agreed_epsilon"] == pytest.approx(2)
 
 

@@ -123,8 +123,8 @@ async def test_the_commands_show_the_query_and_other_machines_get_no_figures(tmp
 
 @pytest.mark.parametrize("is_removed", [False, True])
 def test_blanket_consent_does_not_extend_to_the_further_columns_of_a_table(tmp_path, is_removed):
-    site = Site(tmp_path)
-    site.command("data", "add", "study", tmp_path / "north.csv", "--task", 0, "--exact")
+    site = Site(tmp_path, init=("--unit", "none"))
+    site.command("data", "add", "study", tmp_path / "north.csv", "--task", 0, "--exact", "--unit", "none")
     if is_removed:
         site.command("data", "remove", "study")
     added = site.command("data", "add", "study", *write_table(tmp_path), "--force")

@@ -554,6 +554,8 @@ class Reexecution(TypedDict):
     losses: int
     recomputed: int
     not_recomputed: NotRequired[Sequence[str]]
+    is_withheld: NotRequired[bool]
+    """Whether files are missing that peers do not send, because this node neither validates nor took part."""
 
 
 class SkippedRounds(TypedDict):

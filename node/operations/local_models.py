@@ -45,7 +45,7 @@ from bflnode.node.workers.worker_protocol import Memory
 from bflnode.storage.home_lock import running_pid
 
 from .errors import OperationError
-from .results import fetch_result, site_weights
+from .results import fetch_result, require_obtainable, site_weights
 from .waiting import ignore
 
 FETCH_WAIT_S = 10.0
@@ -60,6 +60,7 @@ def current_model(reader: Reader, notify: Notify = ignore, **choice: Any) -> Mod
     """The model that the node trains from next. A running node gets some time to fetch and to personalise it."""
     deadline = time.monotonic() + FETCH_WAIT_S
     while (found := reader.model(**choice))["path"] is None and reader.is_running and time.monotonic() < deadline:
+        require_obtainable(found)
         ask_peers(reader, found)
         time.sleep(POLL_S)
     if "is_personalising" in found.get("site", ()) and reader.is_running:  # the model's cautions report a failure
@@ -93,6 +94,7 @@ def ask_peers(reader: Reader, found: Model) -> None:
 
 def stored_path(found: Model) -> str:
     """The file of a model; it must be on this disk."""
+    require_obtainable(found)
     if found["path"] is None and "download" in found:
         raise OperationError(
             f"the {found['origin']} is still being downloaded ({download_text(found['download'])}): "

@@ -10,13 +10,16 @@ from bflnode.consensus.lightclient.proof_file import MAX_PROOF_FILE_BYTES, analy
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.queries.analyses import stored_analysis
 from bflnode.node.runtime.node import Node
+from bflnode.node.state.file_access import withholding_reason
 
 
 async def fetched_analysis(
     node: Node, task: Task, settled: SettledRound | None, patience_s: float, limiter: trio.CapacityLimiter
 ) -> AnalysisInfo:
     """The result after a round. It is "unavailable" if a file is too large, or does not arrive in time."""
+    history = node.chain.store.history(node.chain.tree)
     with trio.move_on_after(patience_s), suppress(Rejection):
         for blob in () if settled is None else analysis_files(task, settled):
-            await node.exchange.fetch(blob, max_bytes=MAX_PROOF_FILE_BYTES)
+            if not withholding_reason(history, task, node.key.account, blob):
+                await node.exchange.fetch(blob, max_bytes=MAX_PROOF_FILE_BYTES)
     return await trio.to_thread.run_sync(stored_analysis, node.blobs, task, settled, limiter=limiter)

@@ -4,12 +4,12 @@ Methods and pages are closed unless they are listed here. Answers come from an i
 the journal, so they cannot contain what the node has measured on its data.
 """
 
-from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.chain.task import Task
+from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api import chain_types, learning_types
@@ -17,9 +17,8 @@ from bflnode.node.api.errors import ForbiddenError
 from bflnode.node.api.wait_types import TaskProgress
 from bflnode.node.queries.dispatch import INSPECTIONS
 from bflnode.node.queries.inspector import Inspector
-from bflnode.node.queries.models import without_moments
 from bflnode.node.runtime.node import Node
-from bflnode.node.state.file_access import is_public_file
+from bflnode.node.state.file_access import is_public_file, pooled_models
 from bflnode.node.state.journal import Journal, RoundEntry
 from bflnode.node.task_profile import profile_of
 
@@ -143,32 +142,13 @@ def _is_shared(state: StateReader, task: Task, found: learning_types.Model) -> b
     """
     if found["is_initial"]:
         return is_public_file(state, task, task.specification.initial_model)
+    blob = BlobId(bytes.fromhex(found["id"]))
     for number in range(found["round"], 0, -1):
         settled = SETTLED.get(state, settled_key(task.id, number))
-        if settled is None or (aggregation := without_moments(task, settled).aggregation) is None:
+        if settled is None or (aggregation := settled.aggregation) is None:
             continue
-        computed = [output.hex() for output in aggregation.outputs[: -1 if aggregation.keeps_result else None]]
-        if found["id"] in computed:
-            return _is_shared_output(task, settled, computed.index(found["id"]), len(computed))
+        if blob in aggregation.outputs[: -1 if aggregation.keeps_result else None]:  # this round has computed it
+            if profile_of(task).has_clusters:
+                return blob in pooled_models(task, aggregation)
+            return blob == aggregation.outputs[0] and len(settled.included) > 1
     return False
-
-
-def _is_shared_output(task: Task, settled: SettledRound, position: int, output_count: int) -> bool:
-    assert settled.aggregation is not None
-    if not profile_of(task).has_clusters:
-        return position == 0 and len(settled.included) > 1
-    cluster_count = len(settled.aggregation.centroids)
-    if position >= cluster_count:
-        return len(settled.included) > 1
-    return position in shared_clusters(settled.aggregation.labels, has_mean=output_count > cluster_count)
-
-
-def shared_clusters(labels: Iterable[int], *, has_mean: bool) -> set[int]:
-    """The clusters whose models reveal no single update, given each aggregated site's cluster.
-
-    A cluster of one site has that site's update as its model. If there is only one such cluster, subtracting all the
-    others from the global mean would give it too, so the smallest other one is withheld (complementary suppression).
-    """
-    sizes = Counter(labels)
-    shared = sorted((label for label in sizes if sizes[label] > 1), key=lambda label: (sizes[label], -label))
-    return set(shared[1:] if has_mean and len(sizes) - len(shared) == 1 else shared)

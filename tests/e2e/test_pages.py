@@ -254,11 +254,11 @@ def test_a_login_link_opens_from_its_private_file(chromium: Any, network: Networ
 def test_a_halt_is_shown_while_the_focus_is_inside_the_page(visit: Callable[..., Any], network: Network) -> None:
     page = visit()
     page.get_by_role("heading", name="All health checks pass").wait_for()
-    page.locator("main summary").first.click()
+    page.locator("main a").first.focus()
     network.down("node3", "node4")
     try:
         page.locator("h1.bad").wait_for()
-        assert page.evaluate("document.activeElement.tagName") == "SUMMARY"
+        assert page.evaluate("document.activeElement.textContent") == "Chain"
     finally:
         network.up("node3", "node4")
 

@@ -22,7 +22,7 @@ from bflnode.node.queries import reader
 from bflnode.node.queries.dispatch import INSPECTIONS
 from bflnode.node.rpc.access import token_of
 from bflnode.node.rpc.methods import RpcMethods
-from bflnode.node.rpc.public import PUBLIC_METHODS, PUBLIC_PAGES, shared_clusters
+from bflnode.node.rpc.public import PUBLIC_METHODS, PUBLIC_PAGES
 from bflnode.node.rpc.server import make_application
 from bflnode.node.stewardship.login_links import create_code, reset_codes
 from bflnode.storage.home_lock import HomeLock
@@ -141,21 +141,6 @@ async def test_public_queries_give_no_single_sites_model(tmp_path):
             assert (await model(BEARER, **choice))["result"]["id"] == update["id"]
         for cluster in (await http.post("/", json=call("clusters", number="1"))).json()["result"]["clusters"]:
             assert ("result" in await model(cluster=cluster["label"], number="1")) <= (cluster["size"] > 1)
-
-
-@pytest.mark.parametrize(
-    ("labels", "has_mean", "shared"),
-    [
-        ([0, 0, 1, 1], True, {0, 1}),
-        ([0, 0, 0, 1], False, {0}),
-        ([0, 0, 0, 1], True, set()),
-        ([0, 0, 0, 1, 1, 2], True, {0}),
-        ([0, 0, 1, 2], True, {0}),
-        ([0], False, set()),
-    ],
-)
-def test_no_single_update_follows_from_the_shared_clusters(labels, has_mean, shared):
-    assert shared_clusters(labels, has_mean=has_mean) == shared
 
 
 def test_a_token_is_made_once_for_its_owner_only(tmp_path):

@@ -53,7 +53,7 @@ class TextSite(Site):
         network.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items()))
         self.created = self.command("init", "--network", network, "--name", "north", "--data", messages(folder, **data))
         read("found", network, self.home.root / "north.member", "-o", folder / "genesis.json")
-        self.command("join", folder / "genesis.json", "--yes")
+        self.command("join", folder / "genesis.json", "--yes", "--approval", "automatic")
         self.gate = Gate(DatasetStore(self.home))
         self.context = genesis_context(self.home, self.home.load_genesis())
 

@@ -14,7 +14,7 @@ from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.errors import ForbiddenError
-from bflnode.node.api.wait_types import TaskProgress
+from bflnode.node.api.wait_types import BASELINE, FINAL_SCORING, TaskProgress
 from bflnode.node.queries.dispatch import INSPECTIONS
 from bflnode.node.queries.inspector import Inspector
 from bflnode.node.runtime.node import Node
@@ -26,7 +26,6 @@ from .access import TOKEN_ADVICE
 from .methods import RpcMethods
 from .metrics import basic_metrics_text
 from .model_answer import ModelAnswer, open_model
-from .progress import BASELINE, FINAL_SCORING
 from .vital_signs import basic_signs
 
 PUBLIC_METHODS = frozenset(

@@ -16,7 +16,6 @@ from bflnode.node.commands.console.options import (
     reading_options,
     require_options_after_verb,
     rpc_url,
-    writing_options,
 )
 from bflnode.node.commands.console.output import emit, facts, paragraph, table
 from bflnode.node.formatting import moment
@@ -84,7 +83,7 @@ def peers_list(home: "Home", as_json: bool, banned: bool) -> None:
     "--for", "duration", metavar="TIME", help="Duration of the ban, such as 90s, 30m, 12h or 7d; default: permanent."
 )
 @click.option("--reason", default="", help="Reason for the ban, shown in the ban list and sent to the peer.")
-@writing_options
+@reading_options
 def peers_ban(target: str, duration: str | None, reason: str, home: "Home", as_json: bool) -> None:
     """Ban a peer or an IP address, and close its connections.
 
@@ -106,7 +105,7 @@ def peers_ban(target: str, duration: str | None, reason: str, home: "Home", as_j
 
 @peers.command("unban", epilog=examples("bflnode peers unban 12D3KooWGC6TvWhfajpgX6wvJHhYvKpTGRW4xGdjw3cPhZ7fkgcz"))
 @click.argument("target", metavar="PEER_ID|ADDRESS")
-@writing_options
+@reading_options
 def peers_unban(target: str, home: "Home", as_json: bool) -> None:
     """Lift a ban, so that the peer can reconnect at once."""
     target = _target(target)

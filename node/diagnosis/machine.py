@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from bflnode.node.config.environment import unknown_variables
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.proxy import choose_proxy
 from bflnode.node.config.settings import Configuration, shard_path
@@ -46,7 +45,6 @@ def machine_checks(patient: Patient) -> list[Check]:
     return [
         ok("node", THIS_NODE, f"it {state}"),
         _files_check(patient),
-        *(warning("environment", THIS_NODE, text, advice) for text, advice in unknown_variables()),
         *_proxy_checks(patient.configuration),
         *congestion_checks(),
         *_notification_checks(patient),

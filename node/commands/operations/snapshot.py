@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import click
 
-from bflnode.node.commands.console.options import asking, examples, reading_options, writing_options
+from bflnode.node.commands.console.options import asking, examples, reading_options
 from bflnode.node.commands.console.output import emit, facts, notify, size_text, table
 from bflnode.node.formatting import moment
 from bflnode.node.wait_notices import long_step
@@ -66,7 +66,7 @@ def _render_list(answer: "list[chain_types.Snapshot]") -> None:
 
 
 @snapshot.command("create", epilog=examples("bflnode snapshot create", "bflnode snapshot create --json"))
-@writing_options
+@reading_options
 def snapshot_create(home: "Home", as_json: bool) -> None:
     """Create a snapshot of the current state.
 
@@ -92,7 +92,7 @@ def _render_created(answer: "chain_types.Snapshot") -> None:
 
 @snapshot.command("delete", epilog=examples("bflnode snapshot delete 1200"))
 @click.argument("height", type=click.IntRange(1))
-@writing_options
+@reading_options
 def snapshot_delete(height: int, home: "Home", as_json: bool) -> None:
     """Delete the snapshot at a height.
 

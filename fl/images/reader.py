@@ -21,6 +21,7 @@ from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, content_d
 from bflnode.fl.support.progress import Progress, silent
 
 from ._pixels import MODES
+from .dicom_patients import with_dicom_patients
 from .file import DecodedImage, UnreadableImage, decode_image
 from .file_tree import is_image_file, read_files
 from .intensity import Intensity, Remark, suggest_range
@@ -161,7 +162,8 @@ class ImageReader:
 
     def labelled(self, rows: Rows) -> ImageFolder:
         """Return the dataset without copies, and log the warnings."""
-        listing, entries = self._listing, self._entries(rows)
+        listing = self._listing = with_dicom_patients(self._listing, self._entries(rows), self._header_patients)
+        entries = listing.entries
         self._find_copies(entries)
         entries = [entry for entry in entries if entry.path not in self._copies]
         used = {entry.label for entry in entries}
@@ -191,7 +193,7 @@ class ImageReader:
                 return LabelledData(inputs, labels, listing.class_names, units=units, digests=digests)
 
         scaling = describe_default_scaling(self._remarks, len(entries))
-        self._warn(len(entries), (*scaling, *self._undeclared_patients(entries)))
+        self._warn(len(entries), scaling)
         counts = {remark: len(set(names) - self._extents.keys()) for remark, names in self._remarks.items()}
         is_ruled_out = rules_out_range(self._remarks, len(entries))
         suggested = None if is_ruled_out else suggest_range(counts, list(self._extents.values()))
@@ -254,17 +256,6 @@ class ImageReader:
                     f"files, such as {printable(str(others[-1]))}, count as copies: remove the duplicates"
                 )
             self._copies |= dict.fromkeys(copies, first)
-
-    def _undeclared_patients(self, entries: Iterable[ImageEntry]) -> Iterator[str]:
-        """Warn if a DICOM patient ID spans several units. It is never the unit: anonymisers often write a constant."""
-        pairs = {(self._header_patients.get(entry.path), entry.patient or entry.path) for entry in entries}
-        if repeated := sum(count > 1 for count in Counter(patient for patient, _ in pairs if patient).values()):
-            unit = "patient" if self._listing.unit else "image"
-            yield (
-                f"{repeated} DICOM patient IDs occur in several {unit}s, but differential privacy and the train/test "
-                f"split apply per {unit}: give each person one folder, <class>/<patient>/<image>, or use a labels "
-                "table with a patient column"
-            )
 
     def _left_out(self) -> str:
         readable = len(self._digests.keys() - self._unread.keys())

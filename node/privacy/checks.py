@@ -13,6 +13,7 @@ from bflnode.fl.data.manifest import RECIPE_PREFIX
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.forest import TREES
+from bflnode.node.config.toml_file import shown
 from bflnode.node.data._recipe_errors import UnapprovedRecipeError
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
@@ -20,6 +21,7 @@ from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 from .context import NO_TASK, Context, TaskView
 from .datasets.input_shapes import shape_refusal
 from .datasets.rebuilt_home import ON_HOLD, is_on_hold
+from .datasets.row_units import check_repeated_persons
 from .datasets.store import DatasetStore
 from .datasets.withdrawal_checks import check_withdrawals
 from .disclosure._task_consents import CODE, TaskConsentError, can_lift_default, check_default_lifted
@@ -29,7 +31,7 @@ from .disclosure.exact import check_history, has_row_sets, other_analyses
 from .disclosure.thresholds import check_raised_thresholds
 from .guarantee import is_of_table
 from .output_classes import OutputClass, output_class
-from .policy import Policy, PolicyError
+from .policy import Policy, PolicyError, load_policies
 from .preparation import manifest_model
 
 
@@ -57,6 +59,7 @@ class Release:
 
 def check_policy(release: Release) -> None:
     """Apply the checks of all outputs, then those of the output's class. A requester's file has its own list."""
+    require_known_policies(release.store)
     if release.entry.event is Event.PUBLISHED:
         for check in PUBLISHED_FILE_CHECKS:
             check(release)
@@ -68,6 +71,22 @@ def check_policy(release: Release) -> None:
     _label_report(release)
     for check in CHECKS[output_class(release.task, release.entry)]:
         check(release)
+
+
+def require_known_policies(store: DatasetStore) -> None:
+    """Raise `PolicyError` while a policy names a dataset that the home has never had.
+
+    Such a name is probably misspelt, and nothing tells which dataset lacks the policy that was meant for it.
+    """
+    unknown = load_policies(store.home).keys() - set(store.names())
+    if unknown:
+        unknown -= {*store.former_names(), *(entry.dataset for entry in store.ledger.entries())}
+    if unknown:
+        raise PolicyError(
+            f"no dataset is used while {store.home.policy_file} has a policy for the unknown dataset "
+            f"{shown(min(unknown))}: correct its name (`bflnode data list` has the names), add that dataset, or "
+            "delete the entry"
+        )
 
 
 def _not_rejected(release: Release) -> None:
@@ -119,6 +138,8 @@ def _privacy_unit(release: Release) -> None:
     entry, unit = release.entry, release.policy.unit
     if unit and entry.version and not entry.unit:
         raise PolicyError(f"dataset {entry.dataset} has lost its privacy unit: add it again with --unit {unit}")
+    if release.task.participant is None:  # a task that has registered the dataset trains to its end
+        check_repeated_persons(release.store.path(entry.dataset), entry)
 
 
 def _optional_privacy(release: Release) -> None:

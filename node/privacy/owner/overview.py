@@ -224,7 +224,7 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
     if not profile.has_model:
         answer["analysis"] = profile.method
     else:
-        answer["has_public_metrics"] = gate.allows_metrics(context, task.key, name)
+        answer["has_public_metrics"] = False
     if profile.colluders is not None or profile.needs_exact_consent:
         answer["is_exact"] = profile.needs_exact_consent
     if task.terms is not None and profile.colluders is not None:

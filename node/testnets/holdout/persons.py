@@ -48,7 +48,8 @@ def read_with_persons(
         return load(site.kind, site.path, LoadOptions(labels=source.labels, is_for_new_model=True, progress=progress))
     if site.kind != TABLE or whole.unit:
         return whole
-    rows = read_texts(site.path, LoadOptions(text=network.text, table=TableOptions(target=network.target)))
+    table = TableOptions(target=network.target, unit=wish.unit)
+    rows = read_texts(site.path, LoadOptions(text=network.text, table=table))
     return with_persons(whole, rows.texts, persons(rows.table), always=is_one_of_several)
 
 
@@ -71,7 +72,7 @@ def _read_table(
 
 
 def with_declared_units(shard: Shard) -> Shard:
-    """Persons that were only recognised by a column's name do not become the privacy unit."""
+    """A column such as `id` that does not repeat at a site only guides the hold-out, and is no privacy unit."""
     if shard.unit:
         return shard
     return replace(shard, train=replace(shard.train, units=None), test=replace(shard.test, units=None))

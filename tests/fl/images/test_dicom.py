@@ -10,9 +10,11 @@ from pydicom import Dataset, uid
 from pydicom.pixels.decoders.base import get_decoder
 
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.images import dicom as image_dicom
 from bflnode.fl.images.file import UnreadableImage, decode_image
 from bflnode.fl.images.folder import load_image_folder, load_images
+from bflnode.fl.images.labels import LabelOptions
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
@@ -114,7 +116,7 @@ def test_export_of_a_pacs_is_read(tmp_path: Path, write: Callable[..., Path], ca
     files = {"a/IM1": image, "b/1.2.840.7": image, "DICOMDIR": plan, "plans/1/RP1": plan}
     assert load_image_folder(write(tmp_path / "export", files)).train.histogram() == (1, 1)
     assert "left out: 1 unreadable: plans/1/RP1 is a DICOM file without an image" in caplog.text
-    assert "1 DICOM patient IDs occur in several images" in caplog.text
+    assert "only one DICOM patient ID" in caplog.text
     assert "2 of 2 images declare burned-in text" in caplog.text
     assert "SECRET" not in caplog.text
 
@@ -149,3 +151,21 @@ def test_missing_extra_is_named_once_for_all_files(tmp_path: Path, monkeypatch: 
     monkeypatch.setitem(sys.modules, "pydicom", None)
     with pytest.raises(DatasetError, match=r"IM02 and 47 more is a DICOM file: install bflnode\[dicom\]$"):
         load_images(tmp_path, (1, 1, 4))
+
+
+def test_the_patient_id_is_the_unit_of_images_that_have_no_other(tmp_path: Path) -> None:
+    def read(pattern: str, unit: str = "", **others: bytes) -> tuple[str, int]:
+        files = {pattern.format(one): dicom(STORED + one, PatientID=f"P{one % 3}") for one in range(6)}
+        folder = write_tree(
+            tmp_path / str(len(list(tmp_path.iterdir()))), files | {f"a/{name}": one for name, one in others.items()}
+        )
+        images = load_image_folder(folder, class_names=("a", "b"), labels=LabelOptions(unit=unit))
+        return images.unit, unit_count(images.train)
+
+    assert read("a/IM{}") == read("a/series{}/IM", "dicom_patient_id") == ("dicom_patient_id", 3)
+    assert read("a/IM{}", "none") == read("a/series{}/IM", "none") == ("", 6)
+    assert read("a/series{}/IM", "patient") == ("patient", 6)
+    with pytest.raises(DatasetError, match=r"give --unit dicom_patient_id if .* or else --unit patient$"):
+        read("a/series{}/IM")
+    with pytest.raises(DatasetError, match="is the privacy unit, but is missing in a/IM9"):
+        read("a/IM{}", IM9=dicom(STORED))

@@ -205,6 +205,7 @@ def test_a_backup_of_the_configuration_alone_keeps_binding_split_and_budget(site
     rows = training_rows(site.train(1, 1).path)
     shutil.rmtree(site.home.root / "data")
     site.command("data", "add", "shard", patients(site.folder, "north"))
+    site.home.confirm_withdrawals()
 
     assert site.budget()["agreed_epsilon"] == pytest.approx(2)
     with pytest.raises(PolicyError):
@@ -233,7 +234,7 @@ def test_only_new_people_get_a_separate_budget(site):
     site.command("data", "add", "copy", north)
     with pytest.raises(PolicyError, match="the home's privacy budget"):
         site.register(number, "copy")
-    assert "also in dataset shard" in refused(site, "data", "policy", "copy", "--disjoint")
+    assert "200 persons of dataset copy" in refused(site, "data", "policy", "copy", "--disjoint")
     site.command("data", "remove", "copy")
     assert "cannot move" in refused(site, "data", "policy", "shard", "--disjoint")
     site.command("data", "remove", "shard")
@@ -250,7 +251,7 @@ def test_only_new_people_get_a_separate_budget(site):
 def test_a_stored_dataset_is_split_again_before_private_use(site, is_external):
     keyed, shard = training_rows(site.home.shard), load_shard(site.home.shard)
     path = site.folder / "own.npz" if is_external else site.home.shard
-    save_shard(path, replace(split_off_tests(joined(shard.train, shard.test)), schema=shard.schema))
+    save_shard(path, replace(split_off_tests(joined(shard.train, shard.test)), schema=shard.schema, unit=shard.unit))
     site.gate = Gate(DatasetStore(site.home, path))
     site.register(0)
     assert training_rows(site.train(0, 1).path) == keyed

@@ -210,7 +210,7 @@ def test_a_dry_run_states_price_visibility_and_warnings(folder):
     (folder / "task.toml").write_text(tomli_w.dumps(table(settings)))
     plan = read("task", "publish", folder / "task.toml", "--dry-run", "--home", home.root)
     assert (plan["cost"], plan["participants"]) == (200_000, [3, 3, 20])
-    assert plan["visibility"].startswith("all members see each site's sums over its rows, with noise")
+    assert plan["visibility"].startswith("validators and participants see each site's sums over its rows, with noise")
     assert "tasks.longest_round is 3600" in plan["notes"][0]
     assert "valued = 1 of 201 rounds" in plan["notes"][1]
 

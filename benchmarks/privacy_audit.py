@@ -162,7 +162,7 @@ def write_neighbours(folder: Path, *, has_units: bool, canary_copies: int = 1) -
 
 def read(path: Path, fault: Fault, *, has_units: bool) -> Shard:
     """Read a table. Marking the reader's seeded split as explicit keeps the store from replacing it."""
-    unit = "patient" if has_units and fault not in (Fault.RELEASED, Fault.IGNORED_UNITS) else ""
+    unit = "patient" if has_units and fault not in (Fault.RELEASED, Fault.IGNORED_UNITS) else "none"
     shard = load("table", path, LoadOptions(table=TableOptions(schema=Schema.from_document(SCHEMA), unit=unit)))
     return replace(shard, split=EXPLICIT_SPLIT) if fault in (Fault.RELEASED, Fault.SEEDED_SPLIT) else shard
 

@@ -110,8 +110,8 @@ def place_by_table(
             "name the column with the file names with --image-column"
         )
     if patient is None and not stated and options.finds_unit:
-        others = replace(table, columns=tuple(column for column in table.columns if column is not key))
-        patient = _column(table, find_unit(others, [options.target]), ())
+        without_key = replace(table, columns=tuple(column for column in table.columns if column is not key))
+        patient = _column(table, find_unit(without_key, [options.target]), ())
     used = {row for rows in rows_of.values() for row in rows}
     excluded = _excluded_rows(table, answers, notes)
     left_out = {name for name, rows in rows_of.items() if not excluded.isdisjoint(rows)}

@@ -320,7 +320,9 @@ class UsedPersons:
         """The entries of `used.json` that hold for today's files."""
         stored = self._stored_index()
         with disk_errors(self._folder, "reading fingerprints of a dataset"):
-            found = {budget: (_file_hash(path, file_state(path)),) for budget, path in self.files().items()}
+            found: dict[str, tuple[str, ...]] = {
+                budget: (_file_hash(path, file_state(path)),) for budget, path in self.files().items()
+            }
         if stored.hashes is not None:
             return stored.of_budgets(
                 {name: one for name, one in found.items() if one[0] in stored.hashes.get(name, ())}

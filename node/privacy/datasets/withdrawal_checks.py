@@ -177,6 +177,11 @@ def check_withdrawals(store: Datasets, entry: Entry) -> None:
             "this home was restored or copied, so its withdrawal list may be out of date: check it with "
             "`bflnode data withdraw --confirm-list`"
         )
+    if not listed.history and any(one.note == _WITHDRAWAL_NOTE for one in store.ledger.entries("")):
+        raise PolicyError(
+            "people have withdrawn from this home, but its withdrawal list is gone: give them to `bflnode data "
+            "withdraw --allow-unknown` again, or if there are none, run `bflnode data withdraw --confirm-list`"
+        )
     if not listed.people:
         return
     current = store.version(name)

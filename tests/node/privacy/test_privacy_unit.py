@@ -49,6 +49,18 @@ def test_a_patient_with_several_visits_counts_once_and_can_withdraw(site):
     assert site.command("data", "withdraw", "north7", "--yes")["datasets"][0]["rows"] == 3
 
 
+def test_a_withdrawal_list_that_is_gone_with_its_stamp_stops_all_releases(site):
+    add(site, visits(site.folder))
+    site.command("data", "withdraw", "north7", "--yes")
+    site.home.withdrawal_file.unlink()
+    site.home.withdrawal_stamp_file.unlink()
+    add(site, visits(site.folder))
+    with pytest.raises(PolicyError, match="its withdrawal list is gone"):
+        site.register(0)
+    site.command("data", "withdraw", "north7", "--allow-unknown", "--yes")
+    site.register(0)
+
+
 def test_the_owner_can_take_back_a_found_unit_and_later_exports_keep_that(site):
     path = visits(site.folder)
     add(site, path)

@@ -29,7 +29,8 @@ async def played(tmp_path, task, steps):
     world = world_of(tmp_path, ROWS, exact=True, privacy="optional")
     world.publish(**task)
     for site in world.sites:
-        approve(site.gate, site.context(), site.task, "shard", Consent.EXACT)
+        named = ["unmasked-sums"] * (site.task.has_exact_sums and not site.task.is_masked)
+        approve(site.gate, site.context(), site.task, "shard", Consent.EXACT, named=named)
     for _ in range(steps):
         await world.step()
     return world.sites[0]

@@ -255,12 +255,13 @@ def test_a_halt_is_shown_while_the_focus_is_inside_the_page(visit: Callable[...,
     page = visit()
     page.get_by_role("heading", name="All health checks pass").wait_for()
     page.locator("main a").first.focus()
-    network.down("node3", "node4")
+    for name in ("node3", "node4"):
+        network.down(name)
     try:
         page.locator("h1.bad").wait_for()
         assert page.evaluate("document.activeElement.textContent") == "Chain"
     finally:
-        network.up("node3", "node4")
+        network.up()
 
 
 def test_a_page_says_that_its_node_is_away_and_goes_on_when_it_is_back(tab: Any, network: Network) -> None:

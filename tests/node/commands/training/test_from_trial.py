@@ -101,7 +101,7 @@ def test_a_table_trial_gives_the_dictionary_and_the_same_task(options, drafts):
     assert draft.body.specification.deadlines.registration_ms == WEEK_MS
     stored = load_shard(Home(Path("north")).shard)
     assert len(stored.train) + len(stored.test) == 240
-    assert stored.unit == "person" * ("--unit" in options)
+    assert stored.unit == "person"
     assert derivation(Schema.from_bytes(stored.schema), Schema.from_bytes(draft.schema)).filters == ()
     assert "Every invited member receives it" in shown
     assert "age = { centre = " in shown

@@ -88,8 +88,3 @@ def _remedy(name: str, settings: list[str]) -> str:
     return _GUESSES.get(name) or (
         f"use {PREFIX}{similar[0]}" if similar else f"write a setting as {PREFIX}SECTION__KEY"
     )
-
-
-def unknown_variables() -> Iterator[tuple[str, str]]:
-    """Nothing: `setting_variables` refuses an unknown variable."""
-    return iter(())

@@ -17,6 +17,7 @@ from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.formatting import short
+from bflnode.node.privacy.checks import require_known_policies
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.outputs.stored_models import RESTORE_ADVICE, DamagedModelError, stored_models
@@ -70,6 +71,10 @@ def _privacy_faults(store: DatasetStore) -> list[DataFault]:
     home = store.home
     if not home.genesis_file.exists():
         return []
+    try:
+        require_known_policies(store)
+    except (HomeError, StorageError) as error:
+        return [DataFault("privacy", "the datasets' policies cannot be applied", str(error))]
     try:
         recipe_tasks = [entry.task for entry in Journal(home.rounds).entries() if entry.reported is not None]
         found = findings(Gate(store), genesis_context(home, home.load_genesis()), recipe_tasks)

@@ -33,7 +33,7 @@ def second(trial, schema, *, name="second", consent=Consent.EXACT, version=2, **
     """The first site's refusal of a description with another schema; empty if it registers."""
     trial.sites[0].add(schema, name, **options)
     try:
-        trial.sites[0].join(trial.publish("describe", schema=schema, version=version), name, consent)
+        trial.sites[0].join(trial.publish("describe", schema=schema, version=version), name, consent, ["empty-cells"])
     except PolicyError as refusal:
         return str(refusal)
     return ""

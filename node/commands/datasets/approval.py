@@ -89,7 +89,7 @@ def task_pending(home: "Home", as_json: bool) -> None:
         "bflnode task approve odds --exact",
         "bflnode task approve forest --exact --allow no-privacy --allow histograms",
         "bflnode task approve photos --allow download --allow embedding",
-        "bflnode task approve scans --recipe my-recipe --sandbox",
+        "bflnode task approve scans --recipe my-recipe",
         "bflnode task approve digits --share-metrics",
     ),
 )

@@ -147,7 +147,7 @@ def _own_data_warnings(testnet: "Testnet") -> list[str]:
 
 def hosted_testnet(home: "Home") -> "Testnet | None":
     """The reachable testnet of which a home is a node."""
-    from bflnode.node.invitations._testnet_owner import owner_homes
+    from bflnode.node.config.testnet_file import owner_homes
 
     if not owner_homes(home):
         return None

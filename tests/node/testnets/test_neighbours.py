@@ -193,7 +193,7 @@ def test_the_host_gets_the_tasks_privacy_text_and_no_finding(make):
 def test_a_corrected_copy_of_the_drafted_schema_serves_a_new_testnet_as_the_warning_says(make):
     options = {"data": table("rows.csv", visits()), "target": "died", "validators": 1}
     warnings = " ".join(host_warnings(make("first", **options)))
-    assert "the privacy unit is one row" in warnings
+    assert "the privacy unit is one person, identified by patient_id" in warnings
     assert "guests read the schema in first/network.toml" in warnings
     drafted = Path("first/network.toml").read_text()
     Path("schema.toml").write_text(re.sub(r"centre = [\d.]+", "centre = 41.5", drafted))

@@ -87,9 +87,6 @@ def cost_text(offer: PendingTask) -> str:
             f"{shared['colluders']} of them collude or omit their noise, to "
             f"{shared['unconditional_epsilon']:.3g} if all do"
         )
-    if "has_public_metrics" in offer:
-        readers = "anybody who reaches its RPC port (rpc.local_metrics)" if offer["has_public_metrics"] else "only you"
-        text += f", and this node shows its local test metrics to {readers}"
     return text
 
 

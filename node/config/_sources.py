@@ -12,7 +12,7 @@ from .environment import setting_variables
 from .home import Home
 from .proxy import SETTING as PROXY_SETTING
 from .proxy import VARIABLES as PROXY_VARIABLES
-from .settings import accepted_settings, environment_settings
+from .settings import accepted_settings, environment_settings, setting_defaults
 
 MASK = "***"
 
@@ -37,7 +37,9 @@ def effective_settings(home: Home) -> tuple[list[Setting], list[str]]:
     """
     configuration, faults = accepted_settings(home)
     given, settings = configuration.model_dump(exclude_unset=True), []
-    in_environment, variables = (environment_settings(given), setting_variables()) if given else ({}, {})
+    in_environment, variables = (
+        (environment_settings(given), setting_variables(setting_defaults())) if given else ({}, {})
+    )
     for path, configured, is_secret in _leaves(configuration):
         value, name = configured, ".".join(path)
         variable = variables.get(path) or variables[path[:1]] if _has(in_environment, path) else None

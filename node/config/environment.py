@@ -1,11 +1,11 @@
 """The `BFLNODE_` environment variables: those that are settings, and the refusal of unknown ones.
 
-Every command imports this module, so it imports the settings only if a variable may be one.
+Every command imports this module, so it does not import the settings, which are slow to import.
 """
 
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from difflib import get_close_matches
 
 from .home import HomeError
@@ -41,17 +41,15 @@ _GUESSES: Mapping[str, str] = {
 """Advice for natural guesses, for which the most similar name would be wrong or missing."""
 
 
-def setting_variables() -> dict[tuple[str, ...], str]:
-    """The variable of each setting or section that has one, by path such as `("p2p", "port")`.
+def setting_variables(known: Collection[tuple[str, ...]]) -> dict[tuple[str, ...], str]:
+    """The variable of each setting or section, by path. `known` has the settings' paths, such as `("p2p", "port")`.
 
     Raises:
         HomeError: a variable is unknown, or two set one thing. No message quotes a value, which may be a secret.
     """
     found: dict[tuple[str, ...], str] = {}
     for variable in _candidates():
-        from .settings import setting_defaults
-
-        name, known = variable.upper().removeprefix(PREFIX), setting_defaults()
+        name = variable.upper().removeprefix(PREFIX)
         path = tuple(name.lower().split("__"))
         is_section = any(path == other[:-1] for other in known) and os.environ[variable].lstrip().startswith("{")
         if path == ("rpc", REMOVED_SETTING):
@@ -66,10 +64,9 @@ def setting_variables() -> dict[tuple[str, ...], str]:
     return dict(sorted(found.items()))
 
 
-def require_known_variables() -> None:
-    """Refuse a misspelt `BFLNODE_HOME` and the like, also in a command that reads no settings; raises `HomeError`."""
-    if any("__" not in variable for variable in _candidates()):
-        setting_variables()
+def may_have_misspelt_option() -> bool:
+    """Whether a variable may be meant for `BFLNODE_HOME` or the like, which matters also where no setting is read."""
+    return any("__" not in variable for variable in _candidates())
 
 
 def _candidates() -> Iterator[str]:

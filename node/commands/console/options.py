@@ -180,7 +180,6 @@ class OwnPath(click.Path):
 def _as_home(context: click.Context, parameter: click.Parameter, value: Path) -> "Home":
     from bflnode.fl.support.devices import DeviceSetting, device_setting
     from bflnode.node.config.broken_links import require_intact_links
-    from bflnode.node.config.environment import require_known_variables
     from bflnode.node.config.home import Home, require_owner
 
     def configured_device() -> DeviceSetting:
@@ -200,11 +199,20 @@ def _as_home(context: click.Context, parameter: click.Parameter, value: Path) ->
         value = _first_node(context, value)
     command = context.find_root().invoked_subcommand
     if not (context.resilient_parsing or command in ("config", "doctor")):  # these two report it themselves
-        require_known_variables()
+        _require_known_variables()
     if not (context.resilient_parsing or command in _DIAGNOSTIC_COMMANDS or isinstance(context.command, click.Group)):
         require_intact_links(Home(value))
     context.find_root().with_resource(device_setting(configured_device))  # which a usage error closes too
     return Home(value)
+
+
+def _require_known_variables() -> None:
+    from bflnode.node.config.environment import may_have_misspelt_option, setting_variables
+
+    if may_have_misspelt_option():
+        from bflnode.node.config.settings import setting_defaults
+
+        setting_variables(setting_defaults())
 
 
 def _first_node(context: click.Context, folder: Path) -> Path:

@@ -7,7 +7,7 @@ import pytest
 
 from bflnode.node.config.environment import setting_variables
 from bflnode.node.config.home import HomeError, make_home
-from bflnode.node.config.settings import load_configuration
+from bflnode.node.config.settings import load_configuration, setting_defaults
 from tests.node.command_line import run
 
 ROOT = Path(__file__).parents[3]
@@ -38,14 +38,14 @@ def test_every_variable_in_the_source_is_known(monkeypatch):
     source = "".join(file.read_text() for folder in ("fl", "node", "storage") for file in (ROOT / folder).rglob("*.py"))
     for variable in {*re.findall(r"\bBFLNODE_\w+", source), "bflnode_log_level", "BFLNODE_P2P"}:
         monkeypatch.setenv(variable, "{}")
-    assert ("log_level",) in setting_variables()
+    assert ("log_level",) in setting_variables(setting_defaults())
 
 
 def test_variables_of_kubernetes_services_are_not_settings(monkeypatch):
     for service in ("BFLNODE", "BFLNODE_RPC"):
         for suffix in ("SERVICE_HOST", "SERVICE_PORT_RPC", "PORT", "PORT_26657_TCP_ADDR"):
             monkeypatch.setenv(f"{service}_{suffix}", "1")
-    assert setting_variables() == {}
+    assert setting_variables(setting_defaults()) == {}
 
 
 def test_a_command_that_reads_no_settings_refuses_a_misspelt_home(monkeypatch, tmp_path):
@@ -57,7 +57,7 @@ def test_two_spellings_of_a_variable_must_agree(monkeypatch):
     monkeypatch.setenv("BFLNODE_NAME", "one")
     monkeypatch.setenv("bflnode_name", "other")
     with pytest.raises(HomeError, match="BFLNODE_NAME and bflnode_name differ"):
-        setting_variables()
+        setting_variables(setting_defaults())
 
 
 def test_an_empty_variable_never_erases_a_value(monkeypatch, tmp_path):

@@ -267,7 +267,10 @@ def _check_newcomer(store: DatasetStore, context: Context, task: TaskView, entry
     """The results of all earlier analyses can be subtracted at once, so only sites that were in none hide this one."""
     assert task.sums is not None, "an analysis sums vectors"
     cohort = _cohort(task, entry) - ({account_text(task.participant.account)} if task.participant else set())
-    earlier = [other for other in analyses_without_site(store, context, task) if cohort & _sites_of([other])]
+    earlier = analyses_without_site(store, context, task)
+    # Training asks at the approval, before the earlier sites have registered, so that it does not stall later.
+    if entry.event in _RELEASES or task.profile.counts_in_pins:
+        earlier = [other for other in earlier if cohort & _sites_of([other])]
     newcomers = len(cohort - _sites_of(earlier)) + 1
     if entry.event not in _RELEASES:
         newcomers = max(newcomers, task.specification.clients_min - len(_sites_of(earlier)))

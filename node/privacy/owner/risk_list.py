@@ -108,7 +108,7 @@ def _optional_risks(gate: Gate, context: Context, task: TaskView, entry: Entry) 
         yield from _row_risks(gate, context, task, entry)
     if (absent := absence_warnings(gate, context, task, name)) or any(masked_cohorts(store, context, task, entry)):
         yield OTHER_SITES, absent
-    if task.profile.hides_updates and (newcomer := newcomer_warning(store, context, task)):
+    if task.profile.counts_in_pins and (newcomer := newcomer_warning(store, context, task)):
         yield SITE_TOTALS, [newcomer]
     others = list(other_analyses(store, context, task, entry.budget)) if task.profile.counts_in_pins else []
     if others and has_intercept_pair(store, task, others):

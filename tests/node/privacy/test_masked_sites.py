@@ -145,9 +145,8 @@ def test_a_newcomer_whom_masks_cannot_hide_must_accept_that(site, is_masked):
     finish_masked(site, MASKED if is_masked else EXACT, takes_part=False)
     if not is_masked:
         site.change(-1, pinned=(), members=OTHERS)
-    task = replace(publish(site, MASKED), members=OTHERS)
 
-    assert required(site, task) == ["exact", "site-totals"]
+    assert required(site, publish(site, MASKED)) == ["exact", "site-totals"]
     assert required(site, publish(site, EXACT)) == ["exact", "unmasked-sums"]
 
 

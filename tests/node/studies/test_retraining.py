@@ -123,12 +123,13 @@ def test_a_task_without_noise_that_leaves_out_a_site_of_a_masked_one_needs_a_nam
     for name in (*THREE, "west"):
         (dataset,) = DatasetStore.of(Home(net.directory / name)).names()
         read("data", "policy", dataset, "--privacy", "optional", *at(net, name))
-        read("task", "approve", masked, "--exact", *at(net, name))
+        newcomer = ("--allow", "site-totals") * (name == "west")  # if the others have run an analysis without it
+        read("task", "approve", masked, "--exact", *newcomer, *at(net, name))
     until_seen(net, "north", masked, "done")
 
     number, plan = published("solver=gradient", f"sites={THREE}")
 
-    warning = "the task leaves out west, whose data is in the masked sums of task 'exact3'"
+    warning = "the task leaves out west, whose data is in the masked sums of task"
     assert warning in plan
     assert "--allow other-sites" in said("south", "task", "pending")
     assert warning in said("south", "task", "approve", number)

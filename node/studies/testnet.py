@@ -199,7 +199,8 @@ def start_testnet(
             too, except with differential privacy or a recipe's own training loop.
         outcome: the target column or columns, if each dataset is one DataFrame.
         dictionary: the file of the tables' data dictionary.
-        unit: the column or key that identifies a person, whose samples then stay on one side of the split.
+        unit: the column or key that identifies a person, whose samples then stay on one side of the split. By
+            default a table's or DataFrame's column with a name such as `patient_id`; "none" if no column does.
         config: settings of every node by section, such as `{"training": {"sandbox": True}}`. There,
             `"control": False` turns off the local-only baselines, a large part of a long task's CPU time.
         directory: a new folder in which the homes are kept; by default NAME-trial in the working directory. Only

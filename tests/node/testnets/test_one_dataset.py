@@ -69,7 +69,7 @@ def test_a_table_is_divided_whole_with_each_person_at_one_site(options):
     weights = [all_records(shard).exact[:, 0].tolist() for shard in shards()]
     assert sorted(weight for site in weights for weight in site) == [row[1] for row in visits()[1:]]
     assert sum(len(set(site)) for site in weights) == ROWS // 3
-    assert {shard.unit for shard in shards()} == {"patient_id" if "--unit" in options else ""}
+    assert {shard.unit for shard in shards()} == {"patient_id"}
     assert f"visits.csv: 120 samples, {sum(len(shard.train) for shard in shards())} for training" in said
     assert ("random parts of this one dataset" in said) == ("--alpha" not in options)
     assert sorted(path.name for path in Path("net").rglob("*.npz")) == ["shard.npz"] * 3

@@ -11,13 +11,13 @@ from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.proxy import choose_proxy
 from bflnode.node.config.settings import Configuration, shard_path
 from bflnode.node.formatting import split_credentials
-from bflnode.node.founding.safeguards import safeguard_warnings
 from bflnode.node.keys.keystore import PASSPHRASE_FILE_VARIABLE
 from bflnode.node.keys.private_files import NO_PERMISSIONS, is_on_open_disk, is_open_to_all
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.notifications.delivery import DeliveryError, Sender
 from bflnode.node.notifications.outbox import read_outbox
 from bflnode.node.p2p.transport.tunnel import describe_proxy
+from bflnode.node.privacy.datasets.rebuilt_home import ON_HOLD, is_on_hold
 from bflnode.node.runtime.health import NEARLY_FULL_BYTES
 from bflnode.storage._free_space import UNLIMITED_BYTES, free_bytes
 from bflnode.storage.errors import StorageError
@@ -53,7 +53,7 @@ def machine_checks(patient: Patient) -> list[Check]:
         *torch_checks(patient),
         *device_checks(patient),
         *(warning(fault.kind, THIS_NODE, fault.text, fault.advice) for fault in data_faults(patient.home)),
-        *(warning("safeguards", THIS_NODE, cause, advice) for cause, advice in _missing_safeguards(patient.home)),
+        *_hold_checks(patient.home),
         *(ok("sandbox", THIS_NODE, text) for text in recipe_access(patient.home)),
         *(_signer_checks(patient.home) if patient.running is None else ()),
         *(stored_copy_checks(patient) if patient.running is None else ()),
@@ -169,9 +169,10 @@ def private_data_check(home: Home, configuration: Configuration) -> Check:
     return warning("private-files", THIS_NODE, text, f"`chmod go= {found}`")
 
 
-def _missing_safeguards(home: Home) -> list[tuple[str, ...]]:
-    """The cause and the next step of each."""
+def _hold_checks(home: Home) -> Iterator[Check]:
+    """A warning if a rebuilt home waits for its owner."""
     try:
-        return [text.partition(": ")[::2] for text in safeguard_warnings(home)] if home.genesis_file.exists() else []
+        if home.genesis_file.exists() and is_on_hold(home):
+            yield warning("safeguards", THIS_NODE, *ON_HOLD.partition(": ")[::2])
     except HomeError as error:
-        return [("the home's safeguards cannot be checked", str(error))]
+        yield warning("safeguards", THIS_NODE, "the home's safeguards cannot be checked", str(error))

@@ -129,7 +129,7 @@ def test_people_see_what_is_told_and_what_is_left() -> None:
     assert budget_text(shown) == (
         "epsilon 1.01 spent at delta 0.0029, 2 including reserved budget; the limit is 4, another task may ask for "
         "3.06. Bounded sums, Newton's method or DP-SGD with the Gaussian mechanism, "
-        "for adding or removing one row (with --unit, one person). "
+        "for adding or removing one row (with an identifier, one person). "
         "Membership inference between two records succeeds in at most 78 of 100 cases (guessing: 50)"
     )
     assert "there is no limit" in budget_text({**shown, "limit": None, "left_epsilon": None})

@@ -5,6 +5,7 @@ Checks that read no row come first, so that the reason of a site that has not co
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from difflib import get_close_matches
 from types import MappingProxyType
 
 from bflnode.consensus.chain.terms import selection_of
@@ -76,9 +77,17 @@ def check_policy(release: Release) -> None:
 def require_known_policies(store: DatasetStore) -> None:
     """Raise `PolicyError` while a policy names a dataset that the home has never had.
 
-    Such a name is probably misspelt, and nothing tells which dataset lacks the policy that was meant for it.
+    Such a name is probably misspelt, and nothing tells which dataset lacks the policy that was meant for it. A home
+    that has lost `data/` has no record of its datasets, so a policy with a unit or budget, which imports write, counts
+    as a lost dataset's unless its name resembles a present one.
     """
-    unknown = load_policies(store.home).keys() - set(store.names())
+    names = store.names()
+    lowered = [name.lower() for name in names]
+    unknown = {
+        name
+        for name, policy in load_policies(store.home).items()
+        if name not in names and (not (policy.unit or policy.budget) or get_close_matches(name.lower(), lowered))
+    }
     if unknown:
         unknown -= {*store.former_names(), *(entry.dataset for entry in store.ledger.entries())}
     if unknown:

@@ -88,7 +88,7 @@ class Site:
     def context(self):
         chain = self.world.chain
         if self.snapshot[0] != chain.height:
-            self.snapshot = chain.height, replace(self.reader.read(chain.tree), limit=4.0)
+            self.snapshot = chain.height, replace(self.reader.read(chain.tree), limit=4.0, is_automatic=True)
         return self.stale_context or self.snapshot[1]
 
     @property

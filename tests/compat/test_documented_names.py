@@ -13,7 +13,9 @@ from .documented_names import PUBLIC_MODULES, extract, missing, packed, unpacked
 from .promises import description_file, stored
 from .released import RELEASES
 
-ALLOWED_BREAKS: dict[tuple[str, str], str] = {}
+ALLOWED_BREAKS: dict[tuple[str, str], str] = {
+    ("setting", "rpc.local_metrics"): "local metrics always need the token",
+}
 """The documented names that are gone, with the reason. The changelog has an upgrade step for each."""
 
 

@@ -313,9 +313,6 @@ def reading_options(function: Function) -> Function:
     )(with_token)
 
 
-writing_options = reading_options
-
-
 def _note_rpc(context: click.Context, _parameter: click.Parameter, value: str | None) -> None:
     if value is not None and not value.startswith(("http://", "https://")):
         raise click.BadParameter(f"{without_password(value)!r} is not a URL: give one like http://127.0.0.1:26657")

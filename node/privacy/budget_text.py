@@ -7,7 +7,7 @@ from bflnode.node.api.chain_types import PendingTask, PrivacyBudget, PrivacyTold
 HUNDRED = 100
 """People are told how many of so many guesses are right."""
 
-RELATION = "with the Gaussian mechanism, for adding or removing one row (with --unit, one person)"
+RELATION = "with the Gaussian mechanism, for adding or removing one row (with an identifier, one person)"
 
 MECHANISM = f"Bounded sums, Newton's method or DP-SGD {RELATION}"
 """Mechanism, neighbouring relation and unit, stated with every epsilon."""

@@ -119,12 +119,6 @@ def approve_founding_tasks(home: Home, genesis: Genesis) -> None:
             approve(gate, context, task, FIRST)
 
 
-def chosen_approval(home: Home) -> Approval | None:
-    """The mode that the owner last chose with `--approval` or at the prompt; None if there was no choice."""
-    modes = [entry.note for entry in DatasetStore(home).ledger.entries("") if entry.event is Event.MODE]
-    return Approval(modes[-1]) if modes else None
-
-
 def genesis_context(home: Home, genesis: Genesis) -> Context:
     """The gate's context before the first block."""
     return ContextReader(genesis, home.load_account()).read(genesis_state(genesis), load_configuration(home))

@@ -211,7 +211,9 @@ async def test_restored_rebuilt_and_replaced_homes_refuse_and_warn_as_the_lost_o
         await examine("replaced", heir, has_approvals=False, has_data_key=False)
 
         await command(north, "decision", "draft", "--remove", "south", "--send")
-        await examine("returned", await invited("returned", north), has_approvals=False, has_data_key=False)
+        returned = await invited("returned", north)
+        shutil.copytree(lost.blobs, returned.blobs, dirs_exist_ok=True)  # peers withhold the results of a single site
+        await examine("returned", returned, has_approvals=False, has_data_key=False)
 
     assert found["lost"] == {
         "withdrawal": [("exact", True)],

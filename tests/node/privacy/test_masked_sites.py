@@ -13,8 +13,10 @@ from bflnode.node.privacy.owner.enrolment import Consent, approval_entry, approv
 from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.privacy.owner.risk_list import task_risks
 from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.queries.tasks import status_reason
 from bflnode.node.state.privacy_ledger import Entry, Event
 from bflnode.node.stewardship.approvals import Choices, prepare_approval
+from tests.simulation.masking_world import World
 
 from .sites import Site, patients
 
@@ -171,3 +173,19 @@ def test_an_approval_of_unmasked_sums_from_before_that_consent_stays_valid(site)
 
     start(site, *OTHERS)
     site.train(-1, 1)
+
+
+@pytest.mark.slow
+async def test_on_a_chain_no_sums_leave_without_a_masked_site_and_the_requester_learns_why(tmp_path):
+    world = World(tmp_path, exact=True, privacy="optional")
+    staying = world.sites[:-1]
+    world.publish(Method.DESCRIBE)
+    await world.play()
+    world.publish(is_masked=False, shape={"clients_start": 4, "clients_min": 3})
+    for site in staying:
+        approve(site.gate, site.context(), site.task, "shard", Consent.EXACT, named=["unmasked-sums"])
+
+    await world.play(staying)
+
+    assert (["the cohort lacks" in site.refusal for site in staying], world.totals) == ([True] * 3, {})
+    assert "--allow other-sites" in status_reason(world.chain.tree, world.chain.task)

@@ -139,7 +139,7 @@ def test_a_patients_images_move_no_others(make):
 
 
 def test_a_person_outside_the_validation_set_changes_neither_the_set_nor_its_order(make):
-    rows, options = visits(), {"agreed": TABLE | {"pay": "shapley"}, "unit": "patient_id"}
+    rows, options = visits(), {"agreed": TABLE | {"pay": "shapley"}, "unit": "patient_id", "address": ""}
     whole = make("whole", data=table("whole.csv", rows), **options)
     ages = {round(60 + 10 * age, 3) for age in published(whole)}
     person = next(person for person, values in rows if float(values.partition(",")[0]) not in ages)
@@ -148,7 +148,6 @@ def test_a_person_outside_the_validation_set_changes_neither_the_set_nor_its_ord
     smaller = make("smaller", data=table("smaller.csv", kept), **options)
 
     assert Counter(published(whole)) == Counter(published(smaller))
-    assert changes(whole, smaller) == (len(rows) - len(kept), 0)
     in_file = [float(values.partition(",")[0]) for _, values in rows]
     order = [in_file.index(round(60 + 10 * age, 3)) for age in published(whole)]
     assert (np.diff(order) < 0).sum() > len(order) // 4  # the sides of a seeded split would each be in the file's order

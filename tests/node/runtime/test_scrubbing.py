@@ -17,7 +17,7 @@ from bflnode.node.state.kept_files import KeptFile, KeptFiles
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import write_durably
 from tests.node.command_line import complaint, run
-from tests.node.nodes import running, small_network, until_done
+from tests.node.nodes import running, small_network, until_scored
 from tests.waiting import DEADLINE_S
 
 MIB = 2**20
@@ -116,7 +116,7 @@ async def test_a_result_is_repaired_from_a_peer_and_reported_while_no_peer_has_i
     monkeypatch.setattr(scrubbing, "REHASH_S", 0.0)
     net = small_network(tmp_path, validators=2)
     async with running(net.homes) as [node, peer]:
-        await until_done([node, peer])
+        await until_scored([node, peer])  # scoring would fetch the model too
         kept = KeptFiles(node.chain.store, node.blobs, node.key.account).all()
         blob = next(one.blob for one in kept if one.is_required)
         content, paths = node.blobs.get(blob), [one.blobs.path(blob) for one in (node, peer)]
@@ -127,6 +127,7 @@ async def test_a_result_is_repaired_from_a_peer_and_reported_while_no_peer_has_i
             await eventually(lambda: has_content(paths[0], content))
             assert lost_results(node) == []
 
+        peer.exchange._recent.clear()  # it would still serve the file from memory
         for path in paths:
             path.unlink()
         await eventually(lambda: lost_results(node))

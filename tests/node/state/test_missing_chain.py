@@ -58,9 +58,10 @@ UNMOUNTED = [(folder, leaves) for folder in ("data/chain", "data") for leaves in
 @pytest.mark.parametrize(("folder", "leaves"), [*UNMOUNTED, ("data/chain", "nothing")])
 def test_every_command_says_that_the_chain_is_missing_and_writes_none(home: Home, folder: str, leaves: str) -> None:
     path = unmount(home, folder, leaves)
+    cause = "is a broken link" if leaves == "link" else "the chain is missing"
     for command in (*CHECKS, *OTHERS):
-        assert "the chain is missing" in complaint(run(*command.split(), "--home", home.root), 1), command
-    assert verdicts(home) == [("stored-chain", "failed")]
+        assert cause in complaint(run(*command.split(), "--home", home.root), 1), command
+    assert leaves == "link" or verdicts(home) == [("stored-chain", "failed")]  # no settings load beside a broken link
     assert (path.exists(), list(path.glob("*"))) == (leaves == "folder", [])
 
 

@@ -176,10 +176,10 @@ def void_round_cause(state: StateReader, task: Task, last: SettledRound) -> tupl
     committed = sum(client.committed is not None for client in last.clients)
     if committed < task.fewest_clients and (masked := _masked_task_with_other_sites(state, task, last)):
         return (
-            f"{committed} of {len(last.clients)} clients sent an update, probably since the task lacks a site of the "
-            f"masked task {masked.number}, which subtracting their results could expose",
+            f"{committed} of {len(last.clients)} clients sent an update. It lacks a site of the masked task "
+            f"{masked.number}, and sites refuse that on the same dataset, since subtracting the results exposes it",
             "publish it again with all of those sites or with an epsilon, or ask each site to approve it with "
-            "`--allow other-sites`",
+            "`--allow other-sites`. If it has another dataset, raise deadlines.training instead",
         )
     if committed < task.fewest_clients:
         return (

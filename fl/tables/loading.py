@@ -65,6 +65,7 @@ class TableOptions:
         draft: how to draft the schema if there is none.
         schema_file: the file that has the schema, for advised commands; None if it is unknown.
         unoffered: columns left out of a data dictionary or a draft, which the column mapping may still name.
+        excluded: columns that the owner excludes and the schema lacks. The file must have them, and none is read.
         shared_read: may already hold the table.
         accepts_unlisted: given the finding's text, whether the owner counts values that the schema does not list as
             `other`. It comes from commands that have `--accept-unlisted`; None refuses such a table.
@@ -80,6 +81,7 @@ class TableOptions:
     draft: DraftOptions = AUTOMATIC
     schema_file: Path | None = field(default=None, compare=False)
     unoffered: Container[str] = ()
+    excluded: tuple[str, ...] = field(default=(), kw_only=True)
     shared_read: SharedRead | None = field(default=None, compare=False, repr=False)
     accepts_unlisted: Callable[[str], bool] | None = field(default=None, compare=False, repr=False)
     checks_hints: bool = field(default=True, kw_only=True)
@@ -373,6 +375,8 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
         reading = replace(answers.reading, stored_units=options.schema.version == 1)
     reading = replace(reading, known_names=known_columns(options.schema, answers, options.unit, options.target))
     whole = (options.shared_read or SharedRead(progress)).second(path, reading)
+    if options.schema is not None:
+        _check_excluded(whole, options.schema, answers, options.excluded)
     stated = options.unit or answers.unit
     drafted_inputs = (*options.draft.columns, *options.draft.numeric, *options.draft.categorical)
     unit = stated or (find_unit(whole, (*reading.known_names, *drafted_inputs)) if options.finds_unit else "")
@@ -388,6 +392,17 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
     return SiteTable(
         whole, 0, answers, text, checks_hints=options.checks_hints, is_unit_found=bool(unit and not stated)
     )
+
+
+def _check_excluded(table: Table, schema: Schema, answers: Answers, excluded: Sequence[str]) -> None:
+    """Refuse to exclude a column that the file lacks, or that is read under one of the schema's names."""
+    names = filter(None, (schema.target, *(column.name for column in schema.columns)))
+    read_as = {table.column(own).name: name for name in names if table.has(own := answers.column.get(name, name))}
+    for name in excluded:
+        if not table.has(name):
+            raise DatasetError(f"neither the schema nor {table.path} has a column {name!r}: correct --exclude")
+        if other := read_as.get(table.column(name).name):
+            raise DatasetError(f"column {name!r} is imported as {other}: give that name to --exclude")
 
 
 def known_columns(schema: Schema | None, answers: Answers, *named: str) -> tuple[str, ...]:

@@ -9,7 +9,7 @@ from bflnode.fl.tables.schemas.columns import comparable
 from bflnode.fl.tables.schemas.mapping import parse_answers
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import NotDerivableError, derivation, listed
-from bflnode.fl.tables.views.roles import offered
+from bflnode.fl.tables.views.roles import names_outside, offered
 from bflnode.node.config.home import HomeError
 
 from .datasets import TABLE
@@ -21,7 +21,12 @@ class NoDictionaryError(DatasetError):
 
 
 def with_offered_columns(
-    source: Source, replaced: Shard | None, *, is_chosen: bool, recorded: Collection[str] = ()
+    source: Source,
+    replaced: Shard | None,
+    *,
+    is_chosen: bool,
+    recorded: Collection[str] = (),
+    withheld: Collection[str] = (),
 ) -> tuple[Source, list[str]]:
     """A source with the offered columns of its data dictionary, if it has one, and warnings.
 
@@ -30,10 +35,15 @@ def with_offered_columns(
         replaced: the dataset of the same name.
         is_chosen: whether an option names the schema. Otherwise a registered table keeps its dictionary.
         recorded: the columns that the table offered before a restore; empty if it is new.
+        withheld: the columns that the home's other tables withhold. A new table offers them only through `columns`.
     """
     before = Schema.from_bytes(replaced.schema) if replaced is not None and replaced.is_table else None
     is_table = source.data is not None and source.data[0] == TABLE and not source.text
     schema = before if before is not None and is_table and not is_chosen else source.table.schema
+    if is_table and schema is not None:
+        unused = names_outside(schema, source.exclude)
+        exclude = tuple(name for name in source.exclude if name not in unused)
+        source = replace(source, exclude=exclude, table=replace(source.table, excluded=unused))
     if not is_table or schema is None or not schema.is_dictionary:
         if source.columns or source.exclude:
             raise NoDictionaryError("--columns and --exclude need a data dictionary: give one with --schema.")
@@ -47,12 +57,14 @@ def with_offered_columns(
     kept, warnings = offered(schema, source.columns, source.exclude), []
     known = recorded if before is None else {column.name for column in before.columns}
     new = [column.name for column in kept.columns if column.name not in known]
-    if known and new and not source.columns:
+    if not known:
+        new = [name for name in new if name in withheld]
+    if new and not source.columns:
         if len(new) == len(kept.columns):
-            raise HomeError("the table has offered none of these columns so far: name them with --columns")
-        warnings.append(
-            f"the table still withholds {listed(new)}: to offer more, name all with --columns, and give --schema"
-        )
+            who = "the table has" if known else "your tables have"
+            raise HomeError(f"{who} offered none of these columns so far: name them with --columns")
+        fact = f"still withholds {listed(new)}" if known else f"withholds {listed(new)}, as your other tables do"
+        warnings.append(f"the table {fact}: to offer more, name all with --columns, and give --schema")
         kept = offered(kept, exclude=new)
     unoffered = {column.name for column in schema.columns}
     if replaced is not None and before is not None:  # its mapping was checked against the whole dictionary

@@ -422,11 +422,12 @@ def recipe_errors() -> Iterator[None]:
 @contextmanager
 def _trial_data(home: "Home", source: str, *, is_sandboxed: bool, is_default: bool = False) -> Iterator[Path]:
     """The path that the recipe would get for this data on a node. Nothing leaves a trial in the sandbox."""
+    from bflnode.fl.data.folder_dataset import FolderDataset
     from bflnode.fl.loaders.datasets import save_shard
     from bflnode.fl.loaders.options import LoadOptions
     from bflnode.node.config.home import expanded
     from bflnode.node.data._examples import EXAMPLES, PREFIX, announce_own_data, is_node_folder
-    from bflnode.node.data.datasets import SUFFIX, read_data, recipe_input
+    from bflnode.node.data.datasets import SUFFIX, read_data, recipe_input, summary
     from bflnode.node.operations.datasets import require_code_access
     from bflnode.node.privacy.datasets.store import DatasetStore
 
@@ -442,6 +443,13 @@ def _trial_data(home: "Home", source: str, *, is_sandboxed: bool, is_default: bo
     place = path if path.exists() or source.startswith(PREFIX) else expanded(source.partition(":")[2] or source)
     if not is_sandboxed and home.configuration_file.is_file() and place.exists():
         require_code_access(home, place, is_published=False)
+    if is_registered and path.is_file() and summary(path).is_table:
+        raise CommandError(
+            f"dataset {source} is a registered table, which recipes cannot use: import its file under another name "
+            "with `bflnode data add NAME FILE --outcome COLUMN`, or give a folder that the recipe reads"
+        )
+    if not is_registered and path.is_dir() and home.configuration_file.is_file():
+        DatasetStore.of(home).check_folder(FolderDataset(path.resolve()))
     if is_registered or path.is_dir():
         yield path
     elif source.startswith("folder:") or (path.is_file() and path.suffix != SUFFIX):

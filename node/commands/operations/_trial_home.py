@@ -15,7 +15,7 @@ from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
 from bflnode.fl.tables.schemas.mapping import NO_UNIT
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import schema_text
-from bflnode.fl.tables.views.roles import offered
+from bflnode.fl.tables.views.roles import names_outside, offered
 from bflnode.node.commands.console.options import CommandError
 from bflnode.node.commands.console.output import notify, paragraph, printable
 from bflnode.node.config.home import Home, HomeError
@@ -51,9 +51,11 @@ def trial_home(home: Home, request: JoinRequest) -> NewHome | None:
         notify("The trial has no table, so the network needs no data dictionary.")
         return wanted
     # All members see the dictionary, so it must not describe a column that the founder withholds.
-    dictionary = without_absent_anchors(offered(dictionary, wanted.columns, wanted.exclude))
+    unused = names_outside(dictionary, wanted.exclude) if kind else ()  # the import finds these in the file
+    exclude = [name for name in wanted.exclude if name not in unused]
+    dictionary = without_absent_anchors(offered(dictionary, wanted.columns, exclude))
     review_dictionary(dictionary, "from the trial", (), str(path or "TABLE"), yes=request.yes)
-    return replace(wanted, table=replace(wanted.table, schema=dictionary, schema_file=None), columns=(), exclude=())
+    return replace(wanted, table=replace(wanted.table, schema=dictionary, schema_file=None), columns=(), exclude=unused)
 
 
 def review_dictionary(dictionary: Schema, origin: str, notes: Iterable[str], table: str, *, yes: bool) -> None:

@@ -24,20 +24,18 @@ def load_offers(home: Home) -> dict[str, tuple[str, ...]]:
         ) from error
 
 
-def withheld_column_warnings(home: Home, name: str, schema: bytes) -> list[str]:
-    """Before an import: a warning if it has columns of the network's dictionary that all other tables withhold."""
-    if not schema or not home.dictionary_file.is_file():
-        return []
-    known = {column.name for column in read_schema(home.dictionary_file).columns}
-    offers = {other: columns for other, columns in load_offers(home).items() if known.issuperset(columns)}
-    new = Schema.from_bytes(schema)
-    withheld = known.difference(*offers.values()) & {new.target, *(column.name for column in new.columns)}
-    if not withheld or not offers.keys() - {name}:
-        return []
-    return [
-        f"dataset {name} offers {', '.join(sorted(withheld))}, which you have withheld so far: unless you intend that, "
-        f"run `bflnode data remove {name}`"
-    ]
+def withheld_columns(home: Home, name: str, schema: Schema | None) -> set[str]:
+    """The columns that all tables except `name` withhold, of the network's dictionary or of `schema` if it is one."""
+    offers = [columns for other, columns in load_offers(home).items() if other != name]
+    dictionaries = [schema] if schema is not None and schema.is_dictionary else []
+    if offers and home.dictionary_file.is_file():
+        dictionaries.append(read_schema(home.dictionary_file))
+    withheld: set[str] = set()
+    for dictionary in dictionaries:
+        known = {column.name for column in dictionary.columns}
+        if related := [columns for columns in offers if known.issuperset(columns)]:
+            withheld |= known.difference(*related)
+    return withheld
 
 
 def save_offer(home: Home, name: str, dictionary: bytes) -> None:

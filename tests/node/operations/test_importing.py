@@ -91,14 +91,54 @@ def test_an_import_returns_its_warnings_and_prints_nothing(export, tmp_path, cap
     assert capfd.readouterr() == ("", "")
 
 
-def test_a_second_table_that_offers_a_withheld_column_gets_a_warning(export, tmp_path):
+@pytest.mark.parametrize("is_networks", [True, False])
+def test_a_new_table_withholds_what_all_other_tables_withhold(export, tmp_path, is_networks):
+    home, dictionary = Site(tmp_path).home, tmp_path / "dictionary.toml"
+    if is_networks:
+        home.dictionary_file.write_text(DICTIONARY)
+    table = TableOptions(schema=read_schema(dictionary), unit="patient")
+
+    def imported(name, **offer):
+        return import_dataset(home, NewDataset(name=name, source=Source(data=("table", export), table=table, **offer)))
+
+    imported("first", exclude=("pulse",))
+    misspelt = imported("frist")
+    assert stored_columns(misspelt.path) == ["age", "ill"]
+    assert "the table withholds pulse, as your other tables do" in misspelt.warnings[0]
+    assert stored_columns(imported("named", columns=("age", "pulse")).path) == ["age", "pulse"]
+    assert stored_columns(imported("last").path) == ["age", "pulse", "ill"]
+
+
+def test_an_import_for_one_outcome_must_not_hold_a_withheld_column(export, tmp_path):
     home = Site(tmp_path).home
-    home.dictionary_file.write_text((tmp_path / "dictionary.toml").read_text())
-    table = TableOptions(schema=read_schema(home.dictionary_file), unit="patient")
+    home.dictionary_file.write_text(DICTIONARY)
+    add = ("data", "add", "--home", home.root, "--unit", "patient")
+    read(*add, "first", export, "--schema", home.dictionary_file, "--exclude", "pulse")
+    assert "would hold pulse, which your tables withhold" in complaint(run(*add, "x", export, "--outcome", "ill"), 1)
 
-    def warnings(name, *exclude):
-        source = Source(data=("table", export), table=table, exclude=exclude)
-        return " ".join(import_dataset(home, NewDataset(name=name, source=source)).warnings)
 
-    assert "withheld" not in warnings("first", "pulse") + warnings("second", "pulse")
-    assert "dataset third offers pulse, which you have withheld so far" in warnings("third")
+def test_a_column_that_only_the_file_has_can_be_excluded(init, export, tmp_path):
+    narrow = tmp_path / "narrow.toml"
+    narrow.write_text("\n".join(line for line in DICTIONARY.splitlines() if not line.startswith("pulse")))
+    assert read(*init, "--data", export, "--schema", narrow, "--exclude", "pulse")["table"]["columns"] == ["age", "ill"]
+
+
+def test_excluding_a_column_that_is_imported_under_another_name_is_refused(export, tmp_path):
+    (tmp_path / "renamed.toml").write_text(DICTIONARY.replace("pulse", "rate"))
+    (tmp_path / "mapping.toml").write_text('column.rate = "pulse"')
+    options = ("--schema", tmp_path / "renamed.toml", "--answers", tmp_path / "mapping.toml", "--exclude", "pulse")
+    refused = run("data", "add", "south", export, *options, "--home", Site(tmp_path).home.root)
+    assert "column 'pulse' is imported as rate: give that name to --exclude" in complaint(refused, 1)
+
+
+def test_recipe_check_refuses_a_registered_table_and_a_folder_around_the_home(export, tmp_path):
+    home = ("--home", Site(tmp_path).home.root)
+    read("data", "add", "south", export, "--schema", tmp_path / "dictionary.toml", *home)
+    (folder := tmp_path / "recipe").mkdir()
+    (folder / "recipe.py").write_text("def build_model(config): ...\n")
+    for name in ("shard", "south"):
+        read("data", "policy", name, "--privacy", "optional", *home)
+    refused = run("recipe", "check", folder, "--data", "south", "--no-sandbox", *home)
+    assert "is a registered table, which recipes cannot use" in complaint(refused, 1)
+    refused = run("recipe", "check", folder, "--data", tmp_path, "--no-sandbox", *home)
+    assert "contains this node's datasets or keys" in complaint(refused, 1)

@@ -20,7 +20,7 @@ from bflnode.node.privacy.datasets.withdrawing import withdraw
 from bflnode.node.state.decision_file import MAX_FILE_BYTES, DecisionFile, parse_decision
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.stewardship import decisions
-from bflnode.node.stewardship.approvals import load_gate, open_task, reject_task
+from bflnode.node.stewardship.approvals import leave_advice, load_gate, open_task, reject_task
 from bflnode.node.stewardship.descriptions import ABSTAINED, next_step, people_text
 from bflnode.node.stewardship.label_status import CONFIRMED, UNDONE, LabelStatus
 from bflnode.node.stewardship.pending_decisions import discard_decision
@@ -56,7 +56,8 @@ class StewardActions:
         task = open_task(self._reader, context, reference)
         reason = "".join(one if one.isprintable() else " " for one in fields.get("reason", "")).strip()
         note = reject_task(gate, context, task, reason, self._send if fields.get("abstain") else None)
-        return f"Rejected: the task gets none of this site's data. {note if note == ABSTAINED else ''}".strip()
+        note = note if note.startswith(ABSTAINED) else leave_advice(gate, task)
+        return f"Rejected: the task gets none of this site's data. {note}".strip()
 
     def confirm_labels(self, shown: LabelStatus, _: Fields) -> str:
         """Confirm the labels of the shown version of a dataset."""

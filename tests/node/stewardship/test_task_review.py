@@ -12,6 +12,7 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.actors import acting_as
 from bflnode.node.stewardship.approvals import reject_task
 from bflnode.node.stewardship.task_review import StaleReviewError, approve_reviewed, review_task
+from tests.node.privacy.sites import Site
 from tests.node.privacy.test_cohort_rules import analysis, describe, first_release, publish_plan
 from tests.node.privacy.test_sum_tasks import change_policy
 from tests.simulation.masking_world import World
@@ -96,3 +97,12 @@ async def test_an_override_is_separate_and_so_is_the_consent_to_stay_out(tmp_pat
     assert "will refuse" in reject_task(new.gate, new.context(), new.task, "")
     reject_task(new.gate, new.context(), new.task, "", sent.append)
     assert [body.task for body in sent] == [new.task.id]
+
+
+def test_a_rejection_after_a_registration_that_awaits_its_block_names_the_command_to_leave(tmp_path):
+    site = Site(tmp_path)
+    waiting, untouched = site.publish(), site.publish()
+    site.register(waiting)
+    site.change(waiting, participant=None)
+    assert "`bflnode task leave 010101010101`" in reject_task(site.gate, site.context, site.task(waiting), "")
+    assert reject_task(site.gate, site.context, site.task(untouched), "") == ""

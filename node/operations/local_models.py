@@ -73,6 +73,16 @@ def current_model(reader: Reader, notify: Notify = ignore, **choice: Any) -> Mod
     return found
 
 
+def selected_model(reader: Reader, **choice: Any) -> Model:
+    """A client's or a cluster's model, or the one with an id. A running node fetches it if it is not on this disk."""
+    found = reader.model(**choice)
+    if found["path"] is not None or "withheld" in found or not isinstance(reader, LiveReader):
+        return found
+    with suppress(InspectionError):  # `stored_path` reports it
+        reader.model_file(**choice)
+    return reader.model(**choice)
+
+
 def recipe_cautions(home: Home, found: Model | Task, task: str) -> list[str]:
     """This site's warnings about a recipe's result, such as trained tensors that the model file lacks.
 
@@ -103,7 +113,7 @@ def stored_path(found: Model) -> str:
     if found["path"] is None:
         raise OperationError(
             f"the {found['origin']} ({found['id']}) is not on this disk: it was never fetched or has been pruned; "
-            "`bflnode model list --full` shows the stored models; a running node fetches its current model from peers, "
+            "`bflnode model list --full` shows the stored models; a running node fetches it if a peer still has it, "
             f"and `bflnode task result {found['task'][:12]}` fetches the task's result"
         )
     return found["path"]

@@ -220,6 +220,10 @@ async def test_a_later_member_gets_the_result_and_is_told_where_the_updates_are(
                 refused = await by_command(node, "model", "get", *choice, "-o", tmp_path / "refused.safetensors")
                 assert "use one of their nodes" in " ".join(refused.output.split())
 
+            other = next(one.account.hex() for one in last.clients if not nodes[-1].blobs.has(one.revealed.model))
+            fetched = await by_command(nodes[-1], "model", "get", "--client", other, "-o", tmp_path / "update")
+            assert fetched.exit_code == 0, fetched.output
+
             for member, count in ((node, 0), (nodes[-1], 2)):
                 verified = await by_command(member, "chain", "verify", "--reexecute", "--json")
                 (found,) = json.loads(verified.stdout)["reexecution"]

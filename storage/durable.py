@@ -17,13 +17,20 @@ TEMPORARY_SUFFIX = ".new"
 
 @contextmanager
 def atomic_file(
-    path: Path, *, mode: int = 0o666, suffix: str = ".partial", is_durable: bool = True, buffering: int = -1
+    path: Path,
+    *,
+    mode: int = 0o666,
+    is_private: bool = False,
+    suffix: str = ".partial",
+    is_durable: bool = True,
+    buffering: int = -1,
 ) -> Iterator[BinaryIO]:
     """A temporary file that replaces `path` when the block ends. After an error or Ctrl-C, `path` is unchanged.
 
     Args:
         path: the file to write; its folder exists.
         mode: the widest permissions. Within them, a replaced file keeps its own, and a new one follows the umask.
+        is_private: whether a new file is for its owner only, because it reveals a site's data.
         suffix: added to the name of the temporary file.
         is_durable: whether to sync the file and its folder, so that the result survives a power failure.
         buffering: as for `open`.
@@ -34,7 +41,10 @@ def atomic_file(
     temporary = path.with_name(path.name + suffix)
     temporary.unlink(missing_ok=True)  # a crash may have left one, with other permissions
     replaced = path.stat() if is_present(path) else None
-    mode &= 0o777 if replaced is None else replaced.st_mode
+    if replaced is not None:
+        mode &= replaced.st_mode
+    elif is_private:
+        mode &= 0o600
     try:
         before(Operation.FILE_WRITE)
         with open(temporary, "xb", buffering, opener=lambda name, flags: os.open(name, flags, mode)) as file:

@@ -22,7 +22,7 @@ def add_answers(path: Path, lines: Iterable[str]) -> Answers:
         separator = "" if before.endswith("\n") or not before else "\n"
         content = before + separator + "".join(f"{line}\n" for line in lines)
         answers = parse_answers(content.encode(), path)
-        with atomic_file(path) as file:
+        with atomic_file(path, is_private=True) as file:
             file.write(content.encode())
     except OSError as error:
         raise DatasetError(f"cannot write {path}: {error.strerror}: name another file with --answers") from error

@@ -44,5 +44,5 @@ class ExportPredictionFile(Predictions):
 
 def save_predictions(path: Path, predictions: Predictions) -> None:
     """Write a file in the format of its suffix; raises `OSError`, and leaves an earlier file unchanged then."""
-    with atomic_file(path) as file:
+    with atomic_file(path, is_private=True) as file:
         predictions.write(file, path.suffix)

@@ -260,7 +260,8 @@ class TrainingResults:
             )
         if path.exists() and not (path.is_file() and (force or _has_model(path, content))):
             raise FileExistsError(f"{path} already exists: choose another name, or give force=True")
-        with atomic_file(path) as stream:
+        is_shared = site is None and which in ("", "global") and class_rates is None and cluster is None
+        with atomic_file(path, is_private=not is_shared) as stream:
             stream.write(content)
         for notice in notices:
             self._report(notice)

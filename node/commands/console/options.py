@@ -450,7 +450,7 @@ def _outcome(run: Callable[[], Any], advice: HomeAdvice) -> int:
         known = _exit_code_of(error)
         if os.environ.get(DEBUG_VARIABLE):
             raise
-        if known is None and (shortage := _missing_resource(error)):
+        if known is None and (shortage := _missing_resource(error) or _denied_access(error)):
             _complain(shortage)
             return FAILURE
         if known is None:
@@ -463,6 +463,15 @@ def _outcome(run: Callable[[], Any], advice: HomeAdvice) -> int:
         _complain(advice.completed(str(error)))
         return known
     return code if isinstance(code, int) else 0
+
+
+def _denied_access(error: Exception) -> str:
+    """The message for a path that this user may not open; empty for other errors."""
+    if not isinstance(error, PermissionError) or not isinstance(error.filename, str | Path):
+        return ""
+    if not Path(error.filename).is_absolute() and not os.access(os.curdir, os.X_OK):
+        return "this user cannot open the working directory: change to another directory, or give absolute paths"
+    return f"this user cannot access {error.filename} ({error.strerror}): check its permissions, or choose another path"
 
 
 def _missing_resource(error: BaseException) -> str:

@@ -43,7 +43,7 @@ def data_mapping(name: str, output: Path | None, force: bool, home: "Home", as_j
     if output is not None:
         require_free(output, force)
         try:
-            with atomic_file(output) as file:
+            with atomic_file(output, is_private=True) as file:
                 file.writelines(f"{line}\n".encode() for line in lines)
         except OSError as error:
             raise CommandError(f"cannot write {output}: {error.strerror}") from error

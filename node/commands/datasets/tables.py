@@ -223,6 +223,7 @@ def data_schema(
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
     from bflnode.fl.tables.loading import TableOptions, draft_site
+    from bflnode.storage.durable import atomic_file
 
     output: Path | None = given["output"]
     if output is not None:
@@ -239,7 +240,8 @@ def data_schema(
     table = site.table
     if output is not None:
         try:
-            output.write_text(draft.to_text(), encoding="utf-8")
+            with atomic_file(output, is_private=True) as written:  # an unreviewed draft quotes cells
+                written.write(draft.to_text().encode())
         except OSError as error:
             raise CommandError(f"cannot write {output}: {error.strerror}") from error
     answer = {

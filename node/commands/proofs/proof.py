@@ -193,7 +193,7 @@ def write_proof(reader: "Reader", output: Path, **asked: Any) -> dict[str, Any]:
     proven = proven_json(checked.proven)
     _require_what_was_asked(proven, **asked)
     try:
-        with atomic_file(output) as file:
+        with atomic_file(output, is_private=True) as file:  # it holds whole records of every site
             file.write(data)
     except OSError as error:
         raise CommandError(f"cannot write {output}: {error.strerror}") from error

@@ -57,7 +57,7 @@ def model_curves(
     from bflnode.fl.models._gam import GAM
     from bflnode.fl.serving import _gam_terms
     from bflnode.node.reports._gam_figures import CAUTION, Figures
-    from bflnode.storage.durable import write_durably
+    from bflnode.storage.durable import atomic_file
 
     if (output := output or (None if as_json else DEFAULT_OUTPUT)) is not None:
         if output.suffix.lower() != ".svg":
@@ -72,7 +72,8 @@ def model_curves(
     if output is not None:
         sheet = figures.sheet(f"Curves of {found.title}", [f"From the {found.source}."])
         try:
-            write_durably(output, sheet.encode())
+            with atomic_file(output, is_private=True) as file:
+                file.write(sheet.encode())
         except OSError as error:
             raise CommandError(printable(f"cannot write {output} ({error.strerror}): choose another -o")) from error
     found.announce(as_json)

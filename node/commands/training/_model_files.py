@@ -29,12 +29,13 @@ def copy_model(found: "learning_types.Model", output: Path) -> None:
     Raises:
         CommandError: it can't be written, or has changed.
     """
-    write_file(output, stored_file(found, None))
+    write_file(output, stored_file(found, None), is_private=False)
 
 
 def export_model(home: "Home", found: "learning_types.Model", output: Path, *, includes_code: bool = True) -> None:
     """Like `copy_model`, with the classes, schema, preprocessing and an own model's code in the file's metadata."""
-    write_described(home, output, stored_file(found, file_description(home, found)), includes_code=includes_code)
+    content = stored_file(found, file_description(home, found))
+    write_described(home, output, content, includes_code=includes_code, is_private=False)
 
 
 def mention_export(found: "learning_types.Model") -> None:
@@ -59,7 +60,9 @@ def warn_of_local_tensors(home: "Home", found: "learning_types.Model") -> None:
         )
 
 
-def write_described(home: "Home", output: Path, content: bytes, *, includes_code: bool) -> "ModelDescription":
+def write_described(
+    home: "Home", output: Path, content: bytes, *, includes_code: bool, is_private: bool = True
+) -> "ModelDescription":
     """Write a described file, say what it has beside the weights, and return its description."""
     from bflnode.fl.models.model_file import _description_in, _storable
     from bflnode.node.data._site_additions import site_notices
@@ -68,7 +71,7 @@ def write_described(home: "Home", output: Path, content: bytes, *, includes_code
     description = _description_in(content)
     if includes_code and (description := carrying_code(home, description)).code:
         content = with_description(content, description)
-    write_file(output, _storable(content))
+    write_file(output, _storable(content), is_private=is_private)
     for notice in site_notices(description):
         warn(notice)
     announce_code(description, output)
@@ -167,11 +170,11 @@ def _program(content: bytes, form: str, predictor: "Predictor | None", raw_image
     return program
 
 
-def write_file(output: Path, content: bytes) -> None:
+def write_file(output: Path, content: bytes, *, is_private: bool = True) -> None:
     from bflnode.storage.durable import atomic_file
 
     try:
-        with atomic_file(output) as file:
+        with atomic_file(output, is_private=is_private) as file:
             file.write(content)
     except OSError as error:
         raise CommandError(f"cannot write {output}: {error.strerror}") from error

@@ -381,10 +381,11 @@ def _write_outputs(
 ) -> None:
     from bflnode.node.data.model_identity import origin_text
     from bflnode.node.operations.own_predictor import OwnPredictor
-    from bflnode.storage.durable import write_durably
+    from bflnode.storage.durable import atomic_file
 
     assert isinstance(predictor, OwnPredictor), "a built-in model has classes or a target"
-    write_durably(output, predictor.own.outputs_file(samples, origin_text(found), outputs))
+    with atomic_file(output, is_private=True) as file:
+        file.write(predictor.own.outputs_file(samples, origin_text(found), outputs))
     announce_model(found, as_json)
     answer = {**found, **predictor.to_json(), "output": str(output), "samples": len(samples.names)}
     emit(

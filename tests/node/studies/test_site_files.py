@@ -72,6 +72,7 @@ def in_folder(tmp_path, monkeypatch):
 def test_a_sites_file_has_its_layers_and_takes_its_table_by_every_way_out(trained):
     home, results, said = trained
     results.save("saved", which="personalised")
+    assert Path("saved").stat().st_mode & 0o077 == 0
     trust = re.search(r'trust="(\w+)"', said[-1])[1]
     choice = ("--home", home.root, "--task", "loop", "--which", "personalised")
     read("model", "export", "-o", "exported", *choice)

@@ -254,6 +254,10 @@ class RecipeStore:
             sync_folder(place)
             shutil.rmtree(place)
 
+    def has_run(self, task: str) -> bool:
+        """Whether a recipe of this home has a log for the task with this hexadecimal id."""
+        return any(self._root.glob(f"*/logs/{task[:32]}-*.log"))
+
     def training_warnings(self, architecture_id: str, task_id: bytes) -> list[str]:
         """What this site's training of a task has logged about its result. The texts are for the owner only."""
         logs = sorted((self.place(architecture_id) / "logs").glob(f"{task_id.hex()[:32]}-*.log"))

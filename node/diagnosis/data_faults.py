@@ -22,6 +22,7 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.outputs.stored_models import RESTORE_ADVICE, DamagedModelError, stored_models
 from bflnode.node.privacy.owner.findings import findings
+from bflnode.node.privacy.owner.lost_files import has_lost_entries, release_holds
 from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.state.journal import Journal
 from bflnode.storage.errors import StorageError
@@ -67,7 +68,7 @@ def _model_faults(home: Home) -> Iterator[DataFault]:
 
 
 def _privacy_faults(store: DatasetStore) -> list[DataFault]:
-    """The chain is not opened, since the node may be stuck; the journal shows which tasks had a recipe."""
+    """The chain is not opened, since the node may be stuck; the recipes' logs show which tasks had a recipe."""
     home = store.home
     if not home.genesis_file.exists():
         return []
@@ -76,11 +77,20 @@ def _privacy_faults(store: DatasetStore) -> list[DataFault]:
     except (HomeError, StorageError) as error:
         return [DataFault("privacy", "the datasets' policies cannot be applied", str(error))]
     try:
-        recipe_tasks = [entry.task for entry in Journal(home.rounds).entries() if entry.reported is not None]
-        found = findings(Gate(store), genesis_context(home, home.load_genesis()), recipe_tasks)
+        journal, recipes = Journal(home.rounds), RecipeStore(home)
+        faults = [DataFault("privacy", *text.partition(": ")[::2]) for text in release_holds(store)]
+        if has_lost_entries(store):
+            text = (
+                f"the privacy ledger {home.privacy_ledger} has lost entries, so rejections and the audit trail may be "
+                "incomplete; the node recovers the spent privacy budget from the chain"
+            )
+            advice = "repeat your rejections of open tasks with `bflnode task reject`, and keep earlier data reports"
+            faults.append(DataFault("privacy", text, advice))
+        recipe_tasks = filter(recipes.has_run, dict.fromkeys(entry.task for entry in journal.entries()))
+        found = findings(Gate(store), genesis_context(home, home.load_genesis()), list(recipe_tasks))
     except (DatasetError, HomeError, StorageError) as error:
         return [DataFault("privacy", "the datasets' policies cannot be compared", str(error))]
-    return [DataFault(finding.kind, finding.text, finding.advice) for finding in found]
+    return faults + [DataFault(finding.kind, finding.text, finding.advice) for finding in found]
 
 
 def _dataset_faults(store: DatasetStore, name: str) -> Iterator[DataFault]:

@@ -22,6 +22,7 @@ from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 from .context import NO_TASK, Context, TaskView
 from .datasets.input_shapes import shape_refusal
 from .datasets.rebuilt_home import ON_HOLD, is_on_hold
+from .datasets.recorded_policy import policy_note
 from .datasets.row_units import check_repeated_persons
 from .datasets.store import DatasetStore
 from .datasets.withdrawal_checks import check_withdrawals
@@ -61,6 +62,7 @@ class Release:
 def check_policy(release: Release) -> None:
     """Apply the checks of all outputs, then those of the output's class. A requester's file has its own list."""
     require_known_policies(release.store)
+    require_stored_policy(release.store, release.entry.dataset)
     if release.entry.event is Event.PUBLISHED:
         for check in PUBLISHED_FILE_CHECKS:
             check(release)
@@ -96,6 +98,27 @@ def require_known_policies(store: DatasetStore) -> None:
             f"{shown(min(unknown))}: correct its name (`bflnode data list` has the names), add that dataset, or "
             "delete the entry"
         )
+
+
+def require_stored_policy(store: DatasetStore, name: str) -> None:
+    """Raise `PolicyError` while a dataset's entry in the policy file is lost: the ledger lacks the edits by hand."""
+    if name in store.names() and store.has_lost_policy(name):
+        policy = store.policy(name)
+        raise PolicyError(
+            f"the policy of dataset {name} is missing from {store.home.policy_file}, so the dataset releases nothing: "
+            f"restore the file, or run `bflnode data policy {name} --privacy {policy.privacy}` to set the last "
+            f"recorded policy again ({policy_note(policy)})"
+        )
+
+
+def policy_obstacle(store: DatasetStore, name: str) -> str:
+    """The fault of the policy file that keeps a dataset from being used, with the next step; empty if there is none."""
+    try:
+        require_known_policies(store)
+        require_stored_policy(store, name)
+    except PolicyError as error:
+        return str(error)
+    return ""
 
 
 def _not_rejected(release: Release) -> None:

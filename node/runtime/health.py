@@ -67,12 +67,13 @@ class Cause(StrEnum):
     SINGLE_RELAY = "single-relay"
     RELAY_EXCLUDED = "relay-excluded"
     REVOKED_ADMISSION = "revoked-admission"
+    DATA_HOLD = "data-hold"
 
 
 HALTS = frozenset({Cause.NO_QUORUM, Cause.CLOCKS, Cause.DATE, Cause.STANDSTILL})
 """The causes that explain why the chain produces no block."""
 
-OWNER_ONLY = frozenset({Cause.LABELS, Cause.RECIPE, Cause.EVALUATION})
+OWNER_ONLY = frozenset({Cause.LABELS, Cause.RECIPE, Cause.EVALUATION, Cause.DATA_HOLD})
 """The warnings whose presence depends on the site's data, and is hidden from others than the owner."""
 
 

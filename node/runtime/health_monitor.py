@@ -20,11 +20,12 @@ from bflnode.consensus.codec.keys import AccountKey, account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.lightclient.verifier import CLOCK_DRIFT_MS
 from bflnode.consensus.store.tables import current_validators
+from bflnode.fl.data.samples import DatasetError
 from bflnode.node.bft.driver import AgreementDriver
 from bflnode.node.clock import now_ms
 from bflnode.node.config.account_labels import with_names
 from bflnode.node.config.account_names import Names, stored_chain_names
-from bflnode.node.config.home import Home
+from bflnode.node.config.home import Home, HomeError
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.formatting import duration
 from bflnode.node.invitations.applicant import Applicant
@@ -33,6 +34,7 @@ from bflnode.node.p2p.network import Network
 from bflnode.node.p2p.peers import Peer, Peers
 from bflnode.node.p2p.protection.handler_failures import EXPIRY_S
 from bflnode.node.privacy.outputs.label_warnings import label_warning
+from bflnode.node.privacy.owner.lost_files import release_holds
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.participation import task_label
@@ -44,6 +46,7 @@ from bflnode.node.sync.synchroniser import Synchroniser
 from bflnode.node.workers.code_stamp import REPLACED, RESTART, code_stamp
 from bflnode.storage._free_space import free_bytes
 from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.errors import StorageError
 
 from .duty_health import (
     REPORTED_MS,
@@ -179,7 +182,15 @@ class Watch:
     def warnings(self, *, is_owner: bool = True) -> tuple[Finding, ...]:
         """The findings that leave the node ready."""
         own = (one.finding for one in self._rated(is_owner) if not one.is_problem)
-        return (*own, *(finding for source in self.warning_sources for finding in source(is_owner)))
+        holds = self._data_holds() if is_owner else ()
+        return (*own, *holds, *(finding for source in self.warning_sources for finding in source(is_owner)))
+
+    def _data_holds(self) -> list[Finding]:
+        try:
+            texts = release_holds(self._node.participant.gate.store)
+        except (DatasetError, HomeError, StorageError) as error:
+            texts = [str(error)]
+        return [Finding(Cause.DATA_HOLD, "this node", *text.partition(": ")[::2]) for text in texts]
 
     def can_vote(self) -> bool:
         """Whether nothing is known that would keep this node's votes out of blocks."""

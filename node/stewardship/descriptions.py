@@ -96,6 +96,7 @@ def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object
     budget = f"separate ({policy['budget']})" if policy["budget"] else "shared by the home's datasets"
     notes = {"on_hold": ON_HOLD} if policy["unit"] and not home.has_confirmed_withdrawals() else {}
     notes |= policy.get("rebuilt", {})
+    notes |= {"on_hold": policy["hold"]} if "hold" in policy else {}
     return [
         ("may leave", ("Nothing while on hold. Afterwards: " if "on_hold" in notes else "") + policy_sentence(policy)),
         *((topic.replace("_", " "), text) for topic, text in notes.items()),

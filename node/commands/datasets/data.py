@@ -150,6 +150,8 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
         paragraph(with_home(f"Privacy budget ({name or 'shared'}): {budget_text(budget)}."))
     for obstacle in filter(None, (row["obstacle"] for row in rows)):
         paragraph(with_home(printable(f"Not usable: {obstacle}.")))
+    for hold in dict.fromkeys(row["policy"]["hold"] for row in rows if "hold" in row["policy"]):
+        paragraph(with_home(printable(f"On hold: {hold}.")))
     notes: dict[str, str] = next((row["policy"].get("rebuilt", {}) for row in rows), {})
     for label, text in hold_facts(notes):
         paragraph(with_home(f"{label.capitalize()}: {text}."))

@@ -4,6 +4,7 @@
 """
 
 import logging
+from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import compress
@@ -120,9 +121,11 @@ def without_withdrawn(store: Datasets, name: str, shard: Shard, source: Table | 
         source: its file with all columns, in which an undeclared column may have a listed identifier.
 
     Raises:
-        PolicyError: no training row would remain.
+        PolicyError: no training row would remain, or people have withdrawn and the list is missing.
     """
     listed = withdrawals(store)
+    if not store.home.withdrawal_file.exists() and unlisted_withdrawals(store):
+        raise PolicyError(lost_list_text(store))
     if not listed.people:
         return Filtered(shard)
     keys = identified_keys(store, shard)
@@ -172,15 +175,12 @@ def check_withdrawals(store: Datasets, entry: Entry) -> None:
     listed, name, path = withdrawals(store), entry.dataset, store.path(entry.dataset)
     if not entry.version or not path.is_file():
         return
+    if fault := lost_list_text(store):
+        raise PolicyError(fault)
     if not store.home.has_confirmed_withdrawals() and (summary(path).is_table or _has_identifiers(store)):
         raise PolicyError(
             "this home was restored or copied, so its withdrawal list may be out of date: check it with "
             "`bflnode data withdraw --confirm-list`"
-        )
-    if not listed.history and any(one.note == _WITHDRAWAL_NOTE for one in store.ledger.entries("")):
-        raise PolicyError(
-            "people have withdrawn from this home, but its withdrawal list is gone: give them to `bflnode data "
-            "withdraw --allow-unknown` again, or if there are none, run `bflnode data withdraw --confirm-list`"
         )
     if not listed.people:
         return
@@ -189,6 +189,33 @@ def check_withdrawals(store: Datasets, entry: Entry) -> None:
         raise PolicyError(f"dataset {name} holds people who have withdrawn: run `bflnode data withdraw --resume`")
     if listed.forbids(entry.version):
         raise PolicyError(f"people were withdrawn from dataset {name} during the round: trying again")
+
+
+def unlisted_withdrawals(store: Datasets) -> int:
+    """How many withdrawals the ledger records and the list's history lacks, at least: it has an entry per dataset."""
+    recorded = Counter(one.dataset for one in store.ledger.entries("") if one.note == _WITHDRAWAL_NOTE)
+    listed = Counter(name for change in load_withdrawals(store.home).history for name in change.rows)
+    return max((recorded - listed).values(), default=0)
+
+
+def list_loss(store: Datasets) -> str:
+    """The loss of the withdrawal list or of part of it, until the owner has dealt with it; otherwise empty."""
+    home, count = store.home, unlisted_withdrawals(store)
+    is_missing = not home.withdrawal_file.exists()
+    if is_missing and (count or (home.withdrawal_stamp_file.exists() and _has_identifiers(store))):
+        return f"the withdrawal list {home.withdrawal_file} is missing"
+    if count and not (home.has_confirmed_withdrawals() and load_withdrawals(home).history):
+        return f"the withdrawal list {home.withdrawal_file} was lost, or replaced by an older one"
+    return ""
+
+
+def lost_list_text(store: Datasets) -> str:
+    """The hold that follows from `list_loss`, with the next step; empty if there is none."""
+    loss = list_loss(store)
+    return loss and (
+        f"{loss}, so no dataset is used: restore it from a backup, or give all withdrawn people to `bflnode data "
+        "withdraw --allow-unknown` again; then run `bflnode data withdraw --confirm-list`"
+    )
 
 
 def _has_identifiers(store: Datasets) -> bool:

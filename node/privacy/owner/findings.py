@@ -108,7 +108,9 @@ def _weaker_policy(gate: Gate, gap: Gap) -> Finding:
 
 
 def _public_seeds(gate: Gate, context: Context, key: str) -> Iterator[Finding]:
-    rounds = [one for one in gate.ledger.entries(key) if one.event is Event.MODEL and one.note != SECRET_SEEDS]
+    """An entry without a base model was not written by the training, but after the loss of the ledger."""
+    models = (one for one in gate.ledger.entries(key) if one.event is Event.MODEL and one.base)
+    rounds = [one for one in models if one.note != SECRET_SEEDS]
     if rounds:
         task = context.task(key)
         yield Finding(

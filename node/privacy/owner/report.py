@@ -20,9 +20,11 @@ from bflnode.node.clock import now_ms
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.accounting.budget import last_registration, missing_rounds, recovered_cost, unrecorded_cost
 from bflnode.node.privacy.budget_text import MECHANISM
+from bflnode.node.privacy.checks import policy_obstacle
 from bflnode.node.privacy.context import NO_TASK, Context, TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import rebuilt_notes
 from bflnode.node.privacy.datasets.sent_data import sent_without_noise
+from bflnode.node.privacy.datasets.withdrawal_checks import lost_list_text
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.disclosure.analysed_rows import rows_used
 from bflnode.node.privacy.disclosure.cohorts import release_event, released_cohort
@@ -130,6 +132,7 @@ def policy_json(gate: Gate, context: Context, name: str) -> Json:
         "min_colluders": policy.min_colluders,
         "min_cell": policy.min_cell,
         "max_leverage": policy.max_leverage,
+        **({"hold": hold} if (hold := policy_obstacle(gate.store, name) or lost_list_text(gate.store)) else {}),
         **({"rebuilt": notes} if (notes := rebuilt_notes(gate.store.home)) else {}),
     }
 

@@ -54,8 +54,7 @@ def test_a_withdrawal_list_that_is_gone_with_its_stamp_stops_all_releases(site):
     site.command("data", "withdraw", "north7", "--yes")
     site.home.withdrawal_file.unlink()
     site.home.withdrawal_stamp_file.unlink()
-    add(site, visits(site.folder))
-    with pytest.raises(PolicyError, match="its withdrawal list is gone"):
+    with pytest.raises(PolicyError, match=r"withdrawals\.json is missing"):
         site.register(0)
     site.command("data", "withdraw", "north7", "--allow-unknown", "--yes")
     site.register(0)

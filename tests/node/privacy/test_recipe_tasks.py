@@ -17,6 +17,7 @@ from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.diagnosis.debug_dump import write_dump
+from bflnode.node.privacy.accounting.history import IMPORT_NOTE
 from bflnode.node.privacy.owner.findings import findings
 from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.privacy.policy import PolicyError
@@ -175,10 +176,15 @@ def test_report_and_doctor_find_rounds_that_were_trained_with_public_seeds(site)
     site.register(1, "scans")
     task = site.task(1)
     Journal(site.home.rounds).update(Slot(task.id, 1, 0), reported={"received": {}, "post": {}})
+    log = RecipeStore(site.home).place(task.specification.architecture) / "logs" / f"{task.key[:32]}-scans.log"
+    log.parent.mkdir(exist_ok=True)
+    log.touch()
     entry = site.gate.plan_model(site.context, task, 1).entry
     site.gate.release(site.context, task, replace(entry, note=SECRET_SEEDS))
+    site.gate.release(site.context, task, entry)  # as a node records a committed model again after losing its ledger
+    site.gate.release(site.context, task, replace(entry, note=IMPORT_NOTE))  # and one that only its journal has
     assert (findings(site.gate, site.context), data_faults(site.home)) == ([], [])
-    site.gate.release(site.context, task, entry)  # as version 0.3.0 recorded it
+    site.gate.release(site.context, task, replace(entry, base="00" * 32))  # as version 0.3.0 recorded it
     [finding], [fault] = findings(site.gate, site.context), data_faults(site.home)
     assert (finding.kind, finding.dataset, finding.tasks) == ("public-seed", "scans", (task.key,))
     assert f"recipe task {task.key[:12]} was trained up to round 1 by version 0.3.0" in fault.text

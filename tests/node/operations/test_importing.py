@@ -102,6 +102,8 @@ def test_a_new_table_withholds_what_all_other_tables_withhold(export, tmp_path, 
         return import_dataset(home, NewDataset(name=name, source=Source(data=("table", export), table=table, **offer)))
 
     imported("first", exclude=("pulse",))
+    if not is_networks:
+        home.offers_file.unlink()  # the stored tables restore it
     misspelt = imported("frist")
     assert stored_columns(misspelt.path) == ["age", "ill"]
     assert "the table withholds pulse, as your other tables do" in misspelt.warnings[0]

@@ -172,3 +172,10 @@ def test_a_decision_cannot_add_a_members_name_in_another_case():
     account = read("init", "--home", "west", "--genesis", "genesis.json")["account"]
     drafted = run("decision", "draft", "--add-member", "NORTH", account, 0, "-o", "new.json", "--home", "north")
     assert "bflnode invite north --replace" in complaint(drafted, 1)
+
+
+def test_an_import_records_the_offered_columns_again_after_their_loss():
+    found_alone()
+    read("data", "add", "shard", "full.csv", "--exclude", "weight", "--force", "--home", "north")
+    NORTH.offers_file.unlink()
+    assert read("data", "add", "other", "full.csv", "--home", "north")["table"]["columns"] == ["died", "age"]

@@ -166,7 +166,9 @@ def test_the_examples_fit_the_source() -> None:
 def test_a_testnet_of_the_changed_source_runs_the_examples(changed: Changed) -> None:
     testnet, audit, explain, show = COMMANDS
     # Screening may clip an update, and the outputs would then differ from the plain means.
-    report = json.loads(changed.run(*testnet, "--rounds", "2", "--set", "screen=off", "--no-control", "--json"))
+    shorter = [*testnet]
+    shorter[shorter.index("--rounds") + 1] = "2"
+    report = json.loads(changed.run(*shorter, "--set", "screen=off", "--no-control", "--json"))
 
     assert [check["ok"] for check in report["checks"]] == [True] * 6
     found = json.loads(changed.run("round", "--round", "1", *HOME, "--json"))

@@ -42,6 +42,7 @@ from bflnode.node.p2p.messages import (
     Batch,
     ChunkRequest,
     FinalBlock,
+    ManifestRequest,
     blocks_topic,
     transactions_topic,
 )
@@ -188,15 +189,16 @@ async def test_requests_that_the_disk_never_answers_leave_threads_for_the_signer
         monkeypatch.setattr(node.exchange, "serve_chunk", hang)
         monkeypatch.setattr(node.blobs, "is_cached", lambda *_: False)  # so that it blocks only a thread
         monkeypatch.setattr(node.exchange, "serve_manifest", hang)
-        request = framed(ChunkRequest(node.chain.genesis.tasks[0].specification.initial_model, 0).to_bytes())
+        model = node.chain.genesis.tasks[0].specification.initial_model
+        requests = {CHUNKS: ChunkRequest(model, 0), "/bflnode/manifests/1": ManifestRequest(model)}
         try:
             async with stranger_of(node, seed=71) as one, stranger_of(node, seed=72) as two:
                 held = []
                 for stranger in (one, two):
                     for _ in range(MAX_STREAMS_PER_PROTOCOL):
-                        for protocol in (CHUNKS, "/bflnode/manifests/1"):
+                        for protocol, request in requests.items():
                             held.append(await raw_stream(stranger.network, stranger.node, protocol))
-                            await held[-1].write(request)
+                            await held[-1].write(framed(request.to_bytes()))
                 await eventually(lambda: node._switchboard.serving.statistics().tasks_waiting > 8)
                 assert trio.to_thread.current_default_thread_limiter().borrowed_tokens == 0
                 sent = transfer(node)

@@ -85,7 +85,7 @@ def wait_for_tasks(homes: list[Path], tasks: tuple[str, ...]) -> None:
 
 def assert_reexecuted(verified: Any, tasks: int) -> None:
     assert verified["is_valid"], verified["fault"]
-    assert all(task["reexecuted"] == task["settled"] for task in verified["reexecution"])
+    assert all(task["reexecuted"] == task["settled"] for task in verified["reexecution"]), verified["reexecution"]
     assert sum(task["settled"] > 0 for task in verified["reexecution"]) == tasks
 
 

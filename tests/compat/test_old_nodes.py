@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from bflnode.node.api.chain_types import Status
 from bflnode.node.config.home import Home
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import load_testnet
+from bflnode.storage.blob_store import BlobStore
 from tests.compat.archives import unpack
 from tests.compat.conftest import Launch
 from tests.compat.released import (
@@ -67,6 +69,10 @@ def test_a_network_is_updated_as_the_page_says_during_a_task_and_loses_no_round(
     assert len(rounds) > len(network.homes)
     assert min(map(included_sites, rounds)) >= 3, "only the stopped node's update may be unavailable"
     assert {(one["attempt"], len(one["clients"])) for one in rounds} == {(0, 4)}
+    for source, target in product(network.homes, (first, last)):  # a node lacks the files of a round that it missed
+        theirs, ours = BlobStore(source.blobs), BlobStore(target.blobs)
+        for blob in set(theirs.list()) - set(ours.list()):
+            ours.put_file(theirs.path(blob))
     verify = ("chain", "verify", "--reexecute", "--home")
     assert_reexecuted(read(*verify, first.root), 1)
     assert_reexecuted(json.loads(old.cli(*verify, last.root, "--json")), 1)

@@ -240,7 +240,7 @@ if __name__ == "__main__":
 def test_a_call_whose_recipe_had_internal_imports_keeps_its_task_and_its_recipe(tmp_path, short_path):
     (program := tmp_path / "program.py").write_text(MODEL + CALLING)
     with paying_home(short_path, tokens=100) as home:
-        preloaded_release(VERSION_0_12).python(program, home.root)
+        preloaded_release(VERSION_0_12).python_at(home, program)
         node = connect(home.root, report=lambda _: None)
 
         repeated = node.train(notebook(MODEL)["build"])

@@ -53,7 +53,7 @@ def test_each_request_is_paid_once_although_members_and_defaults_have_changed(
     before = len(published(home))
     command = "task", "publish", "--name", commit, "--set", "architecture=linear/1x8x8/10", "--yes", "--home", home.root
     (program := tmp_path / "program.py").write_text(PROGRAM)
-    preloaded_release(commit).python(program, home.root, seed, *command, "--set", "rounds=2")
+    preloaded_release(commit).python_at(home, program, seed, *command, "--set", "rounds=2")
     paid = published(home)[before:]
     monkeypatch.setattr(drafting, "with_network_defaults", with_four_sites)
     node = connect(home.root, report=lambda _: None)

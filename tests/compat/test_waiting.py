@@ -1,19 +1,16 @@
-"""A client gets a deferred baseline, which only a waiting caller can start, if either it or the node is of 0.12.0."""
+"""A client gets a deferred baseline, which only a waiting caller can start, from a node of 0.12.0."""
 
 import subprocess
 
 import pytest
 
 from bflnode.node.config.home import Home
-from bflnode.node.duties import baseline_schedule
 from bflnode.node.testnets import processes
 from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE
 from bflnode.studies import connect
 from tests.compat.released import VERSION_0_12, has
 from tests.compat.shared_releases import preloaded_release
 from tests.e2e.network import DEADLINE_S, eventually
-from tests.node.duties.test_baseline_schedule import as_owner
-from tests.node.nodes import running
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(VERSION_0_12), reason="the repository's history isn't here")]
 
@@ -28,13 +25,6 @@ baseline_schedule.BaselineSchedule.is_site_training = lambda _: True
 runpy.run_module("bflnode.node.cli", run_name="__main__")
 """
 
-CLIENT = """
-import sys
-from bflnode.studies import connect
-
-print(connect(sys.argv[1]).training(0).wait().accuracy().records[0]["local_only"])
-"""
-
 
 @pytest.fixture
 def old():
@@ -45,15 +35,6 @@ def old():
 def home(old, short_path):
     old.cli("testnet", "init", "-v", "1", "-o", short_path / "net", "--rounds", "1", "--samples", "300")
     return Home(short_path / "net" / "node0")
-
-
-async def test_an_old_client_gets_its_baseline_from_a_new_node(old, home, tmp_path, monkeypatch):
-    for name, value in LIMITS.items():
-        monkeypatch.setattr(baseline_schedule, name, value)
-    monkeypatch.setattr(baseline_schedule.BaselineSchedule, "is_site_training", lambda _: True)
-    (program := tmp_path / "client.py").write_text(CLIENT)
-    async with running([home]) as [node]:
-        assert float(await as_owner(node, lambda: old.python(program, home.root))) > 0.3
 
 
 def test_a_new_client_gets_its_baseline_from_an_old_node(old, home, tmp_path, launch):

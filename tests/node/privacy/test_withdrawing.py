@@ -351,7 +351,7 @@ async def test_exact_sums_stop_and_the_owner_can_go_on_by_accepting_the_risk(tmp
     await world.play()
     world.publish(is_masked=False)
     for one in world.sites:
-        approve(one.gate, one.context(), one.task, "shard", Consent.EXACT)
+        approve(one.gate, one.context(), one.task, "shard", Consent.EXACT, named=["unmasked-sums", "other-sites"])
     await world.play(rounds=1)
     assert withdraw_last(site, is_node_running=True) == ["finished", "stops"]
     assert [await site.do(duty) for duty in site.duties()] == [None]

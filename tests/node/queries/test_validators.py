@@ -44,7 +44,8 @@ class Case:
 
     def run(self, *arguments: str) -> Result:
         result = CliRunner().invoke(bflnode, [*arguments, "--home", str(self.home.root)])
-        assert (result.exit_code, result.stderr) == (0, ""), result.output
+        assert result.exit_code == 0, result.output
+        assert result.stderr in ("", "? the node is stopped, so the network may be further on\n")
         return result
 
     def read(self, *arguments: str) -> Any:

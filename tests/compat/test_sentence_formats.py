@@ -25,6 +25,7 @@ from bflnode.node.data.mapping_file import _TITLE
 from bflnode.node.data.model_identity import origin_text
 from bflnode.node.invitations.join_client import KEY_REMOVED
 from bflnode.node.privacy.accounting.history import IMPORT_NOTE
+from bflnode.node.privacy.datasets.recorded_policy import policy_note, recorded_policy
 from bflnode.node.privacy.guarantee import privacy_text
 from bflnode.node.privacy.outputs.label_warnings import _DATASET_PREFIX
 from bflnode.node.privacy.outputs.task_files import WITH_SITE_RATES, described_kind
@@ -32,7 +33,7 @@ from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.task_remarks import round_remarks
 from bflnode.node.state.decision_file import FEW_VALIDATORS, FEW_VOTERS
 from bflnode.node.state.participation import NOT_NAMED
-from bflnode.node.state.privacy_ledger import _WITHDRAWAL_NOTE
+from bflnode.node.state.privacy_ledger import _WITHDRAWAL_NOTE, Entry, Event
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.sync.synchroniser import FIRST_BLOCK
 from bflnode.node.testnets.trial_summary import is_class_count
@@ -162,3 +163,15 @@ def test_a_remark_on_a_site_has_the_short_id_by_which_views_omit_it():
     (remark,) = round_remarks(settled, harness.task)
 
     assert formatting.short(account_text(settled.clients[0].account)) in remark
+
+
+def test_a_policy_in_the_ledger_is_read_and_written_as_in_0_12():
+    account = account_text(ordered(TERMS, FOUR).account(0))
+    note = (
+        f"privacy required; requesters: {account}; exact analyses allowed with consent per task; min_cell 10; "
+        f"max_leverage 0.5; peers: {account}; min_colluders 2; budget year2; privacy unit patient_id"
+    )
+    entry = Entry(event=Event.POLICY, dataset="shard", budget="year2", note=note)
+    policy = recorded_policy(SimpleNamespace(entries=lambda _: [entry]), "shard")
+    assert (policy.privacy, policy.asks_exact, policy.min_cell, policy.unit) == ("required", True, 10, "patient_id")
+    assert policy_note(policy) == note

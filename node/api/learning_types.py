@@ -289,7 +289,7 @@ class TaskDetails(TaskLine):
     closes_ms: int | None
     """When a task that waits for validators or participants gives up, in header time."""
     colluders: int | None
-    """The collusion threshold of secure aggregation; None if every member can read each update."""
+    """The collusion threshold of secure aggregation; None if the updates have no masks."""
     cohort: list[str]
     """The accounts to which a task with secure aggregation and without noise is pinned; otherwise empty."""
     is_converged: bool

@@ -61,6 +61,7 @@ def lost_approval(state: StateReader, account: AccountId, home: Home, served: Ta
 def lost_approval_text(task: Task) -> str:
     """A clause with the cause and the next step. It leaves out the task's name, which another member has chosen."""
     return (
-        f"this site took part in task {task.number}, but this home was restored or rebuilt and has no record of its "
+        f"this site took part in task {task.number}, but this home was restored or rebuilt, or has lost its "
+        "privacy ledger, and has no record of its "
         f"approval: to serve that task's model, run `bflnode model use {task.number}`"
     )

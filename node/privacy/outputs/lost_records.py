@@ -61,7 +61,6 @@ def lost_approval(state: StateReader, account: AccountId, home: Home, served: Ta
 def lost_approval_text(task: Task) -> str:
     """A clause with the cause and the next step. It leaves out the task's name, which another member has chosen."""
     return (
-        f"this site took part in task {task.number}, but this home was restored or rebuilt, or has lost its "
-        "privacy ledger, and has no record of its "
-        f"approval: to serve that task's model, run `bflnode model use {task.number}`"
+        f"this site took part in task {task.number}, but this home has no record of its approval, as after a restore "
+        f"or the loss of the privacy ledger: to serve that task's model, run `bflnode model use {task.number}`"
     )

@@ -41,6 +41,7 @@ VARIATIONS = {
 
 def loss_and_text(folder, options):
     """The honest sites' mean accuracy alone minus that together, and the printed report."""
+    options = re.sub(r" --keep \S+", "", " ".join(options)).split()
     done = subprocess.run(
         command("testnet", "run", *options, "--keep", str(folder)), capture_output=True, text=True, check=False
     )

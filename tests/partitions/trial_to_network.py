@@ -203,6 +203,8 @@ def main(root, mode, *options):
         trial = re.search(r"\$ bflnode (testnet run .*)", PAGE)[1]
         if mode != "retrain":  # the folder is the same before the trial's own training
             trial = trial.replace("run", "init -o patients-trial")
+        if "--architecture" in options:
+            trial = re.sub(r" --architecture \S+", "", trial)
         parties[0].type(" ".join([trial, *options]))
         consortium = (Rejected if mode == "reject" else Consortium)(parties[:5])
 

@@ -170,7 +170,9 @@ async def _assert_trained_ahead(node: Node, scratch: Path) -> None:
         base, sent = (node.blobs.path(blob) for blob in (own.base, own.revealed.model))
         job = training_job(specification, tools, base=base, output=again, slot=settled.slot)
         share = share_of_training(INTERPOLATION, settled.slot.number)
-        repeated = await tools.trainer.run(replace(job, has_prior=True, share=share, **before))
+        repeated = await tools.trainer.run(
+            replace(job, training=replace(job.training, has_prior=True), share=share, **before)
+        )
         assert again.read_bytes() == sent.read_bytes()
         entry = tools.journal.entry(settled.slot)
         assert (repeated.received_accuracy, repeated.post_accuracy) == (entry.received_accuracy, entry.post_accuracy)

@@ -10,7 +10,6 @@ from torch import nn
 from bflnode.node.commands.console.options import UNREACHABLE
 from bflnode.node.commands.training import _task_wait
 from bflnode.node.config.home import Home
-from bflnode.node.operations import waiting
 from bflnode.node.studies import task as task_module
 from bflnode.node.testnets import processes
 from bflnode.studies import UnreachableError, start_testnet
@@ -72,7 +71,7 @@ def test_the_command_that_waits_for_a_result_outlasts_a_restart_but_not_a_node_t
         events = [kill, ("lost the connection", restart)]
         assert (read(*command)["status"], events) == ("done", [])
 
-        monkeypatch.setattr(waiting, "RECONNECT_S", 0.1)
+        monkeypatch.setattr("bflnode.node.wait_notices.RECONNECT_S", 0.1)
         net.train("linear", name="second", rounds=2)
         events = [kill]
         assert "once the node runs, repeat this command" in complaint(run(*command), UNREACHABLE)

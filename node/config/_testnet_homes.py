@@ -11,6 +11,9 @@ from bflnode.fl.support.text_file import parse_json, read_text
 MAX_FILE_BYTES = 1024 * 1024
 """Far more than the options and node names in testnet.json take."""
 
+OWN_DATA = ("imagefolder", "npz")
+"""The values of `dataset` that read the user's files. A published set has the same test samples for all settings."""
+
 _being_made: list[Path] = []
 
 
@@ -42,7 +45,7 @@ def is_testnet_key(path: Path) -> bool:
 
 def has_public_data(options: Mapping[str, Any]) -> bool:
     """Whether a testnet with these options partitions a published dataset, and not the user's data."""
-    is_own = options.get("sites") or options.get("data") or options.get("dataset") in ("imagefolder", "npz", "table")
+    is_own = options.get("sites") or options.get("data") or options.get("dataset") in (*OWN_DATA, "table")
     return not is_own
 
 

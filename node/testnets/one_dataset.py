@@ -26,6 +26,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import schema_beside, schema_file_beside
 from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tables.views.roles import with_indicators
+from bflnode.node.config._testnet_homes import OWN_DATA
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place
 from bflnode.node.data.ingest import Source
@@ -59,9 +60,6 @@ MAX_CANDIDATES = 12
 MAX_STEM = 20
 """Characters of the data's name in that of a trial's folder, whose path must fit a socket's address."""
 
-OWN_DATASETS = ("imagefolder", "npz")
-"""The kinds of `TestnetOptions.dataset` that are not public."""
-
 
 def data_place(source: str) -> tuple[str, Path]:
     """The kind and the path of `TestnetOptions.data`; raises `DatasetError`."""
@@ -74,7 +72,7 @@ def data_place(source: str) -> tuple[str, Path]:
 def own_inputs(options: TestnetOptions) -> list[Path]:
     """The user's data and code in a trial, the data first; empty for built-in models on a public dataset."""
     data = [data_place(options.data)[1]] if options.data else []
-    dataset = options.dataset_path if options.dataset in OWN_DATASETS else ""
+    dataset = options.dataset_path if options.dataset in OWN_DATA else ""
     others = (options.sites, dataset, options.recipe, options.agreed.get("recipe"))
     return [*data, *(Path(one) for one in others if one)]
 

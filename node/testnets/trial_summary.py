@@ -12,6 +12,7 @@ from bflnode.node.api.comparison_text import METRICS, is_withheld
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED, Verdict
 from bflnode.node.api.site_scores import mean_metric, scored_metrics
+from bflnode.node.config._testnet_homes import OWN_DATA
 
 from ._advised_model import advised_model, advised_verdicts, advises_global_model, scores_by_kind
 from .demo_summary import Json, Table
@@ -49,7 +50,7 @@ def counts_text(samples: SampleCounts, options: Json, *, is_brief: bool = False)
         f"The nodes {uses}. {len(spares)} spare shards for guests hold {sum(spares):,}, and "
         f"{samples['held_out']:,} are held out for the whole network."
     )
-    return text + " Without --dataset, --data uses all." * (options["dataset"] in ("imagefolder", "npz"))
+    return text + " Without --dataset, --data uses all." * (options["dataset"] in OWN_DATA)
 
 
 def warning_lines(samples: SampleCounts, source: str) -> list[str]:

@@ -264,7 +264,7 @@ class HomeLayout:
 
     @property
     def private(self) -> tuple[Path, ...]:
-        """What is for the owner only, even if the top folder is shared: keys, the credential, and whole folders.
+        """The owner-only paths, even if the top folder is shared: keys, the credential, and whole folders.
 
         `config` has settings and passwords; `data` the own data, models trained on them, the journal and the signer's
         log; `run` sockets and logs.

@@ -20,7 +20,7 @@ NAME = "stored-chain"
 
 
 def stored_copy_checks(patient: Patient) -> list[Check]:
-    """What a stopped home lacks; empty if nothing is missing. Hashing its models is left to `chain check --models`."""
+    """The checks for a stopped home's missing chain or results. Only `chain check --models` hashes its models."""
     home = patient.home
     try:
         if not has_store(home):

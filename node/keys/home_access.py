@@ -1,4 +1,4 @@
-"""Who may use a home or a testnet's folder: only its owner runs commands there, and only its owner can open it."""
+"""Ownership and permissions of a home or a testnet's folder: only its owner opens it and runs commands there."""
 
 import os
 import pwd

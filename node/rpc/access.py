@@ -42,7 +42,7 @@ CHALLENGE = {"www-authenticate": 'Bearer realm="bflnode"'}
 
 @dataclass(frozen=True, slots=True)
 class Endpoints:
-    """What each caller reaches.
+    """The routes, by the credential that they need.
 
     Attributes:
         open: for everybody.

@@ -45,7 +45,7 @@ BASIC_SERIES = frozenset(
         "head_time_seconds",
     )
 )
-"""Those of a status that need no token."""
+"""The status series that need no token."""
 
 ACCURACIES = ("received_accuracy", "post_accuracy", "control_accuracy", "global_accuracy")
 
@@ -146,7 +146,7 @@ def metrics_text(status: Mapping[str, Any], signs: Iterable[Metric] = ()) -> byt
 
 
 def basic_metrics_text(status: Mapping[str, Any], signs: Iterable[Metric]) -> bytes:
-    """The same with only the `BASIC_SERIES` of the status."""
+    """`metrics_text` with only the `BASIC_SERIES` of the status."""
     return _text([*(metric for metric in StatusCollector(status).collect() if metric.name in BASIC_SERIES), *signs])
 
 

@@ -1,4 +1,4 @@
-"""What `rpc.public_queries` opens to callers without the token: the chain and the tasks' results.
+"""The public API of `rpc.public_queries`: the chain and the tasks' results, without the token.
 
 Methods and pages are closed unless they are listed here. Answers come from an inspector that has neither the home nor
 the journal, so they cannot contain what the node has measured on its data.

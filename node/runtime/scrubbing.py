@@ -34,7 +34,7 @@ MAX_PASS_BYTES = 512 * 2**20
 """A pass starts no further file after so many bytes, about a minute, so that deleted files are noticed soon."""
 
 MIN_FILE_BYTES = 64 * 2**10
-"""What a smaller file counts as, because it costs a seek."""
+"""The minimum size that a file is charged against the read rate, because it costs a seek."""
 
 
 class Scrubber:

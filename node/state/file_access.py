@@ -1,4 +1,4 @@
-"""Who may have a task's files: every member its public files and final results, and only its parties the others.
+"""Access control for a task's files: all members get its public files and results, and only its parties the rest.
 
 The *parties* of a task are the validators, its requester, its participants and its computing centres. The other files
 are updates, sums, probe and validation sets, and the models and solver states of earlier rounds.

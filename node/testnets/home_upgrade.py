@@ -1,4 +1,4 @@
-"""What a starting node changes in a home that an earlier release made: the folder's mode, and the settings file."""
+"""The migration of an earlier release's home when its node starts: the folder's mode, and the settings file."""
 
 import logging
 import os

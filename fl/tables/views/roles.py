@@ -131,7 +131,7 @@ def offered(dictionary: Schema, columns: Sequence[str] = (), exclude: Sequence[s
 
 
 def names_outside(schema: Schema, names: Sequence[str]) -> tuple[str, ...]:
-    """Those of the names that are neither a column nor the target of a schema, in any letter case."""
+    """The names that are neither a column nor the target of a schema, in any letter case."""
     known = {comparable(name) for name in (schema.target, *(column.name for column in schema.columns))}
     return tuple(name for name in names if comparable(name) not in known)
 

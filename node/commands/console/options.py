@@ -293,7 +293,7 @@ def local_options(function: Function) -> Function:
 
 
 def reading_options(function: Function) -> Function:
-    """What every verb that asks a node has; `reading` and `asking` find `--rpc` and its token, not the verb."""
+    """The options of every command that queries a node. `reading` and `asking` read `--rpc` and its token."""
     with_token = click.option(
         "--rpc-token-file",
         type=OwnPath(),

@@ -28,6 +28,6 @@ def _lagging_state(reader: "Reader") -> str:
 
     if not reader.is_running:
         return "is stopped"
-    with suppress(RpcError):  # a public explorer answers the query, but may keep its health to itself
+    with suppress(RpcError):  # the note must not fail a query that has its answer
         return next((_LAGGING[one["cause"]] for one in reader.health()["findings"] if one["cause"] in _LAGGING), "")
     return ""

@@ -87,8 +87,8 @@ def peers_list(home: "Home", as_json: bool, banned: bool) -> None:
 def peers_ban(target: str, duration: str | None, reason: str, home: "Home", as_json: bool) -> None:
     """Ban a peer or an IP address, and close its connections.
 
-    NAME is a connected member, as `bflnode peers` lists it. Bans persist across
-    restarts. Also works while the node is stopped.
+    NAME is a connected member, as `bflnode peers` lists it. Bans persist across restarts. Also works while the node is
+    stopped.
     """
     from bflnode.node.queries.peers import ban_line
 

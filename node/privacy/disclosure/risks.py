@@ -44,7 +44,7 @@ DIFFERENCING_RISKS = frozenset(RISKS) - {SMALL_FILTER}
 """The risks that `task approve --allow-differencing` accepts at once."""
 
 PAIR_RISKS = DIFFERENCING_RISKS - {EMPTY_CELLS}
-"""Those that an approval accepts only for the tasks so far, which it lists in `Entry.overrides`."""
+"""The risks that an approval accepts only for the tasks so far, which it lists in `Entry.overrides`."""
 
 METRICS_CONSENTS = ("site-metrics", "pooled-metrics")
 """The consents that `task approve --share-metrics` stands for."""

@@ -46,6 +46,15 @@ async def test_nobody_is_spoken_to_in_http_2(served: int) -> None:
     assert answer.endswith(b"\r\n\r\nok\n")
 
 
+async def test_bytes_after_the_last_request_do_not_cut_off_its_answer(served: int) -> None:
+    """A refusal ends the connection. Whether the surplus bytes are parsed before it is sent depends on scheduling."""
+    refused = b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer wrong\r\n\r\n"
+    for _ in range(300):
+        assert b"bflnode page" in await said(served, refused * 2, b"bflnode page")
+    closing = b"GET /livez HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n"
+    assert (await said(served, closing + b"\r\n", b"\nok\n")).endswith(b"\r\n\r\nok\n")
+
+
 JSON = b"content-type: application/json\r\n"
 ODD_REQUESTS = (
     *(

@@ -15,7 +15,10 @@ METHOD_NOT_FOUND = -32601
 INVALID_PARAMS = -32602
 """JSON-RPC's code for parameters that a method does not take."""
 
-NO_TASKS = "this chain has no tasks yet: publish one with `bflnode task publish`, or start the node if it is behind"
+NO_TASKS = (
+    "this node knows no tasks yet. `bflnode status` shows whether it is stopped, behind or still awaiting admission; "
+    "if not, publish a task with `bflnode task publish`"
+)
 
 
 class QuestionError(Exception):

@@ -207,7 +207,7 @@ def _approved_code(release: Release) -> None:
         if release.entry.event is Event.APPROVED and CODE in release.entry.consents:
             return  # the approval installs the code before it is recorded, and every release needs it installed
         recipe = task.specification.architecture.removeprefix(RECIPE_PREFIX)[:12]
-        text = f"recipe {recipe} is not approved so far, and its code will run on dataset {name}"
+        text = f"the code of recipe {recipe} will run on dataset {name}"
         both = f"`bflnode task approve {task.key[:12]} --recipe FOLDER` approves both the code and the task"
         raise TaskConsentError(CODE, text, f"{error}. {both}") from error
     except DatasetError as error:

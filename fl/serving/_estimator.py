@@ -28,7 +28,7 @@ def _is_classifier(estimator: "SklearnEstimator") -> bool:
 class SklearnEstimator(BaseEstimator):  # type: ignore[misc]  # scikit-learn has no type annotations
     """A fitted classifier or regressor for scikit-learn's metrics, scorers, inspection and calibration.
 
-    Unlike the model itself, it has sorted classes, and its `predict` returns labels. `X` is any input that the model's
+    It adds the tags, `score` and `decision_function` that those tools ask for. `X` is any input that the model's
     `predict` takes, and the parameters have scikit-learn's names.
 
     Args:
@@ -50,7 +50,7 @@ class SklearnEstimator(BaseEstimator):  # type: ignore[misc]  # scikit-learn has
     @property
     def classes_(self) -> NDArray[Any]:
         """The labels in ascending order. A regressor has no such attribute."""
-        return np.sort(self.model.classes_)
+        return self.model.classes_
 
     def fit(self, X: Any, y: Any = None, **parameters: Any) -> NoReturn:  # noqa: N803, ARG002 - scikit-learn's signature
         """Refuse: cross-validation would otherwise report the scores of a model that it has not trained."""
@@ -69,7 +69,7 @@ class SklearnEstimator(BaseEstimator):  # type: ignore[misc]  # scikit-learn has
     @available_if(_is_classifier)  # type: ignore[untyped-decorator]  # scikit-learn has no type annotations
     def predict_proba(self, X: Any) -> NDArray[np.float64]:  # noqa: N803 - scikit-learn's name
         """The probabilities (samples, classes) in the order of `classes_`."""
-        return np.exp(self._log_probabilities(X))
+        return self.model.predict_proba(self._inputs(X), prepared=self.prepared)
 
     @available_if(_is_classifier)  # type: ignore[untyped-decorator]  # scikit-learn has no type annotations
     def decision_function(self, X: Any) -> NDArray[np.float64]:  # noqa: N803 - scikit-learn's name
@@ -78,7 +78,7 @@ class SklearnEstimator(BaseEstimator):  # type: ignore[misc]  # scikit-learn has
         scikit-learn's calibration fits one sigmoid per class to these values. With log-odds, but not with logits or
         probabilities, that fit can leave a calibrated model as it is.
         """
-        logs = self._log_probabilities(X)
+        logs = log_probabilities(self.model.outputs(self._inputs(X), prepared=self.prepared))
         is_top = np.arange(logs.shape[1]) == logs.argmax(axis=1)[:, None]
         others = np.where(is_top, -np.inf, logs)
         # For the most probable class, 1 - p can round to 0, so the other probabilities are summed instead.
@@ -99,10 +99,6 @@ class SklearnEstimator(BaseEstimator):  # type: ignore[misc]  # scikit-learn has
                 )
         metric = accuracy_score if _is_classifier(self) else r2_score
         return float(metric(y, self.predict(X), sample_weight=sample_weight))
-
-    def _log_probabilities(self, given: Any) -> NDArray[np.float64]:
-        logits = self.model.outputs(self._inputs(given), prepared=self.prepared)
-        return log_probabilities(logits)[:, np.argsort(self.model.classes_)]
 
     def _inputs(self, given: Any) -> Any:
         """scikit-learn turns tensors into arrays, which an own loop's `forward` would get unconverted."""

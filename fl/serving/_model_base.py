@@ -70,12 +70,12 @@ class ModelBase:
         _add_missing_fields(tuple(state.values()))
 
     @abstractmethod
-    def outputs(self, inputs: Any, *, prepared: bool = False) -> Outputs:
-        """The logits, or the values (samples, 1) of a numeric target."""
+    def _task_outputs(self, inputs: Any, prepared: bool) -> Outputs:
+        """The logits in the order of `class_names`, or the values (samples, 1) of a numeric target."""
 
     @abstractmethod
     def prepared_outputs(self, inputs: NDArray[Any]) -> Outputs:
-        """`outputs` for an array that the reader has converted already."""
+        """The outputs in the order of `class_names`, for an array that the reader has converted already."""
 
     @abstractmethod
     def apply_class_rates(self, rates: ClassRates, assumed: ClassRates) -> None:
@@ -83,37 +83,30 @@ class ModelBase:
 
     @property
     def classes_(self) -> NDArray[Any]:
-        """The labels in the order of `class_names`, as the outcome column has them: numbers, booleans or strings."""
-        if len(self.class_names) < 2:
-            raise AttributeError("only a classifier has classes")
-        if self.schema is None:
-            return label_array(self.class_names)
-        return label_array(site_outcome_values(self.schema, self._outcome_codes()) or outcome_values(self.schema))
+        """The labels in ascending order, as the outcome column has them: numbers, booleans or strings."""
+        return np.sort(self._task_labels())
+
+    def outputs(self, inputs: Any, *, prepared: bool = False) -> Outputs:
+        """The logits in the order of `classes_`, or the values (samples, 1) of a numeric target."""
+        found = self._task_outputs(inputs, prepared)
+        return found[:, np.argsort(self._task_labels())] if len(self.class_names) > 1 else found
 
     def predict_labels(
         self, inputs: Any, *, threshold: float | None = None, positive: object = "", prepared: bool = False
     ) -> NDArray[Any]:
-        """Each sample's label from `classes_`, like scikit-learn's `predict`. The arguments are those of `predict`."""
+        """Each sample's label from `classes_`, also for a model with its own loss. See `predict` for the arguments."""
         self._require_classes()
-        labels = self.classes_
+        labels = self._task_labels()
         if self.schema and (codes := self._outcome_codes()) and not site_outcome_values(self.schema, codes):
             text = "the labels are the schema's (%s), because the column mapping does not have one code for each class"
             _log.warning(text, ", ".join(map(str, labels)))
         rule = self._threshold(threshold, positive)
-        found: NDArray[Any] = labels[predicted_labels(self.outputs(inputs, prepared=prepared), rule)]
+        found: NDArray[Any] = labels[predicted_labels(self._task_outputs(inputs, prepared), rule)]
         return found
 
     def predict_proba(self, inputs: Any, *, prepared: bool = False) -> NDArray[np.float64]:
-        """The probabilities (samples, classes) in the order of `classes_`, for the inputs that `predict` takes.
-
-        That order is the task's. scikit-learn assumes sorted labels, which `bflnode.models.SklearnEstimator` has.
-        """
+        """The probabilities (samples, classes) in the order of `classes_`, for the inputs that `predict` takes."""
         self._require_classes()
-        if (labels := self.classes_.tolist()) != sorted(labels):
-            self._warn_once(
-                "the columns of predict_proba follow `classes_`, which is not sorted, but scikit-learn's metrics "
-                "assume sorted labels: for those, use bflnode.models.SklearnEstimator(model)"
-            )
         return np.exp(log_probabilities(self.outputs(inputs, prepared=prepared)))
 
     def feature_importance(self) -> dict[str, float]:
@@ -192,7 +185,8 @@ class ModelBase:
     def _threshold(self, threshold: float | None, positive: object) -> Threshold | None:
         """`positive` is a class's name, or its label."""
         if positive != "" and positive is not None and positive not in self.class_names:
-            positive = dict(zip(self.classes_.tolist(), self.class_names, strict=True)).get(positive, str(positive))
+            names = dict(zip(self._task_labels().tolist(), self.class_names, strict=True))
+            positive = names.get(positive, str(positive))
         return Threshold.of(threshold, str(positive or ""), self.class_names)
 
     def _warn_if_unscaled(self, encoded: Any, kind: str) -> None:
@@ -207,6 +201,14 @@ class ModelBase:
     def _require_classes(self) -> None:
         if len(self.class_names) < 2:
             raise ValueError("this model has no classes, and so no labels or probabilities: `predict` gives its values")
+
+    def _task_labels(self) -> NDArray[Any]:
+        """The labels in the order of `class_names`."""
+        if len(self.class_names) < 2:
+            raise AttributeError("only a classifier has classes")
+        if self.schema is None:
+            return label_array(self.class_names)
+        return label_array(site_outcome_values(self.schema, self._outcome_codes()) or outcome_values(self.schema))
 
     def _outcome_codes(self) -> dict[str, str]:
         """The site's own codes for classes, by its column mapping."""

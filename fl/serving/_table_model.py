@@ -13,7 +13,7 @@ from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.model_file import without_description
 from bflnode.fl.scoring.comparison import Outputs
-from bflnode.fl.scoring.decision_rule import Threshold, predicted_labels
+from bflnode.fl.scoring.decision_rule import Threshold
 from bflnode.fl.sums._table_outputs import OUTPUTS
 from bflnode.fl.support.dependencies import is_installed, missing_package
 from bflnode.fl.tables.schemas.schema import Schema
@@ -54,8 +54,8 @@ class TableModel(ModelBase):
         self._logit_offsets = np.zeros(chosen.classes, np.float32)
 
     def __call__(self, inputs: Any) -> Outputs:
-        """The same as `outputs`."""
-        return self.outputs(inputs)
+        """The outputs in the order of `class_names`, as from `LoadedModel.forward`."""
+        return self._task_outputs(inputs, False)
 
     def _missing_attribute(self, name: str) -> Any:
         if hasattr(type(self), name):  # a property has raised an `AttributeError`, which has its own reason
@@ -74,21 +74,19 @@ class TableModel(ModelBase):
         self.class_rates, self._logit_offsets = rates, rates.logit_offsets(assumed)
 
     def predict(
-        self, inputs: Any, *, threshold: float | None = None, positive: str = "", prepared: bool = False
+        self, inputs: Any, *, threshold: float | None = None, positive: object = "", prepared: bool = False
     ) -> NDArray[Any]:
-        """Each row's index into `class_names`, or its value of a numeric target. See `LoadedModel.predict`."""
+        """Each row's label from `classes_`, or its value of a numeric target. See `LoadedModel.predict`."""
         if len(self.class_names) > 1:
-            rule = self._threshold(threshold, positive)
-            return predicted_labels(self.outputs(inputs, prepared=prepared), rule)
-        Threshold.of(threshold, positive, self.class_names)  # refuses both
+            return self.predict_labels(inputs, threshold=threshold, positive=positive, prepared=prepared)
+        Threshold.of(threshold, str(positive or ""), self.class_names)  # refuses both
         return self.outputs(inputs, prepared=prepared)[:, 0]
 
-    def outputs(self, inputs: Any, *, prepared: bool = False) -> Outputs:
-        """The logits, or the values (rows, 1) of a numeric target, for a table or for the result of `read`."""
+    def _task_outputs(self, inputs: Any, prepared: bool) -> Outputs:
         return self.prepared_outputs(self._encoded(self._prepared(inputs, prepared)))
 
     def prepared_outputs(self, inputs: NDArray[Any]) -> Outputs:
-        """`outputs` for an array that the reader has converted already."""
+        """The outputs in the order of `class_names`, for an array that the reader has converted already."""
         self._check_shape(inputs)
         return self._function(self._tensors, inputs) + self._logit_offsets
 

@@ -94,11 +94,11 @@ class LoadedLoopModel(LoadedModel):
         return self.classifier(*inputs, **named)
 
     def predict(
-        self, inputs: Any, *, threshold: float | None = None, positive: str = "", prepared: bool = False
+        self, inputs: Any, *, threshold: float | None = None, positive: object = "", prepared: bool = False
     ) -> Any:
-        """`predict_classes` if the recipe names its classes, and otherwise the outputs."""
+        """`predict_labels` if the recipe names its classes, and otherwise the outputs."""
         if self.class_names or threshold is not None or positive:
-            return self.predict_classes(inputs, threshold=threshold, positive=positive, prepared=prepared)
+            return self.predict_labels(inputs, threshold=threshold, positive=positive, prepared=prepared)
         with prediction_mode():
             return self._run(lambda samples: self._output(self._from_file(samples)), inputs, prepared)
 

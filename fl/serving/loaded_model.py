@@ -63,7 +63,7 @@ class LoadedModel(ModelBase, nn.Module):
     Attributes:
         classifier: the model as it was trained, for prepared inputs: imported images range from 0 to 1.
         input_shape: channels, height, width.
-        class_names: in the order of the logits; for a numeric target, only its name.
+        class_names: in the task's order, which the logits of `forward` have; for a numeric target, only its name.
         id: what the network calls these weights, in hexadecimal.
         schema: what a table's columns mean to it; None for a model of images.
         preprocessing: the task's intensity range and frozen encoder. With an encoder, `classifier` is only the head,
@@ -122,15 +122,15 @@ class LoadedModel(ModelBase, nn.Module):
         self._logit_offsets = torch.from_numpy(rates.logit_offsets(assumed))
 
     def predict(
-        self, inputs: Any, *, threshold: float | None = None, positive: str = "", prepared: bool = False
-    ) -> torch.Tensor:
-        """Each sample's index into `class_names`, or its value of a numeric target: (samples,).
+        self, inputs: Any, *, threshold: float | None = None, positive: object = "", prepared: bool = False
+    ) -> Any:
+        """Each sample's label from `classes_` in a NumPy array, or its value of a numeric target in a tensor.
 
         Args:
             inputs: anything that `read` takes, or a prepared tensor such as the result of `read`.
                 For a text model a string is a text, so a file needs a `Path`.
             threshold: predict the positive class from this probability on, instead of the most probable class.
-            positive: the name of that class; by default the second of two.
+            positive: the label or the name of that class; of two classes, by default `class_names[1]`.
             prepared: the inputs are ready for the model's `forward`. This silences the warning of a model whose
                 training code changed its samples, and refuses raw images.
 
@@ -138,16 +138,15 @@ class LoadedModel(ModelBase, nn.Module):
             ValueError: the inputs, the threshold or the class do not fit the model.
         """
         if len(self.class_names) > 1:
-            return self._indices(inputs, threshold, positive, prepared)
-        Threshold.of(threshold, positive, self.class_names)  # refuses both
+            return self.predict_labels(inputs, threshold=threshold, positive=positive, prepared=prepared)
+        Threshold.of(threshold, str(positive or ""), self.class_names)  # refuses both
         return self._run(self._logits, inputs, prepared)[:, 0]
 
-    def outputs(self, inputs: Any, *, prepared: bool = False) -> Outputs:
-        """The logits, or the values (samples, 1) of a numeric target, computed in blocks and without gradients."""
+    def _task_outputs(self, inputs: Any, prepared: bool) -> Outputs:
         return finite(as_array(self._run(self._logits, inputs, prepared)))
 
     def prepared_outputs(self, inputs: NDArray[Any]) -> Outputs:
-        """`outputs` for an array that the reader has converted already."""
+        """The outputs in the order of `class_names`, for an array that the reader has converted already."""
         with _predicting():
             return finite(as_array(self._logits(torch.from_numpy(inputs))))
 

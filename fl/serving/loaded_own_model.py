@@ -81,22 +81,26 @@ class LoadedOwnModel(LoadedModel):
         return self._adjusted(logits_of(outputs)) if self._spec.classes else outputs
 
     def predict(
-        self, inputs: Any, *, threshold: float | None = None, positive: str = "", prepared: bool = False
-    ) -> torch.Tensor:
-        """`predict_classes`; but the outputs if the recipe defines `loss` or has no classes, and no rule is given."""
+        self, inputs: Any, *, threshold: float | None = None, positive: object = "", prepared: bool = False
+    ) -> Any:
+        """`predict_labels`; but the outputs if the recipe defines `loss` or has no classes, and no rule is given."""
         if threshold is not None or positive or (self.class_names and not self._has_loss):
-            return self.predict_classes(inputs, threshold=threshold, positive=positive, prepared=prepared)
+            return self.predict_labels(inputs, threshold=threshold, positive=positive, prepared=prepared)
         return self._run(partial(self._apply_to, self.forward), inputs, prepared)
 
     def predict_classes(
         self, inputs: Any, *, threshold: float | None = None, positive: str = "", prepared: bool = False
     ) -> torch.Tensor:
         """Each sample's index into `class_names`, whatever the loss. Several inputs are a tuple or a dict."""
+        self._require_classes()
+        return self._indices(inputs, threshold, positive, prepared)
+
+    def _require_classes(self) -> None:
         if not self.class_names:
             raise ValueError(
                 "this model with its own loss has no classes: call `predict`, and leave out `threshold` and `positive`"
             )
-        return self._indices(inputs, threshold, positive, prepared)
+        super()._require_classes()
 
     def _read_tensor(self, file: Any, text: str, mapping: str) -> torch.Tensor:
         if self._takes_images or text or mapping:

@@ -43,7 +43,7 @@ def query() -> dict[str, Any]:
 def predict(task: str, file: str) -> list[str]:
     """The classes that an exported model predicts for a file."""
     model = bflnode.load_model(FOLDER / "results" / f"{task}.described")
-    return [model.class_names[index] for index in model.predict(model.read(FOLDER / "sites" / file))]
+    return [model.class_names[index] for index in model(model.read(FOLDER / "sites" / file)).argmax(1)]
 
 
 def train() -> float:

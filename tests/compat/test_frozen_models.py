@@ -28,6 +28,8 @@ def test_every_accepted_call_gives_the_released_result(task, kind, models):
     before, model, forms = recorded(models, task)[kind], load_saved(models, task, kind), input_forms(models / "inputs")
     if task == "softmax":  # it would scale floats twice, and a wrong result may be corrected
         before = {call: one for call, one in before.items() if ": float" not in call}
+    if task not in ("loss", "unnamed"):  # `predict` returned indices, and now returns their labels
+        before = {call: before[call.replace("predict:", "predict_labels:")] for call in before}
 
     now = {call: observe(model, call, forms) for call in before}
 

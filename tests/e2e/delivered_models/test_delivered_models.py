@@ -145,6 +145,6 @@ def test_the_default_export_of_a_stopped_node_predicts_as_the_command_does(netwo
     else:
         expected = np.array([one["probabilities"] for one in answer["predictions"]])
         assert model(inputs).softmax(1).detach().numpy() == pytest.approx(expected, abs=1e-5)
-        assert [model.class_names[one] for one in model.predict(inputs)] == [
+        assert [model.class_names[one] for one in model(inputs).argmax(1)] == [
             one["name"] for one in answer["predictions"]
         ]

@@ -82,7 +82,8 @@ def in_python(model, inputs, **options):
     model = copy.deepcopy(model)  # a model gives each warning only once
     with complaints() as attempt:
         attempt["labels"] = model.predict_labels(inputs, **options).tolist()
-        attempt["probabilities"] = model.predict_proba(inputs, **options).tolist()
+        columns = [model.classes_.astype(str).tolist().index(name) for name in model.class_names]
+        attempt["probabilities"] = model.predict_proba(inputs, **options)[:, columns].tolist()
     return attempt
 
 

@@ -1,19 +1,21 @@
 """scikit-learn's tools give a loaded model the results of the scikit-learn model that has the same weights."""
 
+import pickle
 import re
 
 import numpy as np
 import pandas as pd
 import pytest
 import torch
-from scipy.special import logit
+from scipy.special import logit, softmax
 from sklearn.calibration import CalibratedClassifierCV
 from sklearn.datasets import load_diabetes
+from sklearn.ensemble import VotingClassifier
 from sklearn.frozen import FrozenEstimator
 from sklearn.inspection import partial_dependence, permutation_importance
 from sklearn.linear_model import LinearRegression, LogisticRegression
-from sklearn.metrics import get_scorer, log_loss, roc_auc_score
-from sklearn.model_selection import cross_val_score
+from sklearn.metrics import accuracy_score, get_scorer, log_loss, roc_auc_score
+from sklearn.model_selection import FixedThresholdClassifier, cross_val_score
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import FunctionTransformer
 
@@ -22,7 +24,7 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.columns import NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.models import SklearnEstimator
+from bflnode.models import SklearnEstimator, TableModel
 from tests.fl.serving.test_loaded_model import model_file, trained_trees
 from tests.installation import ROOT
 
@@ -77,17 +79,50 @@ def test_scorers_inspection_and_calibration_agree_with_scikit_learns_own_model(l
         assert hasattr(SklearnEstimator(model), method) == bool(labels)
 
 
-def test_the_model_keeps_its_order_and_names_the_estimator_once(caplog):
-    model, reference, y = twins(("low", "medium", "high"))
-    twins(("a", "b"))[0].predict_proba(X)
-    names = run_manual(model, X, y)
-    assert names["auc"] == pytest.approx(roc_auc_score(y, reference.predict_proba(X), multi_class="ovr"))
-    assert "sorted" not in caplog.text
+@pytest.mark.parametrize("has_torch", [True, False])
+@pytest.mark.parametrize("labels", [("low", "medium", "high"), ("well", "ill"), (1, 10, 2), (True, False)])
+def test_the_models_own_predictions_are_those_of_scikit_learns_model(labels, has_torch):
+    model, reference, y = twins(labels)
+    if not has_torch:
+        network = architecture(f"linear/1x1x2/{len(labels)}")
+        model = TableModel(network, network.dump(model.classifier), model.class_names, model.id, model.schema)
 
-    for _ in range(2):
-        assert model.predict_proba(X) == pytest.approx(reference.predict_proba(X)[:, [1, 2, 0]], abs=1e-5)
-    assert model.classes_.tolist() == ["low", "medium", "high"]
-    assert caplog.text.count("bflnode.models.SklearnEstimator(model)") == 1
+    def results(one):
+        probabilities = one.predict_proba(X)
+        scores = probabilities[:, 1] if len(labels) == 2 else probabilities
+        return [accuracy_score(y, one.predict(X)), log_loss(y, scores), roc_auc_score(y, scores, multi_class="ovr")]
+
+    for one in model, pickle.loads(pickle.dumps(model)):  # noqa: S301 - our own pickle
+        assert one.classes_.tolist() == reference.classes_.tolist()
+        assert one.predict(X).tolist() == reference.predict(X).tolist()
+        assert softmax(one.outputs(X), axis=1) == pytest.approx(reference.predict_proba(X), abs=1e-5)
+        assert results(one) == pytest.approx(results(reference), abs=1e-5)
+    in_task_order = reference.predict_proba(X)[:, np.searchsorted(reference.classes_, labels)]
+    assert model.class_names == tuple(map(str, labels))
+    assert softmax(model(model.read(X)).tolist(), axis=1) == pytest.approx(in_task_order, abs=1e-5)
+
+
+@pytest.mark.parametrize("labels", [("well", "ill"), (10, 2)])
+def test_a_threshold_is_for_the_tasks_second_class_and_agrees_with_scikit_learns(labels):
+    model, reference, y = twins(labels)
+
+    def thresholded(estimator, positive):
+        settings = {"threshold": 0.1, "pos_label": positive, "response_method": "predict_proba"}
+        return FixedThresholdClassifier(FrozenEstimator(estimator), **settings).fit(X, y).predict(X).tolist()
+
+    assert model.predict(X, threshold=0.1).tolist() == thresholded(reference, labels[1])
+    for positive in labels:
+        found = model.predict(X, threshold=0.1, positive=positive).tolist()
+        assert found == thresholded(SklearnEstimator(model), positive) == thresholded(reference, positive)
+
+
+def test_a_voting_ensemble_adds_the_probabilities_of_the_same_class():
+    model, reference, y = twins((1, 10, 2))
+    members = [("federated", FrozenEstimator(SklearnEstimator(model))), ("own", reference)]
+
+    ensemble = VotingClassifier(members, voting="soft").fit(X, y)
+
+    assert ensemble.predict_proba(X) == pytest.approx(reference.predict_proba(X), abs=1e-4)
 
 
 def test_the_grid_of_a_partial_dependence_is_not_taken_for_another_unit(caplog):

@@ -155,10 +155,10 @@ def test_labels_equal_the_outcome_column(labels, tmp_path):
     frame.to_csv(tmp_path / "own.csv", index=False)
     model = bflnode.load_model(trained_trees(tmp_path / "own.csv", TableOptions(target="y")))
 
-    assert (model.predict_labels(frame) == frame["y"]).all()
+    assert (model.predict(frame) == frame["y"]).all()
     assert (model.classes_[model.predict_proba(frame).argmax(1)] == frame["y"]).all()
-    assert set(model.predict(frame).tolist()) == {0, 1}
-    assert set(model.predict_labels(frame, threshold=0, positive=labels[0])) == {labels[0]}
+    for label in labels:
+        assert set(model.predict(frame, threshold=0, positive=label)) == {label}
 
 
 @pytest.mark.parametrize(
@@ -168,7 +168,7 @@ def test_labels_are_numbers_only_if_that_keeps_their_spelling(labels):
     names, weights = tuple(map(str, labels)), weights_of(identifier := "linear/1x2x2/2")
     model = bflnode.load_model(with_description(weights, ModelDescription(content_id(weights), identifier, names)))
 
-    assert model.classes_.tolist() == labels
+    assert model.classes_.tolist() == sorted(labels)
     for name in names:
         assert str(model.predict_labels(np.zeros((1, 1, 2, 2)), threshold=0, positive=name)[0]) == name
 
@@ -179,8 +179,8 @@ def test_the_sites_mapping_applies_to_inputs_and_labels(patients, caplog):
     own = frame.rename(columns={"zip": "PLZ"}).assign(age=2 * frame["age"])
     model = bflnode.load_model(model_file(column_mapping=mapping + 'value.ill.nein = "1"'))
 
-    assert model.predict_proba(own) == pytest.approx(plain.predict_proba(frame))
-    assert model.classes_.tolist() == ["nein", "ja"]
+    assert model.classes_.tolist() == ["ja", "nein"]
+    assert model.predict_proba(own) == pytest.approx(plain.predict_proba(frame)[:, ::-1])
     bflnode.load_model(model_file(column_mapping=mapping)).predict_labels(own)
     assert "the labels are the schema's (1, 2)" in caplog.text
 
@@ -318,10 +318,11 @@ def test_the_command_predicts_with_an_exported_file_and_no_home(files, patients,
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("BFLNODE_HOME", "nowhere")
     command = ("model", "predict", patients, "--model", path := tmp_path / "m.safetensors")
-    for content, key in zip(files, ("label", "label", "value"), strict=True):
+    for content, key in zip(files, ("name", "name", "value"), strict=True):
         path.write_bytes(content)
         found = [one[key] for one in read(*command)["predictions"]]
-        assert found == bflnode.load_model(content).predict(patients).tolist()
+        expected = bflnode.load_model(content).predict(patients).tolist()
+        assert found == (expected if key == "value" else list(map(str, expected)))
     path.write_bytes(model_file(unfinished="round 2 of 8"))
     assert read(*command, "--keep", "zip", "--threshold", 0, "-o", "out.csv")["unfinished"] == "round 2 of 8"
     written = pd.read_csv("out.csv")

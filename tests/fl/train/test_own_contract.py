@@ -166,8 +166,11 @@ def test_a_classifier_has_accuracy_and_named_predictions_with_any_loss(tmp_path,
     given = inputs.double().numpy() if isinstance(inputs, torch.Tensor) else inputs
     assert model.predict_labels(given).tolist() == [("no", "yes")[label] for label in Y]
     assert model.predict_proba(given).argmax(1).tolist() == Y.tolist()
-    as_released = model(inputs) if "loss" in hooks else Y
-    torch.testing.assert_close(model.predict(inputs), as_released)
+    if "loss" in hooks:
+        torch.testing.assert_close(model.predict(inputs), model(inputs))
+    else:
+        assert model.predict(inputs).tolist() == model.predict_labels(inputs).tolist()
+    assert set(model.predict(inputs, threshold=0)) == {"yes"}
     sent = bundled({"model": task.weights, "samples": {"inputs": (IMAGES if inputs is IMAGES else X).numpy()}})
     if isinstance(inputs, tuple):
         with pytest.raises(Failure, match="whose input is one tensor"):

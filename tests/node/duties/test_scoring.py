@@ -124,7 +124,7 @@ def test_reports_and_predictions_of_a_newton_task_use_the_same_models():
     read("model", "get", "--described", "-o", "model.safetensors")
     model = bflnode.load_model("model.safetensors")
     assert (predicted("label", "--no-prior", "--threshold", 0.2) == (risks >= 0.2)).all()
-    assert (model.predict(model.read("rows.csv"), threshold=0.2, positive="well").numpy() == (risks > 0.8)).all()
+    assert (model.predict(model.read("rows.csv"), threshold=0.2, positive="well") == (risks > 0.8)).all()
 
 
 def test_a_site_of_a_gradient_task_is_told_that_it_does_better_alone():

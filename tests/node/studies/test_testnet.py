@@ -37,7 +37,7 @@ def processes_of(directory):
 
 def accuracy_at(node, model):
     test = load_shard(node.home.shard).test
-    return (model.predict(torch.tensor(test.inputs)).numpy() == test.labels).mean()
+    return (model.predict(torch.tensor(test.inputs)).astype(str) == np.array(test.class_names)[test.labels]).mean()
 
 
 @pytest.mark.slow
@@ -48,7 +48,7 @@ def test_the_notebook_trains_an_own_model_and_leaves_only_its_folder():
     directory, rows = names["net"].directory, names["results"].accuracy().records
 
     assert ["<table" in one for one in shown] == [True, True, True, False, False]
-    assert (names["model"].predict(names["images"][600:]).numpy() == names["labels"][600:]).mean() > 0.8
+    assert (names["model"].predict(names["images"][600:]) == names["labels"][600:]).mean() > 0.8
     assert [(row["round"], row["local_only"] > 0.5) for row in rows] == [(5, True)] * 4
     assert processes_of(directory) == []
     names.clear()

@@ -7,7 +7,7 @@ pool, and `staking` decides when the heir is slashed.
 from dataclasses import replace
 
 from bflnode.consensus.chain.screen_records import ScreenContext
-from bflnode.consensus.chain.task import Exclusion, LearningRound, Phase, RoundClient, Task, TaskStatus
+from bflnode.consensus.chain.task import STOPPABLE, Exclusion, LearningRound, Phase, RoundClient, Task, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.chain.transaction import TaskLeave
 from bflnode.consensus.codec.types import AccountId, Hash
@@ -40,8 +40,6 @@ from bflnode.consensus.store.task_tables import BOOK, REQUESTERS, book_key
 from bflnode.consensus.store.workspace import Workspace
 from bflnode.consensus.validators.staking import refresh_validators, set_stake
 
-STOPPABLE = (TaskStatus.PROPOSED, TaskStatus.REGISTRATION, TaskStatus.RUNNING)
-
 
 def remove_account(work: Workspace, account: AccountId, heir: AccountId | None) -> None:
     """Bar a key permanently. The caller has opened the heir's account, and has checked that a validator remains."""
@@ -73,13 +71,13 @@ def retire_validator(work: Workspace, account: AccountId) -> None:
     dismiss(work, account, "retired")
 
 
-def stop_task(work: Workspace, identifier: Hash) -> None:
+def stop_task(work: Workspace, identifier: Hash, why: str = "stopped by a decision") -> None:
     """Cancel a task unless it has ended. A round past COMMIT is finished and paid first: its models may be known."""
     task, current = work.task(identifier), work.round_of(identifier)
     if current is not None:
         work.put_task(replace(task, is_cancelled=True))
         if current.phase is Phase.COMMIT:
-            void(work, current, "stopped by a decision")
+            void(work, current, why)
     elif task.status in STOPPABLE:
         end_task(work, replace(task, is_cancelled=True), TaskStatus.CANCELLED)
 

@@ -8,17 +8,20 @@ from collections.abc import Iterable
 from itertools import pairwise
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.outdated import is_outdated
 from bflnode.consensus.chain.quorum import is_quorum
+from bflnode.consensus.chain.task import STOPPABLE
 from bflnode.consensus.chain.transaction import Approval, Upgrade
 from bflnode.consensus.codec.encoding import encode
 from bflnode.consensus.codec.keys import verify
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import ChainId
-from bflnode.consensus.economy.scheduling import index_tasks
+from bflnode.consensus.economy.repetition import repeat_task
+from bflnode.consensus.economy.scheduling import index_tasks, open_tasks
 from bflnode.consensus.store.tables import EDITION, Edition, current_edition
-from bflnode.consensus.store.tree import StateView
 from bflnode.consensus.store.workspace import EventKind, Workspace
 
+from .succession import stop_task
 from .votes import tally, upgrade_votes
 
 _REINDEXING_EDITION = 3
@@ -49,15 +52,26 @@ def upgrade(work: Workspace, body: Upgrade) -> None:
         raise Rejection(Reason.NO_QUORUM, stake=weight, total=total)
     verify_approvals(work.genesis.chain_id, body.edition, body.last_height, body.approvals)
     EDITION.put(work.view, Edition(body.edition))
-    _migrate(work.view, present, body.edition)
+    _migrate(work, present, body.edition)
     work.note(EventKind.UPGRADED, detail=f"edition {body.edition}")
 
 
-def _migrate(view: StateView, present: int, edition: int) -> None:
+def _migrate(work: Workspace, present: int, edition: int) -> None:
     """Prepare the state for each rule that the upgrade turns on."""
     before, after = rules_of(present), rules_of(edition)
     if (after.has_contracts and not before.has_contracts) or edition == _REINDEXING_EDITION:
-        index_tasks(view)
+        index_tasks(work.view)
+    if after.ends_outdated_tasks and not before.ends_outdated_tasks:
+        _end_outdated_tasks(work)
+
+
+def _end_outdated_tasks(work: Workspace) -> None:
+    """Stop each outdated task as a decision would, except that a series continues."""
+    for task in open_tasks(work.view):
+        if task.status in STOPPABLE and is_outdated(task):
+            stop_task(work, task.id, "the upgrade ends outdated tasks")
+            if task.repeats and not task.is_cancelled:
+                repeat_task(work, task)
 
 
 def verify_approvals(chain_id: ChainId, edition: int, last_height: int, approvals: Iterable[Approval]) -> None:

@@ -17,7 +17,7 @@ from nacl.exceptions import CryptoError
 
 from bflnode.consensus.chain.screen_records import ScreenedUpdate
 from bflnode.consensus.chain.sum_terms import Method
-from bflnode.consensus.chain.task import Aggregation, Exclusion, LearningRound, SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.task import STOPPABLE, Aggregation, Exclusion, LearningRound, SettledRound, Task
 from bflnode.consensus.chain.terms import NO_BLOB, is_masked, sums_of
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
@@ -168,7 +168,7 @@ def abstain(work: Workspace, sender: AccountId, body: TaskAbstain) -> None:
         or not (sums.is_analysis or sums.method is Method.TREES)
     ):
         raise Rejection(Reason.UNSUPPORTED, task=body.task, fault="the task is not an exact analysis")
-    if task.status not in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION, TaskStatus.RUNNING):
+    if task.status not in STOPPABLE:
         raise Rejection(Reason.NOT_OPEN, task=body.task, status=task.status.name)
     key = participant_key(task.id, sender)
     if ABSTENTIONS.get(work.view, key) is not None:

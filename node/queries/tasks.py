@@ -10,7 +10,8 @@ from functools import cache, lru_cache, partial
 from typing import cast
 
 from bflnode.consensus.chain.genesis import Genesis
-from bflnode.consensus.chain.task import MAX_ATTEMPTS, Participant, Task, TaskStatus
+from bflnode.consensus.chain.outdated import is_outdated
+from bflnode.consensus.chain.task import MAX_ATTEMPTS, STOPPABLE, Participant, Task, TaskStatus
 from bflnode.consensus.chain.terms import Election, screen_of
 from bflnode.consensus.chain.transaction import ActionKind
 from bflnode.consensus.codec.keys import account_text
@@ -57,9 +58,8 @@ from bflnode.node.runtime.last_seen import load_sightings
 from bflnode.node.runtime.member_names import founders_of
 from bflnode.node.state._round_findings import spoilt_cause, task_warnings
 from bflnode.node.state.journal import RoundEntry
-from bflnode.node.state.outdated_tasks import is_outdated, is_stranded, outdated_reason
+from bflnode.node.state.outdated_tasks import is_stranded, outdated_reason
 from bflnode.node.state.participation import (
-    JOINABLE,
     awaited_sites,
     awaits_validation_key,
     registration_refusal,
@@ -120,7 +120,7 @@ def task_line(task: Task, blobs: BlobStore | None = None) -> learning_types.Task
         "obstacle": "",
         "is_cancelled": task.is_cancelled,
     }
-    if task.status in JOINABLE and is_outdated(task):
+    if task.status in STOPPABLE and is_outdated(task):
         line["is_outdated"] = True
     if best := best_text(task):
         line["best_label"] = best
@@ -353,7 +353,7 @@ class Roster:
             unaccepted = (expected & registered) - contributors
             late = self._without_round(task, unaccepted & {account for account, one in entries if not one.is_leaving})
             found["unaccepted"] = sorted(map(account_text, unaccepted - late))
-            if late and task.status in JOINABLE:
+            if late and task.status in STOPPABLE:
                 found["joining"] = sorted(map(account_text, late))
         elif task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION) and not is_stranded(self.state, task):
             missing = sites - {account for account, entry in entries if not entry.is_leaving}
@@ -377,7 +377,7 @@ class Roster:
 
     def _added_after(self, task: Task) -> set[AccountId]:
         """The members that joined the network too late for a task that has ended."""
-        if task.status in JOINABLE:
+        if task.status in STOPPABLE:
             return set()
         later = (record for _, record in DECISIONS.scan(self.state) if record.time_ms > task.header_ms)
         actions = (action for record in later for action in record.actions)

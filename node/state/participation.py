@@ -2,7 +2,8 @@
 
 from collections.abc import Collection
 
-from bflnode.consensus.chain.task import Exclusion, Phase, SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.outdated import is_outdated
+from bflnode.consensus.chain.task import STOPPABLE, Exclusion, Phase, SettledRound, Task, TaskStatus
 from bflnode.consensus.chain.terms import Screen, Terms, screen_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
@@ -16,12 +17,9 @@ from bflnode.consensus.store.task_tables import VALUATIONS, Stage
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.reports._bars import bar_reason
 from bflnode.node.state._task_reputation import bar_of, task_bar
-from bflnode.node.state.outdated_tasks import OUTDATED, is_outdated, is_stranded
+from bflnode.node.state.outdated_tasks import OUTDATED, is_stranded
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.task_profile import profile_of
-
-JOINABLE = (TaskStatus.PROPOSED, TaskStatus.REGISTRATION, TaskStatus.RUNNING)
-"""A proposed task takes registrations as soon as the validators have accepted it."""
 
 TOO_LATE = (
     "the task's last round has begun without this node, so it does not register and spends no privacy budget, "
@@ -59,7 +57,7 @@ def registration_refusal(state: StateReader, task: Task, account: AccountId) -> 
     Empty if it does not, if the account takes part already, or if the task is over. An outdated task is refused by the
     node instead, also for an account that is registered.
     """
-    if task.status not in JOINABLE:
+    if task.status not in STOPPABLE:
         return ""
     if is_outdated(task):
         return f"{OUTDATED}. See `bflnode task show {task.number}`"
@@ -152,7 +150,7 @@ def awaited_sites(state: StateReader, task: Task) -> tuple[AccountId, ...]:
     These are the members of a pinned cohort, the clients of a task that waits for all, and the clients whose masks are
     needed. They may well be at work.
     """
-    if task.terms is None or task.status not in JOINABLE or is_stranded(state, task):
+    if task.terms is None or task.status not in STOPPABLE or is_stranded(state, task):
         return ()
     members = ((account, PARTICIPANTS.get(state, participant_key(task.id, account))) for account in task.cohort)
     awaited = {account for account, participant in members if participant is None or participant.is_leaving}

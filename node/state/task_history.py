@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
+from bflnode.consensus.chain.outdated import is_outdated
 from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.economy.scheduling import ENDED
@@ -55,8 +56,11 @@ class TaskHistory(Generic[Value]):
 
 
 def is_replaced(state: StateReader, task: Task) -> bool:
-    """Whether a later task of the same name has been published, and has not been cancelled too."""
-    later = (one for one in recent_tasks(state) if one.number > task.number and not one.repeats)
+    """Whether a later task of the same name has been published, and has not been cancelled too.
+
+    A successor in a series replaces only an outdated task: other causes would end the successor too.
+    """
+    later = (one for one in recent_tasks(state) if one.number > task.number and (is_outdated(task) or not one.repeats))
     return any(
         one.specification.name == task.specification.name
         and not (one.is_cancelled or one.status is TaskStatus.CANCELLED)

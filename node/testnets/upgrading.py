@@ -1,7 +1,7 @@
 """Upgrades the chain of a testnet that an earlier version created. Its folder has the keys of the founding nodes."""
 
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.quorum import is_quorum
@@ -11,11 +11,13 @@ from bflnode.consensus.codec.types import ChainId
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.config.home import HomeError
+from bflnode.node.formatting import listed
 from bflnode.node.operations.sending import submit
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.state.upgrades import approve
 
 from .folder import Testnet
+from .task_series import is_endless
 
 VALID_BLOCKS = 100_000
 """The upgrade is sent at once, but the node that it is sent to may still be far behind the others."""
@@ -34,7 +36,9 @@ def upgrade_chain(testnet: Testnet, report: Callable[[str], object]) -> None:
         chain = reader.edition()
         if chain["edition"] >= LATEST_EDITION:
             return
+        outdated = [task["number"] for task in reader.tasks() if task.get("is_outdated")]
         unchanged = f"The chain keeps edition {chain['edition']}, which takes no new task"
+        unchanged += " and does not train its outdated ones" * bool(outdated)
         if not _has_quorum(testnet, chain):
             report(
                 f"{unchanged}: guests have a third of its votes or stake. Upgrade it together with them: see "
@@ -50,8 +54,20 @@ def upgrade_chain(testnet: Testnet, report: Callable[[str], object]) -> None:
     guests = " A guest with an older version stops at this block until it is updated."
     report(
         f"Upgraded the chain from edition {chain['edition']} to {LATEST_EDITION}, which new tasks need."
+        + _ended_text(testnet, outdated)
         + guests * bool(testnet.guests or testnet.options.address)
     )
+
+
+def _ended_text(testnet: Testnet, numbers: Sequence[int]) -> str:
+    """The outdated tasks that the upgrade ends, and the way to continue; empty without any."""
+    if not numbers:
+        return ""
+    subject = f"tasks {listed(numbers)}" if numbers[1:] else f"task {numbers[0]}"
+    command = f"bflnode task publish {numbers[0]} --home {shlex.quote(str(testnet.directory))}"
+    continues = testnet.options.repeats or is_endless(testnet.options)
+    step = "The series continues" if continues else f"`{command}` publishes a task again"
+    return f" That ends the outdated {subject}, whose finished rounds and models stay. {step} with today's terms."
 
 
 def _has_quorum(testnet: Testnet, chain: chain_types.Edition) -> bool:

@@ -23,7 +23,6 @@ ALLOWED = {
     "workers/learners.py": "chooses the learner",
     "workers/round_schemes.py": "chooses the scheme of a round",
     "workers/sum_jobs.py": "the jobs of each method on sums",
-    "state/outdated_tasks.py": "the version of a stored analysis",
     "tasks/sums.py": "resolves the settings into a method",
     "tasks/notes.py": "the warnings for each kind",
     "testnets/models.py": "the option --recipe, and its approval at each node",

@@ -67,12 +67,24 @@ def upgrade_status(home: "Home", as_json: bool) -> None:
     emit({**answer, "corrections": corrected}, as_json, lambda _: _render_status(answer, corrected, label))
 
 
+def _older_node_text(chain: "chain_types.Edition") -> str:
+    """The remedy for a running node with an earlier version, which calls its own edition the latest; else empty."""
+    from bflnode.consensus.chain.edition import LATEST_EDITION
+
+    if chain["latest_edition"] >= LATEST_EDITION:
+        return ""
+    return (
+        f"this chain has edition {chain['edition']}, and the running node has an earlier version, without edition "
+        f"{LATEST_EDITION}: update it, and restart it with `bflnode stop` and `bflnode start --background`"
+    )
+
+
 def _render_status(answer: "chain_types.Edition", corrected: dict[str, str], label: Label) -> None:
     from bflnode.node.formatting import plain_tokens
 
     present, latest = answer["edition"], answer["latest_edition"]
-    if present == latest:
-        click.echo(f"this chain has edition {present}, the latest that this version supports")
+    if (older := _older_node_text(answer)) or present == latest:
+        click.echo(older or f"this chain has edition {present}, the latest that this version supports")
         return
     ready = sum(entry["stake"] for entry in answer["validators"] if entry["knows_latest"])
     facts(
@@ -152,6 +164,8 @@ def upgrade_approve(
     require_free(out, force)
     with reading(home) as reader:
         chain = reader.edition()
+    if older := _older_node_text(chain):
+        raise CommandError(older)
     present, latest = chain["edition"], chain["latest_edition"]
     edition = latest if edition is None else edition
     if edition > latest:
@@ -212,6 +226,8 @@ def upgrade_apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bo
     with reading(home) as reader:
         require_running(reader, home)
         chain = reader.edition()
+        if older := _older_node_text(chain):
+            raise CommandError(older)
         if chain["chain_id"] != chain_id.hex():
             raise CommandError(f"{files[0]} is for chain {chain_id.hex()[:16]}, this is {chain['chain_id'][:16]}")
         if chain["edition"] >= body.edition:

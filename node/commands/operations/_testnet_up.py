@@ -2,7 +2,7 @@
 
 import json
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -198,32 +198,19 @@ def _require_data(loaded: "Testnet", wanted: "TestnetOptions") -> None:
 
 
 def _show_end(loaded: "Testnet", node: "NodeStatus") -> None:
-    """Say that a testnet's tasks are outdated or have ended, or when a live testnet's only task will end."""
+    """Say that a testnet's tasks have ended, or when a live testnet's only task will end."""
     from bflnode.node.queries.reader import open_reader
     from bflnode.node.testnets.task_series import is_endless
 
     with open_reader(loaded.home(node.name)) as reader:
         tasks = reader.tasks()
     anew = "To start anew, stop the testnet, delete its folder and create it again."
-    if outdated := [task["number"] for task in tasks if task.get("is_outdated")]:
-        paragraph(f"{_outdated_text(loaded, outdated)} {anew}")
-    elif is_endless(loaded.options):
+    if is_endless(loaded.options) or any(task.get("is_outdated") for task in tasks):  # `upgrade_chain` reports those
         return
-    elif tasks and all(task["status"] in ("done", "cancelled") for task in tasks):
+    if tasks and all(task["status"] in ("done", "cancelled") for task in tasks):
         paragraph(f"All tasks have ended; `bflnode task publish` adds one. {anew}")
     elif loaded.options.is_live and not loaded.options.repeats:
         paragraph(f"Its task ends after {loaded.options.rounds:,} rounds. {anew}")
-
-
-def _outdated_text(loaded: "Testnet", numbers: Sequence[int]) -> str:
-    home = f"--home {shlex.quote(str(loaded.directory))}"
-    subject = f"Tasks {listed(numbers)} have" if numbers[1:] else f"Task {numbers[0]} has"
-    source = 0 if loaded.options.repeats else numbers[0]  # as in `outdated_remedy`
-    series = " The repeating task passes these terms on, so its series stays idle." * loaded.options.repeats
-    return (
-        f"{subject} the outdated terms of an earlier edition, which no node trains.{series} Finished rounds and models "
-        f"stay. `bflnode task publish {source} {home}` publishes a task again, with today's terms."
-    )
 
 
 def _require_settings(loaded: "Testnet", values: Mapping[str, Any]) -> None:

@@ -5,7 +5,6 @@ import re
 import shutil
 import stat
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +16,6 @@ from bflnode.node.config.settings import load_configuration
 from bflnode.node.founding.founding_file import comparison_code, founding_text, read_founding_file
 from bflnode.node.founding.genesis import found
 from bflnode.node.founding.joining import check_genesis
-from bflnode.node.founding.member import read_members
 from bflnode.node.p2p.transport.network_key import load_network_key, sealed_network_key
 from bflnode.storage.blob_store import BlobStore
 from tests.node.command_line import complaint, read, run
@@ -151,26 +149,6 @@ def test_who_agreed_to_something_else_is_told_so(folder: Path) -> None:
     assert "east and north agreed to another network file" in complaint(made(folder, "--force"), 1)
     with pytest.raises(HomeError, match="has an earlier member file of south"):
         check_genesis(Home(folder / "south"), folder / "genesis.json")
-
-
-def test_a_genesis_of_0_12_with_unmasked_exact_sums_is_checked_and_not_approved(tmp_path):
-    text = 'epsilon = 0\nsolver = "newton"\n' + TABLES.replace("[schema]\n", "[schema]\nversion = 2\n")
-    agreed = agreement(tmp_path, text)
-    released = replace(agreed, network=agreed.network.model_copy(update={"secure_aggregation": False}))
-    signed = [member(agreed.hash, name) for name in FOUNDERS]
-    assert found(released, signed).genesis.chain_id.hex().startswith("9f7c37429f9aed7f")  # as 0.12.0 computes it
-    (tmp_path / "rows.csv").write_text("age,cp,num\n" + "".join(f"{n},{n % 4 + 1},{n % 2}\n" for n in range(30, 90)))
-    for port, name in enumerate(FOUNDERS, start=24_001):
-        options = ("--name", name, "--port", port, "--data", tmp_path / "rows.csv", "--home", tmp_path / name)
-        read("init", "--network", tmp_path / "network.toml", *options)
-    signed = [one for name in FOUNDERS for one in read_members(tmp_path / name / f"{name}.member")]
-    (tmp_path / "genesis.json").write_text(founding_text(found(released, signed), bytes(32)))
-    home = Home(tmp_path / "north")
-
-    assert check_genesis(home, tmp_path / "genesis.json").is_task_checked
-    read("join", tmp_path / "genesis.json", "--home", home.root, "--yes", "--exact")
-
-    assert "unmasked-sums" in json.dumps(read("task", "pending", "--home", home.root))
 
 
 def test_a_stranger_to_the_founders_is_told_how_to_join(folder: Path) -> None:

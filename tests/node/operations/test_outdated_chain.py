@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.node.config.home import Home
 from bflnode.node.operations.drafting import draft_task
 from bflnode.node.operations.errors import OperationError
@@ -29,6 +30,10 @@ def home(tmp_path, monkeypatch):
     blobs = set(home.blobs.rglob("*"))
     yield home
     assert set(home.blobs.rglob("*")) == blobs, "a refused task has stored its files"
+
+
+def test_only_the_latest_edition_takes_a_new_task():
+    assert [one for one in range(1, LATEST_EDITION + 1) if not chain_obstacle(one)] == [LATEST_EDITION]
 
 
 @pytest.mark.parametrize("flag", ["--dry-run", "--yes"])

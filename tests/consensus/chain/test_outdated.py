@@ -5,12 +5,11 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.outdated import is_outdated
 from bflnode.consensus.chain.specification import Rule
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.chain.terms import BFLN_TERMS, SHAPLEY_TERMS, terms_in_force
-from bflnode.node.state.outdated_tasks import is_outdated
-from bflnode.node.tasks.outdated import chain_obstacle
 from tests.consensus.setups import SPECIFICATION
 
 EDITIONS = range(1, LATEST_EDITION + 1)
@@ -39,6 +38,7 @@ def begun(specification, terms, edition):
         pytest.param(ONE_MODEL, SHAPLEY_TERMS, 12, id="Shapley pay"),
         pytest.param(ONE_MODEL, PRIVATE, 9, id="DP-SGD"),
         pytest.param(CLUSTERS, PRIVATE, 12, id="DP-SGD with clusters"),
+        pytest.param(CLUSTERS, replace(PRIVATE, has_group_models=True), 10, id="DP-SGD with groups"),
         pytest.param(ONE_MODEL, sums(Method.NEWTON, PRIVATE), 12, id="private Newton"),
         pytest.param(ONE_MODEL, sums(Method.GAM, PRIVATE), 12, id="gam"),
         pytest.param(ONE_MODEL, sums(Method.TREES), 9, id="trees"),
@@ -62,5 +62,7 @@ def test_a_repetition_with_copied_terms_is_outdated_although_it_began_under_edit
     assert is_outdated(begun(ONE_MODEL, terms_in_force(BFLN_TERMS, rules_of(11)), 12))
 
 
-def test_only_the_latest_edition_takes_a_new_task():
-    assert [one for one in EDITIONS if not chain_obstacle(one)] == [LATEST_EDITION]
+def test_a_term_that_edition_12_would_not_set_makes_no_task_outdated():
+    later = replace(terms_in_force(PRIVATE, rules_of(12)), training_version=4, bounds_updates=True)
+
+    assert not is_outdated(begun(ONE_MODEL, later, LATEST_EDITION))

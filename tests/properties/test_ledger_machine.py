@@ -422,7 +422,7 @@ def checked_history(seed: int) -> Harness:
             if task.repeats:
                 assert task.terms == founding_terms
             elif task.id not in terms:
-                assert training_version(task.terms) == {8: 2, 9: 3, 10: 3, 11: 3, 12: 3}.get(edition, 1)
+                assert training_version(task.terms) == {8: 2, 9: 3, 10: 3, 11: 3, 12: 3, 13: 4}.get(edition, 1)
             assert terms.setdefault(task.id, task.terms) == task.terms
             for _, entry in PARTICIPANTS.scan(tree, task.id):
                 assert entry.unchanged <= entry.included or entry.account in early_heirs

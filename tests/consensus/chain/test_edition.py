@@ -84,7 +84,9 @@ def test_only_the_upgrade_to_edition_3_rebuilds_an_existing_index(before: int, a
     assert task_index(harness.tree).ended == ((first, second) if is_rebuilt else (second, first))
 
 
-@pytest.mark.parametrize(("edition", "sent", "version"), [(7, 0, 1), (8, 0, 2), (8, 1, 2), (8, 9, 2), (9, 0, 3)])
+@pytest.mark.parametrize(
+    ("edition", "sent", "version"), [(7, 0, 1), (8, 0, 2), (8, 1, 2), (8, 9, 2), (9, 0, 3), (12, 4, 3), (13, 0, 4)]
+)
 def test_the_chain_sets_the_training_version_of_published_and_founding_tasks(edition, sent, version):
     harness, terms = network(edition=edition), replace(TERMS, training_version=sent)
     publish(harness, terms)

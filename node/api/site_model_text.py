@@ -286,8 +286,6 @@ def shown_step(site: SiteModels) -> NextStep | None:
 def next_step_text(step: NextStep, *, in_python: bool = False, sites: str = "") -> str:
     """The advice, with its settings as options or as keyword arguments. `sites` names those that give it."""
     source = f" for {sites}" if sites else ""
-    if "first_round" in step:
-        return f"Next step{source}: take part in the next task from its first round. {step['reason']}"
     if step["kind"] == "none":
         return f"The measurements support no next step{source}. {step['reason']}"
     if step["kind"] == "labels":

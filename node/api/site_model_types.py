@@ -130,8 +130,6 @@ class NextStep(TypedDict):
     reason: str
     caution: str
     """The privacy cost, and the settings to leave out; may be empty."""
-    first_round: NotRequired[int]
-    """The site's first round, if joining a PAA task late is the likely cause. No setting helps, so `kind` is `none`."""
 
 
 class SiteModels(TypedDict):

@@ -5,7 +5,6 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.consensus.chain.specification import Rule
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.store.tables import TASKS
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
@@ -19,11 +18,10 @@ from bflnode.node.api.site_model_text import (
     written_score_text,
 )
 from bflnode.node.api.site_scores import common_next_step, steps_cautions
-from bflnode.node.state.next_step import FinishedTask, finished_task, with_next_step
+from bflnode.node.state.next_step import FinishedTask, with_next_step
 from bflnode.node.state.verdicts import final_verdict
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
-from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import ordered
 from tests.node.tasks.test_sums import table
 
@@ -305,27 +303,6 @@ def test_several_sites_get_the_one_step_that_most_of_them_name():
     sites["c"] = {"next_step": sites["b"]["next_step"] | {"reason": "Other figures."}}
     assert common_next_step(sites).endswith("epsilon=0`. The reason at b: Why.")
     assert common_next_step({"a": sites["a"], "h": naming("rounds", rounds=40)}).startswith("Next step for a: ")
-
-
-def test_a_site_that_joined_a_paa_task_late_is_told_that_cause(finish):
-    finished = finish(IMAGES, image_curve(FLAT))
-    task = replace(finished.task, specification=replace(finished.task.specification, rule=Rule.PAA, clusters=2))
-    punctual, late = (
-        next_step_text(step_of(BEHIND_ON_IMAGES, replace(finished, task=task, first_round=number))) for number in (1, 8)
-    )
-
-    assert "joined" not in punctual
-    assert late.startswith("Next step: take part in the next task from its first round. This site joined in round 8")
-
-
-@pytest.mark.parametrize(("rule", "first_round"), [(Rule.PAA, 1), (Rule.PRIOR_ROWS, 0)])
-def test_the_first_round_of_a_paa_task_comes_from_the_chain(tmp_path, rule, first_round):
-    harness = ordered()
-    account = harness.play_round((0, 1, 2)).clients[0].account
-    task = TASKS.get(harness.tree, harness.task_id)
-    task = replace(task, specification=replace(task.specification, rule=rule))
-
-    assert finished_task(harness.tree, BlobStore(tmp_path), task, [], account).first_round == first_round
 
 
 def test_an_export_states_the_score_of_the_model_that_it_wrote():

@@ -22,7 +22,7 @@ from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.recipes.module_samples import module_samples
-from bflnode.fl.tensors.weights import check_weights
+from bflnode.fl.tensors.weights import check_weights, stored_table
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_dependencies import validation_obstacle
@@ -125,7 +125,7 @@ def check_files(blobs: BlobStore, specification: TaskSpecification, model: Archi
         StorageError: one of them isn't here, or the disk is at fault.
     """
     with blobs.opened(specification.initial_model) as data:
-        check_weights(data, model.table)
+        check_weights(data, stored_table(data, model.table))
     if specification.probe_set == NO_BLOB:
         return
     if not isinstance(model, Architecture) and model.manifest.module is not None:

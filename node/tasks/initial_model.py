@@ -151,10 +151,10 @@ def _fitted(
         if is_evaluated:
             _require_same_meaning(earlier, task)
             return stored.weights, warnings
-    tensors, change = with_classes(
-        parse(stored.weights, stored.network.table), earlier.class_names, task.class_names, model
-    )
-    return serialize(tensors), [*warnings, *filter(None, [change])]
+    given = parse(stored.weights, stored.network.table)
+    tensors, change = with_classes(given, earlier.class_names, task.class_names, model)
+    # An unchanged model keeps its class counts, and so the id by which sites recognise an earlier task's result.
+    return stored.weights if tensors is given else serialize(tensors), [*warnings, *filter(None, [change])]
 
 
 def _interface(description: ModelDescription) -> ModelInterface:

@@ -6,11 +6,13 @@ shortened, because its `fewest_clients` are all that committed.
 
 from collections.abc import Callable
 from dataclasses import replace
+from statistics import median_low
 
 from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.task import PATIENCE, PATIENCE_WITH_MANY, SLOWEST, LearningRound, Phase, RoundClient
 from bflnode.consensus.chain.terms import is_masked
 from bflnode.consensus.store.clock import _leeway_ms, passed_ms
+from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.store.workspace import EventKind, Workspace
 
 from .copies import find_copies
@@ -127,10 +129,24 @@ def _awaited_until_ms(work: Workspace, current: LearningRound) -> int:
     """When the last client whose COMMIT is missing has had its time, by its own pace and by that of most others."""
     if current.phase is not Phase.COMMIT:
         return 0
-    missing = (client for client in current.clients if client.is_candidate and client.committed is None)
-    own_ms = max((client.patience_ms for client in missing), default=0)
-    elapsed_ms = current.clock_ms - current.opened_header_ms
+    missing = [client for client in current.clients if client.is_candidate and client.committed is None]
     if have_most_acted(work, current, lambda client: client.committed is not None):
-        most_ms = max(SLOWEST * elapsed_ms, work.genesis.parameters.max_step_ms)
-        return current.opened_header_ms + min(own_ms, most_ms)
-    return current.opened_header_ms + own_ms * PATIENCE_WITH_MANY // PATIENCE
+        waits_ms = (min(client.patience_ms, _longest_wait_ms(work, current, client)) for client in missing)
+    else:
+        waits_ms = (client.patience_ms * PATIENCE_WITH_MANY // PATIENCE for client in missing)
+    return current.opened_header_ms + max(waits_ms, default=0)
+
+
+def _longest_wait_ms(work: Workspace, current: LearningRound, client: RoundClient) -> int:
+    """`SLOWEST` times the time that most clients have needed, scaled up for a site with more samples than the median.
+
+    A false count gains no more than the client's own time-out and the deadline allow.
+    """
+    wait_ms = SLOWEST * (current.clock_ms - current.opened_header_ms)
+    if work.rules.waits_by_size:
+        # The round's own counts are capped at a multiple of their median, which leaves the median as it is.
+        registered = PARTICIPANTS.get(work.view, participant_key(current.slot.task, client.account))
+        assert registered is not None, "participants are kept"
+        median = median_low(one.samples for one in current.clients)
+        wait_ms = wait_ms * max(registered.samples, median) // median
+    return max(wait_ms, work.genesis.parameters.max_step_ms)

@@ -35,7 +35,7 @@ from bflnode.consensus.codec.types import (
 )
 
 from .block import Validator
-from .edition import FIRST_EDITION, LATEST_EDITION, rules_of
+from .edition import FIRST_EDITION, LATEST_EDITION, Rules, rules_of
 from .specification import (
     PERMILLE,
     STRATEGY_RULES,
@@ -364,7 +364,7 @@ def validate_genesis(genesis: Genesis) -> None:
             _require(is_allowed, path, "needs terms that pay by cluster size", "remove it")
         for broken in name_faults(task.specification, task.terms, rules_of(genesis.edition)):
             _require(False, f"tasks[{index}].{broken.field}", broken.text, broken.remedy)
-        _validate_task(f"tasks[{index}]", task)
+        _validate_task(f"tasks[{index}]", task, rules)
     _require(
         genesis.supply <= MAX_SUPPLY,
         "accounts",
@@ -494,9 +494,12 @@ def _validate_offers(genesis: Genesis) -> None:
         _require(is_ascending, path, "is out of order or listed twice", "sort the offers, and list each once")
 
 
-def _validate_task(path: str, task: GenesisTask) -> None:
+def _validate_task(path: str, task: GenesisTask, rules: Rules) -> None:
     specification, terms = task.specification, task.terms
-    faults = specification_faults(specification) if terms is None else contract_faults(specification, terms)
+    if terms is None:
+        faults = specification_faults(specification)
+    else:
+        faults = contract_faults(specification, terms, allows_own_probe=rules.has_own_probe_terms)
     for name, fault, remedy in faults:
         _require(False, f"{path}.{name}", fault, remedy)
     _require(terms is None or not terms.sites, f"{path}.terms.sites", "need a published task", "omit them")

@@ -85,7 +85,7 @@ def next_aggregator(work: Workspace, current: LearningRound, why: str) -> None:
 
 def replace_aggregator(work: Workspace, current: LearningRound, why: str) -> LearningRound | None:
     """Take the acting aggregator out of the queue; its job goes to the next in line, or the attempt is void (None)."""
-    work.leave_queue(current.aggregator)
+    miss_turn(work, work.task(current.slot.task), (current.aggregator,))
     work.note(EventKind.AGGREGATOR_REPLACED, current.slot, why, account=current.aggregator)
     if current.acting + 1 == len(current.line):
         void(work, current, NO_AGGREGATOR)

@@ -132,11 +132,11 @@ def head_start_ms(rules: Rules, task: Task) -> int | None:
 
     None where only the acting one may: before `Rules.gives_head_starts`, and where each has to promise its own probe.
     """
+    if task.specification.probe_mode is not ProbeMode.PUBLIC:
+        return None
     if task.terms is not None:
         return task.terms.head_start_ms
-    if rules.gives_head_starts and task.specification.probe_mode is ProbeMode.PUBLIC:
-        return task.specification.deadlines.aggregate_ms // HEAD_STARTS
-    return None
+    return task.specification.deadlines.aggregate_ms // HEAD_STARTS if rules.gives_head_starts else None
 
 
 def acting_aggregators(rules: Rules, task: Task, current: LearningRound) -> tuple[AccountId, ...]:

@@ -104,7 +104,6 @@ TESTNET = Venue(
         grace_floor_ms=5_000,
     ),
     valuation_deadlines={"unseal_ms": 60_000, "value_ms": 300_000, "judge_ms": 300_000},
-    omits_default_terms=True,
     unsupported=CONFLICTS[Scope.PARTITION] + CONFLICTS[Scope.ONE_MACHINE],
     tolerated=PUBLISHED.tolerated | {"hostile", "clip", "psi", "rho"},
 )

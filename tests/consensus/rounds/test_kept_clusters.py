@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.privacy.outputs.final_scores import site_task
 from bflnode.node.state.results import received_model, result_models
@@ -107,6 +108,51 @@ def test_a_single_model_is_shared_even_if_only_newcomers_trained_it():
     sites.play("a-")
     assert sites.play("-a") == "-0"
     assert sites.base(0) == sites.base(1)
+
+
+def with_newcomer(sites, kinds):
+    """Register the actor after those of `kinds`, and play the round that is running."""
+    sites.harness.block(sites.harness.register(len(kinds)))
+    sites.play(kinds)
+    return sites.duty(len(kinds))
+
+
+@pytest.mark.parametrize("method", [PAA, SHRINKAGE], ids=["paa", "shrinkage"])
+@pytest.mark.parametrize("kinds", ["aaabb", "aaaab"], ids=["pair", "cluster of one"])
+def test_a_newcomer_may_start_from_any_cluster_s_model_but_only_once(method, kinds):
+    sites = clustered(kinds, method, 13)
+    harness, duty = sites.harness, with_newcomer(sites, kinds)
+    assert (duty.base, duty.other_bases, duty.is_newcomer) == (sites.base(0), (chosen := sites.base(4),), True)
+    harness.block(sites.choice(5, chosen))
+    sites.play(kinds + "b")
+    assert harness.settled(3).clients[5].base == chosen
+    assert (sites.duty(5).base, sites.duty(5).other_bases) == (sites.base(4), ())
+    assert harness.rejection(sites.choice(5, sites.base(0))).reason is Reason.UNSUPPORTED
+    assert harness.replayed().root == harness.tree.root
+
+
+@pytest.mark.parametrize("leaves", [False, True], ids=["misses a round", "leaves"])
+def test_a_returning_site_has_no_choice(leaves):
+    sites = clustered("aaaabb", edition=13)
+    if leaves:
+        sites.register_again(5)
+    sites.play("aaaab-")
+    assert (sites.duty(5).base, sites.duty(5).other_bases) == (sites.base(4), ())
+    assert sites.harness.rejection(sites.choice(5, sites.base(0))).reason is Reason.UNSUPPORTED
+
+
+def test_a_task_that_began_before_the_upgrade_offers_no_choice():
+    sites = clustered("aaabb")
+    sites.harness.block(signed(sites.harness, (0, 1, 2, 3), 13))
+    assert with_newcomer(sites, "aaabb").other_bases == ()
+    assert sites.harness.rejection(sites.choice(5, sites.base(4))).reason is Reason.UNSUPPORTED
+
+
+def test_a_private_task_offers_no_choice():
+    harness = network(actors=5)
+    publish(harness, clusters=2)
+    publish(harness, replace(TERMS, epsilon_milli=2_000), actor=0, clusters=2)
+    assert [task.newcomers_choose for task in all_tasks(harness.tree)[1:]] == [True, False]
 
 
 def test_only_new_tasks_with_several_models_and_no_groups_have_the_rule():

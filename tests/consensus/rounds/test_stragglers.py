@@ -94,6 +94,24 @@ def test_a_client_that_is_twenty_times_slower_is_paid_in_each_round() -> None:
     assert [excluded(harness, number) for number in (1, 2, 3)] == [[], [], []]
 
 
+@pytest.mark.parametrize(
+    ("edition", "samples", "left_out"), [(12, 1_500, [3]), (13, 1_500, []), (13, 20, [3]), (13, 1, [3])]
+)
+def test_a_site_is_waited_for_in_proportion_to_its_size(edition: int, samples: int, left_out: list[int]) -> None:
+    harness = Harness(replace(network(4).setup, edition=edition))
+    harness.register_all([10, 10, 10, samples])
+    learn(harness, [2, 2, 2, 400], rounds=1)
+    assert excluded(harness, 1) == left_out
+
+
+def test_a_large_site_that_has_died_is_waited_for_only_by_its_own_pace() -> None:
+    harness = network(6, {5: MAX_SAMPLES})
+    learn(harness, [20] * 6, rounds=1)
+    began_ms = harness.now_ms
+    learn(harness, [20] * 5 + [10**9], rounds=1)
+    assert 60_000 <= harness.now_ms - began_ms <= 70_000
+
+
 def test_a_client_that_has_died_is_waited_for_three_times_as_long_as_usual() -> None:
     harness = network(6)
     learn(harness, [20] * 6, rounds=1)

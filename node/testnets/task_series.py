@@ -1,8 +1,8 @@
-"""The successive tasks of `testnet run --tasks` and `testnet up --pay shapley`.
+"""The successive tasks of `--tasks`, and of `testnet up --pay shapley`.
 
 Reputation changes only when a task ends, so a race needs several. The first task is in the genesis. Its requester
 publishes each later one as `task publish` does. A Shapley task reveals its validation set when it ends, so each task
-of a run gets other samples. A live testnet has no end, and takes a few sets in turn.
+of a run gets other samples. An endless series takes a few sets in turn.
 """
 
 import logging
@@ -48,7 +48,7 @@ _PUBLISHER = "publisher"
 
 def is_endless(options: TestnetOptions) -> bool:
     """Whether a process publishes the next task whenever one ends, because the chain cannot repeat it."""
-    return options.is_live and options.has_planted_groups and options.pay == "shapley"
+    return options.is_live and options.has_planted_groups and options.pay == "shapley" and options.tasks == 1
 
 
 def later_tasks(options: TestnetOptions) -> int:
@@ -146,8 +146,8 @@ def _later_settings(testnet: Testnet, number: int, participants: int) -> TaskSet
 
 
 def keep_publishing(testnet: Testnet) -> None:
-    """Start the process that publishes an endless series, unless it runs. It ends with the testnet's launcher."""
-    if is_endless(testnet.options) and running_pid(testnet.run / _PUBLISHER) is None:
+    """Start the process that publishes a live testnet's series, unless it runs. It ends with the launcher."""
+    if testnet.options.is_live and later_tasks(testnet.options) and running_pid(testnet.run / _PUBLISHER) is None:
         log = testnet.run / f"{_PUBLISHER}.log"
         request = StartProcess(_PUBLISHER, f"{__name__}:_publisher_main", (str(testnet.directory),), str(log))
         processes.ensure_launcher(testnet).start(request)
@@ -175,6 +175,7 @@ def _publish_if_idle(testnet: Testnet) -> None:
         return
     with open_reader(home) as reader:
         own = [task for task in reader.tasks() if task["requester"] == account_text(home.load_account())]
-    if all(task["status"] in ("done", "cancelled") for task in own):
-        publish_task(testnet, number := published_tasks(testnet))
+    is_idle = all(task["status"] in ("done", "cancelled") for task in own)
+    if is_idle and (number := published_tasks(testnet)) <= later_tasks(testnet.options):
+        publish_task(testnet, number)
         _log.info("published task %d of the series", number)

@@ -110,6 +110,9 @@ def test_an_experiment_that_version_0_11_began_with_a_rule_file_resumes_to_its_r
 @pytest.mark.slow
 def test_a_program_of_version_0_11_gets_the_same_results_from_its_model_files_without_torch(tmp_path: Path) -> None:
     before = json.loads((unpack("12/torchless", tmp_path) / "program.json").read_text())
+    for name, calls in before["calls"].items():
+        if name != "numeric":  # `predict` returned indices, and now returns their labels
+            calls.update({call: calls[call.replace("predict:", "predict_labels:")] for call in calls})
 
     now = json.loads(run_without_torch(tmp_path))
 

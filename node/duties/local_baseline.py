@@ -54,6 +54,7 @@ from bflnode.node.workers.worker_start import set_idle_priority
 from bflnode.storage.errors import MissingError
 
 from ._failure_policy import Action, SiteJob, choose_action, with_retries
+from .added_epochs import with_loop_epochs
 from .baseline_schedule import BaselineSchedule
 from .client import training_job
 from .context import Tools
@@ -343,7 +344,7 @@ class Controls:
         if (task := tools.context().task(slot.task.hex())) is not None and self.schedule.avoids_gpu(task):
             job = cpu_fallback(job)
         if task_profile(specification, trained.terms).needs_code_approval:
-            job = await self._with_recipe(job, trained)
+            job = await self._with_recipe(job if task is None else with_loop_epochs(job, task), trained)
         return job
 
     async def _initial_model(self, specification: TaskSpecification) -> Path:

@@ -30,7 +30,7 @@ from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.formulas.plan import Analysis, Plan
 from bflnode.fl.formulas.text import formula_text, subset_text
 from bflnode.fl.models.architectures import UnknownArchitecture
-from bflnode.fl.models.task_model import task_model
+from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node._setting_fields import SETTING_FIELDS
@@ -47,6 +47,7 @@ from bflnode.node.task_profile import TaskProfile, task_profile
 from bflnode.node.tasks.assembly import assemble, resolve_settings
 from bflnode.node.tasks.builder import OrderError, Spelling, TaskInputs
 from bflnode.node.tasks.evaluation import model_settings
+from bflnode.node.tasks.min_steps import default_min_steps
 from bflnode.node.tasks.plans import plan_of
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.recipe_task import with_recipe
@@ -173,8 +174,12 @@ class EarlierTask:
 
     @property
     def _manifest(self) -> TaskManifest:
+        return self._model.manifest
+
+    @property
+    def _model(self) -> TaskModel:
         try:
-            return task_model(self.specification.architecture, self.files.get(self.terms.manifest, b"")).manifest
+            return task_model(self.specification.architecture, self.files.get(self.terms.manifest, b""))
         except UnknownArchitecture as error:
             raise OrderError(f"task {self.number} has no valid model ({error}): write a task file") from error
 
@@ -291,6 +296,7 @@ class EarlierTask:
             plan=plan_id(terms),
             recipe_training=terms.recipe_training,
             has_loop_module=terms.has_loop_module,
+            default_min_steps=default_min_steps(settings, self._model),
         )
         specification, built = assemble(settings, inputs, replace(PUBLISHED, validators=self.validators))
         assert built is not None, "a published task keeps default terms"

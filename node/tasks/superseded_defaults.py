@@ -5,7 +5,13 @@ edition under which the task began. The numbers here describe stored tasks: they
 """
 
 from bflnode.consensus.chain.specification import Rule, TaskSpecification, Weighting
-from bflnode.consensus.chain.terms import NO_BLOB, SECOND_TRAINING_VERSION, THIRD_TRAINING_VERSION, Terms
+from bflnode.consensus.chain.terms import (
+    FOURTH_TRAINING_VERSION,
+    NO_BLOB,
+    SECOND_TRAINING_VERSION,
+    THIRD_TRAINING_VERSION,
+    Terms,
+)
 from bflnode.node.task_profile import task_profile
 
 
@@ -16,10 +22,11 @@ def superseded_defaults(specification: TaskSpecification, terms: Terms) -> froze
         return frozenset({"secure_aggregation", "colluders"})
     if not profile.trains_locally:
         return frozenset()
-    # The chain sets these terms in every task that trains, from edition 7, 8 and 9 on.
+    # The chain sets these terms in every task that trains, from edition 7, 8, 9 and 13 on.
     is_before_7 = not terms.serves_best_model
     is_before_8 = terms.training_version < SECOND_TRAINING_VERSION
     is_before_9 = terms.training_version < THIRD_TRAINING_VERSION
+    is_before_13 = terms.training_version < FOURTH_TRAINING_VERSION
     is_linear_table = terms.schema != NO_BLOB and specification.architecture.startswith("linear/")
     found: dict[str, bool] = {}
     if specification.rule is Rule.PRIOR_ROWS and terms.schema == NO_BLOB and not terms.epsilon_milli:
@@ -35,4 +42,7 @@ def superseded_defaults(specification: TaskSpecification, terms: Terms) -> froze
         found["momentum"] = specification.momentum_permille == 700
         found["weighting"] = specification.weighting is Weighting.UNIFORM
         found["clusters"] = terms.adapts_clusters or specification.clusters == 2
+    had_minimum = profile.trains_with_prior and profile.has_classes
+    if is_before_13 and not (had_minimum or terms.min_steps or terms.epsilon_milli):
+        found["min_steps"] = True
     return frozenset(key for key, is_default in found.items() if is_default)

@@ -4,7 +4,6 @@ A site sees only its own scores, so it suspects its labels or another site's dat
 faults that were planted, the noise, and how the data was partitioned.
 """
 
-from dataclasses import replace
 from statistics import fmean
 from typing import Any
 
@@ -13,9 +12,9 @@ from bflnode.fl.data.planted_groups import GROUPS
 from bflnode.node.api.comparison_text import is_too_short
 from bflnode.node.api.site_scores import commonest_step
 from bflnode.node.formatting import listed
+from bflnode.node.tasks.min_steps import MIN_STEPS
 from bflnode.node.tasks.task_file import MICRO, flatten
 
-from .demo import MASKED_TRAINING, as_demo, with_digits_training
 from .demo_summary import Json
 from .folder import TestnetOptions
 
@@ -26,7 +25,10 @@ POOR_ACCURACY = 0.5
 """Below this, with a global model that is no better than a constant, a site has learnt next to nothing."""
 
 RATE_FACTOR = 10
-"""A learning rate within this factor of the default is not blamed. Secure aggregation's default is that much higher."""
+"""A learning rate within this factor of the default is not blamed."""
+
+LEVELLED_ROUNDS = 15
+"""Under label skew, one model for all sites gains little after so many rounds."""
 
 _DATA_OPTIONS = ("has_planted_groups", "validators", "clients", "dataset", "alpha", "samples")
 
@@ -132,9 +134,9 @@ def _unsuitable_options(report: Json) -> tuple[str, str] | None:
         flags.append(f"--rounds {rounds}")
         causes.append(f"--rounds {rounds} leaves the groups too few rounds after the clusters have been found")
     verdicts = [site["verdict"] for site in report["models"].values() if site.get("verdict")]
-    if any(map(is_too_short, verdicts)) and 2 * epochs <= (default := _default_epochs(report)):
+    if any(map(is_too_short, verdicts)) and _has_few_steps(report):
         flags.append(f"--epochs {epochs}")
-        causes.append(f"too little training, with --epochs {epochs} instead of {default}")
+        causes.append(f"too little training, because --epochs {epochs} turns the minimum of steps off")
     names = [flag if flag.startswith("--set ") else flag.split()[0] for flag in flags]
     return ("; also ".join(causes), f"leave out {listed(names)}") if flags else None
 
@@ -154,13 +156,12 @@ def _one_model_options(report: Json) -> list[str]:
     return [flag for flag, applies in flags.items() if applies]
 
 
-def _default_epochs(report: Json) -> int:
-    """The epochs of the same `testnet run` without --epochs; 0 if they are unknown."""
-    options = replace(TestnetOptions(**report["options"]), epochs=TestnetOptions().epochs)
-    given = flatten(options.agreed).keys() - {"training.epochs"}
-    if options.is_live or "server_optimiser" in given:  # their epochs do not follow `options.rule`
-        return 0
-    return with_digits_training(as_demo(options, given) if options.has_planted_groups else options, given).epochs
+def _has_few_steps(report: Json) -> bool:
+    """Whether --epochs gives a site of the demo, whose samples are one batch, at most half of the usual minimum."""
+    options, default = report["options"], TestnetOptions().epochs
+    most = MIN_STEPS if options["has_planted_groups"] else default
+    is_chosen = options["epochs"] != default and "min_steps" not in options["agreed"] and not options["is_live"]
+    return bool(is_chosen and 2 * options["epochs"] <= most)
 
 
 def _cause_and_step(report: Json) -> tuple[str, str] | None:
@@ -172,7 +173,7 @@ def _cause_and_step(report: Json) -> tuple[str, str] | None:
     if found := _unsuitable_options(report):
         return found
     needs_own_models = report["chain"].get("needs_all_updates") and is_skewed
-    has_levelled_off = needs_own_models and options["rounds"] >= MASKED_TRAINING["rounds"]
+    has_levelled_off = needs_own_models and options["rounds"] >= LEVELLED_ROUNDS
     if (step := commonest_step(report["models"])[1]) is not None and step["kind"] == "rounds" and not has_levelled_off:
         return f"too little training. {step['reason'].rstrip('.')}", f"give --rounds {step['settings']['rounds']}"
     if step is not None and step["kind"] == "architecture":

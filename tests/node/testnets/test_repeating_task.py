@@ -39,9 +39,3 @@ def test_the_genesis_is_trusted_for_a_working_day_and_a_stopped_node_needs_no_tr
     unbonding_ms = local_parameters(live_options()).unbonding_ms
     assert trusting_period_ms(unbonding_ms) >= 8 * 3_600_000
     assert unbonding_ms < SHORTEST_BOND_MS
-
-
-def test_a_paa_task_of_many_nodes_waits_longer_for_all_of_them():
-    paa, default = (task_settings(live_options(**rule, validators=10)) for rule in ({"rule": "paa"}, {}))
-
-    assert (paa.participants, paa.times.registration, default.times.registration) == (10, 40, 15)

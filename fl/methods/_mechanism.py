@@ -17,6 +17,7 @@ from bflnode.fl.support._usage import Used, record
 from bflnode.fl.tensors.weights import Tensors
 
 from ._answers import checked_tensors, require_finite
+from ._isolation import aggregation_input, guarded, is_built_in, models_of, read_only
 from ._statistics import carried_statistics, with_median_statistics
 from .method import Gathered, Given, Method, MethodError, Sent, by_cluster
 
@@ -36,7 +37,10 @@ class Mechanism(Method):
     """
 
     def screen(self, gathered: Gathered) -> Iterable[int]:
-        """Return the numbers of the clients whose updates are aggregated."""
+        """Return the numbers of the clients whose updates are aggregated.
+
+        This hook alone may change updates for the later ones, by replacing entries of their `tensors`.
+        """
         return [update.client for update in gathered.sent]
 
     def cluster(self, gathered: Gathered) -> Iterable[int]:
@@ -45,7 +49,8 @@ class Mechanism(Method):
 
     def aggregate(self, gathered: Gathered) -> Given:
         """Average the accepted updates within each cluster."""
-        found = _integers(self.cluster(gathered), "cluster", "one whole number for each update")
+        answer = self.cluster(aggregation_input(self, gathered))
+        found = _integers(answer, "cluster", "one whole number for each update")
         if len(found) != len(gathered.sent):
             raise MethodError(f"cluster returned {len(found)} labels for {len(gathered.sent)} updates: give one each")
         numbers = {label: number for number, label in enumerate(dict.fromkeys(found))}
@@ -109,58 +114,64 @@ def decide(method: Method, gathered: Gathered) -> Decision:
     Raises:
         MethodError: an answer is invalid; the message names the hook.
     """
-    present = tuple(update.client for update in gathered.sent)
+    with guarded(method, "screen, cluster or aggregate", models_of(gathered.sent)):
+        screened = _screened(method, gathered) if isinstance(method, Mechanism) else gathered
+        aggregated = _aggregated(method, screened) if screened.sent else None
+    accepted = tuple(update.client for update in screened.sent)
     if not isinstance(method, Mechanism):
-        return Decision(present, _aggregated(method, _for_hook(method, gathered)))
-    accepted = client_numbers(method.screen(_for_hook(method, gathered)), "screen", gathered.clients)
-    if absent := set(accepted).difference(present):
-        raise MethodError(f"screen returned client {min(absent)}, which sent no update: return each update's `client`")
-    is_accepted = set(accepted).__contains__
-    gathered = replace(
-        gathered,
-        sent=tuple(update for update in gathered.sent if is_accepted(update.client)),
-        rejected=tuple(update for update in gathered.sent if not is_accepted(update.client)),
-    )
-    aggregated = _aggregated(method, _for_hook(method, gathered)) if accepted else None
-    result = aggregated or Given(received=(), newcomers=gathered.rejected[0].received, labels=())
+        return Decision(accepted, aggregated)
+    result = aggregated or Given(received=(), newcomers=screened.rejected[0].received, labels=())
+    models = (*models_of((*screened.sent, *screened.rejected)), *result.received, result.newcomers)
+    with guarded(method, "pay, fee, elect or select", models):
+        return Decision(accepted, aggregated, _incentives(method, screened, result))
 
+
+def _screened(method: Mechanism, gathered: Gathered) -> Gathered:
+    """The round after `screen`, with the tensors that it has replaced, such as clipped ones."""
+    own = aggregation_input(method, gathered)
+    accepted = set(client_numbers(method.screen(own), "screen", gathered.clients))
+    if absent := accepted.difference(update.client for update in gathered.sent):
+        raise MethodError(f"screen returned client {min(absent)}, which sent no update: return each update's `client`")
+    updates = list(map(_with_replacements, gathered.sent, own.sent))
+    return replace(
+        gathered,
+        sent=tuple(update for update in updates if update.client in accepted),
+        rejected=tuple(update for update in updates if update.client not in accepted),
+    )
+
+
+def _with_replacements(update: Sent, screened: Sent) -> Sent:
+    if screened.tensors.keys() != update.tensors.keys():
+        raise MethodError(f"screen added or removed tensors of client {update.client}: only replace their values")
+    if all(screened.tensors[name] is tensor for name, tensor in update.tensors.items()):
+        return update
+    record(Used.STEP, "updates changed by screen")
+    return replace(update, tensors=read_only(checked_tensors(screened.tensors, "screen", update.tensors)))
+
+
+def _incentives(method: Mechanism, gathered: Gathered, result: Given) -> Incentives:
     def ask(hook: Callable[[Gathered, Given], object]) -> object:
         own = replace(result, received=tuple(map(dict, result.received)), newcomers=dict(result.newcomers))
-        return hook(_for_hook(method, gathered), own)
+        return hook(aggregation_input(method, gathered), own)
 
     record(Used.PAY, next(base.__name__ for base in type(method).__mro__ if "pay" in vars(base)))
     weights, fee = _weights(ask(method.pay), gathered.clients), _share(ask(method.fee))
     (next_aggregator,) = client_numbers([ask(method.elect)], "elect", gathered.clients)
     if not (next_clients := client_numbers(ask(method.select), "select", gathered.clients)):
         raise MethodError(f"select returned no client after round {gathered.round}: return at least one")
-    incentives = Incentives(
+    return Incentives(
         aggregator=gathered.aggregator,
         weights=weights,
         fee=fee,
         next_aggregator=next_aggregator,
         next_clients=next_clients,
     )
-    return Decision(accepted, aggregated, incentives)
-
-
-def _for_hook(method: Method, gathered: Gathered) -> Gathered:
-    """Clients share their base models, so each hook gets its own dictionary for each client's.
-
-    An update's `tensors` belong to one client and one round. A change to them, such as clipping in `screen`, stays.
-    """
-    if type(method).__module__.startswith("bflnode."):  # it edits nothing, and is faster with one object per model
-        return gathered
-
-    def own(updates: Sequence[Sent]) -> tuple[Sent, ...]:
-        return tuple(replace(update, received=dict(update.received)) for update in updates)
-
-    return replace(gathered, sent=own(gathered.sent), rejected=own(gathered.rejected))
 
 
 def _aggregated(method: Method, gathered: Gathered) -> Given:
-    updates, before = gathered.sent, dict(gathered.sent[0].received)
+    updates, before = gathered.sent, gathered.sent[0].received
     with carried_statistics() as carried:
-        result: object = method.aggregate(gathered)
+        result: object = method.aggregate(aggregation_input(method, gathered))
     if not isinstance(result, Given):
         raise MethodError(f"aggregate returned {type(result).__name__}: return `same_for_all` or `by_cluster`")
     if len(result.received) < len(updates):
@@ -177,12 +188,14 @@ def _aggregated(method: Method, gathered: Gathered) -> Given:
             raise MethodError(f"aggregate returned a model without the tensor {min(missing)}: return all of them")
         mistake = MethodError(f"aggregate returned NaN or infinity in round {gathered.round}: return finite values")
         require_finite(model, "aggregate", updates, mistake)
-        return with_median_statistics(model, carried, _members(answer, result, updates)) if carried else model
+        whole = with_median_statistics(model, carried, _members(answer, result, updates)) if carried else model
+        return whole if is_built_in(method) else read_only(whole)
 
     distinct = {id(model): model for model in (*result.received, result.newcomers)}
     models = {key: completed(model) for key, model in distinct.items()}
     received = tuple(models[id(model)] for model in result.received)
-    return replace(result, received=received, newcomers=models[id(result.newcomers)])
+    labels = None if result.labels is None else tuple(result.labels)
+    return Given(received=received, newcomers=models[id(result.newcomers)], labels=labels)
 
 
 def _members(model: Tensors, result: Given, updates: Sequence[Sent]) -> list[Tensors]:

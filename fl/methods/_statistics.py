@@ -10,7 +10,7 @@ from contextvars import ContextVar
 import numpy as np
 
 from bflnode.fl.aggregate.batch_statistics import median_statistics
-from bflnode.fl.support._usage import MEDIAN_STATISTICS, Event, Used, record
+from bflnode.fl.support._usage import MEDIAN_STATISTICS, Used, record
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
 _carried: ContextVar[list[Tensors] | None] = ContextVar("carried", default=None)
@@ -43,32 +43,27 @@ def carried_statistics() -> Iterator[list[Tensors]]:
 def with_median_statistics(model: Tensors, carried: Sequence[Tensors], members: Sequence[Tensors]) -> Tensors:
     """Replace statistics that a model has from `with_delta` by the median of its members'.
 
-    They are recognised by value, because a rule may copy the model. An update that a rule selects whole, as Krum does,
-    has the original arrays, and keeps them. Edited statistics stay too; it is recorded if they still follow one update.
+    They are recognised by value, because a rule may copy the model, or edit it as by adding noise. An update that a rule
+    selects whole, as Krum does, has the original arrays, and keeps them.
     """
     for own in carried:
+        if any(_is_same(own, model, arrays_of=member) for member in members):
+            return model
         is_copy = all(name in model and np.array_equal(model[name], tensor) for name, tensor in own.items())
-        is_selected = any(_is_same(own, model, arrays_of=member) for member in members)
-        if is_copy and not is_selected and (holders := [one for one in members if own.keys() <= one.keys()]):
+        holders = [one for one in members if own.keys() <= one.keys()]
+        if holders and (is_copy or _is_edited_copy(model, own, holders)):
             record(Used.STEP, MEDIAN_STATISTICS)
             return {**model, **median_statistics(holders, own)}
-    if _is_edited_copy(model, carried, members):
-        record(Used.EVENT, Event.EDITED_STATISTICS)
     return model
 
 
-def _is_edited_copy(model: Tensors, carried: Sequence[Tensors], members: Sequence[Tensors]) -> bool:
-    """Whether a model's statistics differ from some carried ones, by less than half their distance to the median."""
-    names = carried[0].keys()
-    holders = [one for one in members if names <= one.keys()]
-    if not holders or not names <= model.keys():
-        return False
+def _is_edited_copy(model: Tensors, own: Tensors, holders: Sequence[Tensors]) -> bool:
+    """Whether a model's statistics differ from one update's by less than half their distance to the median."""
 
     def distance(other: Tensors) -> float:
-        return sum(float(np.abs(np.subtract(model[name], other[name], dtype=np.float64)).sum()) for name in names)
+        return sum(float(np.abs(np.subtract(model[name], other[name], dtype=np.float64)).sum()) for name in own)
 
-    nearest = min(distance(own) for own in carried if names <= own.keys())
-    return 0 < nearest < distance(median_statistics(holders, names)) / 2
+    return own.keys() <= model.keys() and distance(own) < distance(median_statistics(holders, own)) / 2
 
 
 def _is_same(statistics: Tensors, model: Tensors, arrays_of: Tensors | None = None) -> bool:

@@ -16,6 +16,7 @@ from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.own_data import LazyData
 
+from ._isolation import aggregation_input
 from ._mechanism import DEFAULT_FEE, Mechanism, client_numbers
 from .method import Gathered, Given, MethodError, Sent, model_loss
 
@@ -133,11 +134,12 @@ class Wang(Mechanism):
         """Pay the accepted clients by contribution and reputation (eq. 3)."""
         if not (clients := [update.client for update in gathered.sent]):
             return {}
-        contributions = self.contributions(gathered)
+        contributions = self.contributions(aggregation_input(self, gathered))
         if missing := set(clients).difference(contributions):
             raise MethodError(f"contributions returned no value for client {min(missing)}: give one for each update")
         weights = self.contribution_share * _proportions([contributions[client] for client in clients])
-        weights += self.reputation_share * _proportions(self.reputation(gathered)[clients].tolist())
+        reputation = self.reputation(aggregation_input(self, gathered))
+        weights += self.reputation_share * _proportions(reputation[clients].tolist())
         return dict(zip(clients, weights.tolist(), strict=True))
 
     def fee(self, gathered: Gathered, result: Given) -> float:  # noqa: ARG002 - the hook's signature
@@ -146,7 +148,7 @@ class Wang(Mechanism):
 
     def elect(self, gathered: Gathered, result: Given) -> int:
         """Draw the race's winner. If all clients are barred, any of them can win."""
-        chances = 1 + self.race_bias * np.maximum(self.reputation(gathered), 0)
+        chances = 1 + self.race_bias * np.maximum(self.reputation(aggregation_input(self, gathered)), 0)
         chances[self._scores(self._points(gathered)) < self.threshold] = 0
         if not chances.any():
             return super().elect(gathered, result)
@@ -167,7 +169,8 @@ class Wang(Mechanism):
         """All clients' points after this round. They are awarded anew if a subclass accepts other clients."""
         record, clients = _record(gathered), [update.client for update in gathered.sent]
         if record.get("clients") != clients:
-            false = client_numbers(self.false_updates(gathered) if clients else (), "false_updates", gathered.clients)
+            answer = self.false_updates(aggregation_input(self, gathered)) if clients else ()
+            false = client_numbers(answer, "false_updates", gathered.clients)
             points = record["earlier_points"].copy()
             for client in clients:
                 points[client, int(client in false)] += 1

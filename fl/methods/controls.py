@@ -31,7 +31,7 @@ from .prior_rows import AVERAGE
 class LocalOnly(TrainingOptions, Method):
     """The local-only baseline: every client continues from its own last model, and nothing is sent.
 
-    The defaults give the papers' baseline. From edition 7, experiment files default to a node's baseline instead.
+    The defaults give the papers' baseline. Experiment files default to a node's techniques instead.
 
     Attributes:
         warm_up: whether a client's first round is longer, as a node's is; see `settings.WARM_UP_STEPS`.

@@ -169,6 +169,10 @@ class Cohort(ABC):
         generator = np.random.default_rng((self.options.seed, _SAMPLING, learning_round))
         return tuple(sorted(generator.choice(self.options.clients, sample, replace=False).tolist()))
 
+    def batch_size(self, client: int, default: int) -> int:  # noqa: ARG002 - for subclasses
+        """The size of a client's training batches, given the experiment's."""
+        return default
+
     @abstractmethod
     def sample_count(self, client: int) -> int:
         """A client's number of training samples."""

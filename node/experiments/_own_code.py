@@ -56,7 +56,7 @@ def _loaded(path: Path) -> RuleFile:
 
 
 class CodePins:
-    """Compares and records the code of an experiment's runs. A run that version 0.10.0 began has no record."""
+    """Compares and records the code of an experiment's runs."""
 
     def __init__(self, folder: ExperimentFolder, rules: RuleFile) -> None:
         self._folder = folder
@@ -69,9 +69,7 @@ class CodePins:
         for plan in folder.plans:
             pin = folder.run(plan).path / PIN_FILE
             if pin.exists() and folder.run(plan).state():
-                text = pin.read_text(encoding="utf-8", errors="replace")
-                # Version 0.11.0 hashed the rule file without the modules that it imports.
-                lines = text.replace(sha256(self._rules.source).hexdigest(), self._rules.digest).splitlines()
+                lines = pin.read_text(encoding="utf-8", errors="replace").splitlines()
                 if changed := set(lines).symmetric_difference(self._lines(plan)):
                     stale[plan] = min(line.partition("  ")[2] for line in changed)
         if stale:

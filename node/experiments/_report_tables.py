@@ -25,7 +25,7 @@ from ._report_text import (
     setting_text,
     unscored_notes,
 )
-from ._usage_text import NOT_RECORDED, aggregation_text
+from ._usage_text import NOT_RECORDED, aggregation_text, steps_text
 from .results import BESIDE_ACCURACY, Spread, last_measures
 
 MEBIBYTE = 2**20
@@ -104,23 +104,25 @@ def metric_tables(comparison: Comparison, metric: Measure) -> Iterator[ResultTab
 
 
 def method_table(comparison: Comparison) -> ResultTable:
-    """The aggregation, weights, ledger, screening, pay and own hooks that each begun method has used."""
+    """The aggregation, weights, ledger, screening, pay, own hooks and local steps that each begun method has used."""
     experiment, rows = comparison.folder.experiment, []
     entries = {entry.title: entry for entry in experiment.methods}
     for facts in method_facts(comparison):
         pay = "checked by the ledger" if facts["has_ledger"] else "checked by no ledger" if facts["has_pay"] else "none"
-        aggregation = weights = hooks = NOT_RECORDED
+        aggregation = weights = hooks = steps = NOT_RECORDED
         if (usage := facts["usage"]) is not None:
             aggregation = aggregation_text(experiment, entries[facts["method"]], usage)
             weights = ", ".join(usage[Used.WEIGHTS]) or ("its own" if ".aggregate" in aggregation else NO_VALUE)
             hooks = ", ".join(sorted(usage[Used.HOOK])) or "none"
+            steps = steps_text(entries[facts["method"]], usage)
             pay = ", ".join([*(f"{name}.pay" for name in usage[Used.PAY]), pay])
         ledger = "yes" if facts["has_ledger"] else "no"
-        rows.append([facts["method"], ledger, screening_text(facts), pay, aggregation, weights, hooks])
+        rows.append([facts["method"], ledger, screening_text(facts), pay, aggregation, weights, hooks, steps])
     notes = (
         ["A ledger leaves out copied models even without screening."] if any(row[1] == "yes" for row in rows) else []
     )
     headings = ["method", "ledger", "screening", "pay", "aggregation", "client weights", "own hooks called"]
+    headings.append("local steps per round")
     notes += [*batch_norm_notes(comparison), *run_cautions(comparison)]
     return ResultTable("What each method used", headings, rows, notes=notes)
 

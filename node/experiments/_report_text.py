@@ -12,10 +12,10 @@ from ._report_markup import markdown_text
 from ._screening import SCREENING_KINDS
 from ._usage_text import NOT_RECORDED, divergence_text, method_usage, some_runs, usage_cautions
 from .file import CENTRALISED, MAX_SCORED_CLIENTS, SITES, Experiment, HostileClients
-from .outdated import methods_with_larger_delta
+from .outdated import has_larger_delta
 from .results import last_measures
 from .run_task import with_fedavg_defaults
-from .stored_defaults import SAMPLING_EDITION, stored_table_defaults, stored_training
+from .stored_defaults import EQUAL_STEPS_EDITION, SAMPLING_EDITION, stored_table_defaults, stored_training
 
 _TABLE_ADVICE = (
     "By default, a network trains on tables with Newton's method and differential privacy: "
@@ -91,7 +91,7 @@ def baseline_cautions(comparison: Comparison, conditions: Sequence[Condition]) -
 
 
 def clustering_cautions(comparison: Comparison) -> Iterator[str]:
-    """A caution for the methods that compare the prototypes of a linear model."""
+    """A caution for the stored runs of earlier editions that compared the prototypes of a linear model."""
     if titles := comparison.folder.metadata().get("equal_prototypes"):
         yield f"Caution: linear models all have equal prototypes, so the clusters of {', '.join(titles)} mean nothing."
 
@@ -212,9 +212,10 @@ def description(comparison: Comparison, described: dict[str, Any]) -> str:
     sampled = f", {experiment.sample} per round" if experiment.sample else ""
     used = ", ".join(f"{name} {number}" for name, number in metadata.get("packages", {}).items())
     optimiser = "the recipe's optimiser" if experiment.model.has_own_loop else experiment.training.optimiser
+    at_least = "at least " if any(metadata.get("min_steps", {}).values()) else ""
     parts = [
         f"Dataset {experiment.data.kind}, {experiment.clients} clients{sampled}, {experiment.rounds} rounds of "
-        f"{experiment.training.epochs} local epochs ({optimiser}, learning rate "
+        f"{at_least}{experiment.training.epochs} local epochs ({optimiser}, learning rate "
         f"{experiment.training.learning_rate:g}, batch {experiment.training.batch_size}), "
         f"seeds {', '.join(map(str, experiment.seeds))}."
     ]
@@ -245,8 +246,7 @@ def description(comparison: Comparison, described: dict[str, Any]) -> str:
     parts += _training_sentences(experiment, metadata)
     for entry in experiment.methods:
         if entry.name == "private":
-            is_fixed = entry.title not in methods_with_larger_delta(folder)
-            delta = "min(1e-5, n^-1.1)" if is_fixed else "max(n, 100)^-1.1 (up to 0.0063)"
+            delta = "max(n, 100)^-1.1 (up to 0.0063)" if has_larger_delta(folder, entry) else "min(1e-5, n^-1.1)"
             parts.append(f"The epsilon of {entry.title} is at delta {delta} for a client with n training samples.")
     if (task := experiment.task_settings).epsilon:
         parts.append(
@@ -271,15 +271,15 @@ def _training_sentences(experiment: Experiment, metadata: dict[str, Any]) -> lis
     is_unknown = "is_tabular" not in metadata and experiment.has_sites and may_have_tables  # an older folder
     sentences = []
     for entry in experiment.methods:
-        if (training := stored_training(experiment, entry, is_tabular=is_tabular)) is None:
+        if (training := stored_training(experiment, entry, metadata, is_tabular=is_tabular)) is None:
             continue
         scope = (
             ", unless the sites have tables"
-            if is_unknown and stored_training(experiment, entry, is_tabular=True) != training
+            if is_unknown and stored_training(experiment, entry, metadata, is_tabular=True) != training
             else ""
         )
         sentences.append(f"Training of {entry.title}{scope}: {training.text(has_classes=experiment.model.has_head)}.")
-        if entry.name == "local" and not training.warms_up:
+        if entry.name == "local" and not training.warms_up and experiment.edition < EQUAL_STEPS_EDITION:
             sentences.append(
                 f"Caution: {entry.title} trains less than a node's local-only baseline, which can overstate the gain."
             )

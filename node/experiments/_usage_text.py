@@ -10,6 +10,7 @@ from bflnode.fl.support._usage import Event, Used
 
 from .file import CENTRALISED, Experiment, MethodEntry, RunPlan
 from .results import METRICS, read_run_table
+from .run_task import has_warm_up
 from .store import ExperimentFolder, RunState
 
 NOT_RECORDED = "not recorded"
@@ -22,7 +23,7 @@ _EVENT_CAUTIONS = {
     Event.NEGATIVE_VARIANCE: "clients received a negative BatchNorm variance in {}; a rule that extrapolates updates "
     "should use delta and with_delta, which leave the statistics out",
     Event.EDITED_STATISTICS: "aggregate changed a model from with_delta in {}, which therefore kept one client's "
-    "BatchNorm statistics instead of the median; change the vector, and call with_delta last",
+    "BatchNorm statistics instead of the median",
     Event.NO_BATCH_NORM: "the model has no BatchNorm, so FedBN was FedAvg in {}",
 }
 
@@ -71,6 +72,14 @@ def aggregation_text(experiment: Experiment, entry: MethodEntry, usage: Mapping[
     return "; ".join(filter(None, [*parts, *sorted(usage[Used.STEP])])) or "none"
 
 
+def steps_text(entry: MethodEntry, usage: Mapping[str, Mapping[str, int]]) -> str:
+    """The range of a method's optimiser steps per client and round."""
+    if not (steps := sorted(map(int, usage[Used.LOCAL_STEPS]))):
+        return NOT_RECORDED
+    text = f"{steps[0]:,}" if len(steps) == 1 else f"{steps[0]:,} to {steps[-1]:,}"
+    return text + ", more in the first round" * has_warm_up(entry)
+
+
 def _function_text(experiment: Experiment, entry: MethodEntry, name: str) -> str:
     """An aggregation function with the settings that affect it."""
     robust = experiment.robust_of(entry)
@@ -78,14 +87,14 @@ def _function_text(experiment: Experiment, entry: MethodEntry, name: str) -> str
     return f"{name} ({settings})" if settings else name
 
 
-def fallback_warning(experiment: Experiment, entry: MethodEntry) -> str:
-    """A warning if a method's robust function falls back even with all of a round's updates; otherwise empty."""
+def fallback_text(experiment: Experiment, entry: MethodEntry) -> str:
+    """The cause and remedy if a robust function falls back even with all of a round's updates; otherwise empty."""
     rule, count = RobustRule(**dict(experiment.robust_of(entry))), experiment.clients_per_round
     if entry.name in _WITHOUT_UPDATES or (applied := rule.applied(count)) == rule.name:
         return ""
     remedy = "lower robust.hostile, or use more clients" if applied == "median" else "raise robust.hostile"
     return (
-        f"{entry.title}: {_function_text(experiment, entry, rule.name)} falls back to the {applied} for {count} "
+        f"{entry.title}: {_function_text(experiment, entry, rule.name)} is only the {applied} for {count} "
         f"updates per round, because {_fallback_reason(applied)}: {remedy}"
     )
 
@@ -95,8 +104,8 @@ def usage_cautions(experiment: Experiment, records: Sequence[RunRecord]) -> Iter
     for entry in experiment.methods:
         own = [record for record in records if record.plan.entry.title == entry.title and record.state.round]
         yield from _function_cautions(experiment, entry, [record for record in own if record.state.usage is not None])
-        if any(record.state.usage is None for record in own) and (warning := fallback_warning(experiment, entry)):
-            yield warning
+        if any(record.state.usage is None for record in own) and (fallback := fallback_text(experiment, entry)):
+            yield fallback
     uncalled = defaultdict(list)
     ended = [one for one in records if one.state.round >= experiment.rounds or one.state.divergence]
     for entry in experiment.methods:

@@ -162,7 +162,7 @@ class RecipeRun(Simulation):
 
     def _outputs(self, sent: Sequence[Sent], labels: Sequence[int]) -> dict[int, Tensors]:
         rule = AggregationRule(combination=self._combination, roles=self._model.roles)
-        is_weighted = weighs_samples(self._plan.entry, type(self._method))
+        is_weighted = weighs_samples(self._experiment, self._plan.entry, self._method)
         entries = [
             Contribution(sent=one.tensors, received=one.received, weight=one.samples if is_weighted else 1)
             for one in sent

@@ -1,13 +1,15 @@
 """The training defaults that a stored experiment ran with, for its report. They depend on its edition."""
 
-from dataclasses import asdict
+from collections.abc import Mapping
+from dataclasses import asdict, replace
 from typing import Any
 
-from bflnode.fl.train.settings import SiteTraining, TrainingOptions
-from bflnode.node.tasks.task_file import Training
+from bflnode.fl.train.settings import PLAIN, SiteTraining, TrainingOptions
+from bflnode.node.tasks.task_file import DEFAULTS, Training
 
 from .file import Experiment, MethodEntry
-from .run_task import LOCAL, entry_training, with_table_defaults
+from .run_task import LOCAL, entry_training, is_linear, is_plain, with_table_defaults
+from .task import TASK_LABEL
 
 REGULARISED_EDITION = 6
 """From this edition on, `prior-rows` defaults to regularised training with a minimum of steps."""
@@ -24,16 +26,30 @@ SECOND_BASELINE_EDITION = 9
 SAMPLING_EDITION = 12
 """From this edition on, an absent client follows its cluster, and the last round scores absent clients too."""
 
+EQUAL_STEPS_EDITION = 13
+"""From this edition on, all methods take the same local steps, and the baselines weight clients by their samples."""
+
+_FORMER_MIN_STEPS = 20
+"""Before that edition, only `prior-rows` and a node's baseline had a minimum."""
+
 
 def stored_table_defaults(experiment: Experiment) -> Experiment:
     """`with_table_defaults` under the experiment's edition."""
     return with_table_defaults(experiment) if experiment.edition >= TABLE_EDITION else experiment
 
 
-def stored_training(experiment: Experiment, entry: MethodEntry, *, is_tabular: bool) -> SiteTraining | None:
-    """`entry_training` under the experiment's edition."""
+def stored_training(
+    experiment: Experiment, entry: MethodEntry, metadata: Mapping[str, Any], *, is_tabular: bool
+) -> SiteTraining | None:
+    """`entry_training` under the experiment's edition; None also for an entry whose runs have not begun."""
     edition, is_local = experiment.edition, entry.name == LOCAL
-    defaults: dict[str, Any] = {}
+    if edition >= EQUAL_STEPS_EDITION:
+        training = entry_training(experiment, entry, is_tabular=is_tabular)
+        steps = metadata.get("min_steps", {}).get(entry.title)
+        return None if training is None or steps is None else replace(training, min_steps=steps)
+    defaults: dict[str, Any] = {"warm_up": is_local and not is_plain(entry)}
+    if not metadata.get("has_fedavg_defaults"):
+        defaults["min_steps"] = _former_min_steps(experiment, entry, is_tabular=is_tabular)
     if is_local and edition < SECOND_BASELINE_EDITION:
         defaults["version"] = 1
     if edition < (BASELINE_EDITION if is_local else REGULARISED_EDITION):
@@ -44,3 +60,14 @@ def stored_training(experiment: Experiment, entry: MethodEntry, *, is_tabular: b
     elif edition < BASELINE_EDITION and experiment.training.model_fields_set & Training.model_fields.keys():
         defaults["min_steps"] = 0
     return entry_training(experiment, entry.model_copy(update=defaults | entry.settings), is_tabular=is_tabular)
+
+
+def _former_min_steps(experiment: Experiment, entry: MethodEntry, *, is_tabular: bool) -> int:
+    settings = experiment.task_settings if entry.title == TASK_LABEL or entry.name == LOCAL else DEFAULTS
+    if is_plain(entry):
+        return 0
+    if settings.is_given("min_steps"):
+        return settings.min_steps
+    has_prior = settings.rule == DEFAULTS.rule and settings.probe_mode == "public" and not settings.epsilon
+    suits_model = is_linear(experiment) if is_tabular else settings.local_training != PLAIN
+    return _FORMER_MIN_STEPS if has_prior and suits_model and experiment.training.epochs == Training().epochs else 0

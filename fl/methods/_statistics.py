@@ -43,8 +43,8 @@ def carried_statistics() -> Iterator[list[Tensors]]:
 def with_median_statistics(model: Tensors, carried: Sequence[Tensors], members: Sequence[Tensors]) -> Tensors:
     """Replace statistics that a model has from `with_delta` by the median of its members'.
 
-    They are recognised by value, because a rule may copy the model, or edit it as by adding noise. An update that a rule
-    selects whole, as Krum does, has the original arrays, and keeps them.
+    They are recognised by value, because a rule may copy the model, or edit it as by adding noise. An update that a
+    rule selects whole, as Krum does, has the original arrays, and keeps them.
     """
     for own in carried:
         if any(_is_same(own, model, arrays_of=member) for member in members):

@@ -50,7 +50,10 @@ def stored_training(
     defaults: dict[str, Any] = {"warm_up": is_local and not is_plain(entry)}
     if not metadata.get("has_fedavg_defaults"):
         defaults["min_steps"] = _former_min_steps(experiment, entry, is_tabular=is_tabular)
-    if is_local and edition < SECOND_BASELINE_EDITION:
+    had_terms = experiment.task_settings.probe_mode == "public"
+    if entry.title == TASK_LABEL and not had_terms:
+        defaults["local_training"] = PLAIN
+    if is_local and (edition < SECOND_BASELINE_EDITION or not had_terms):
         defaults["version"] = 1
     if edition < (BASELINE_EDITION if is_local else REGULARISED_EDITION):
         defaults |= asdict(TrainingOptions()) | {"warm_up": False}

@@ -108,6 +108,11 @@ class HomeLayout:
         return self.root / "config" / "data.key"
 
     @property
+    def split_seed_file(self) -> Path:
+        """Exists only in a trial, where it replaces the data key for train/test splits."""
+        return self.root / "config" / "split.seed"
+
+    @property
     def testnet_seed_file(self) -> Path:
         """Exists only in a testnet that was started with an explicit seed."""
         return self.root / "config" / "testnet.seed"

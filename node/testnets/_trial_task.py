@@ -88,6 +88,8 @@ class Trial:
         flat = {key: value for key, value in flatten(self.table).items() if key not in _ATTENDANCE_KEYS}
         if self.network.needs_code_approval:
             flat = self._with_recipe(flat, assigned)
+        if self.options is not None and self.network.columns is not None and self.network.has_model:
+            flat.setdefault("architecture", self.network.architecture)  # trials up to 0.12.0 left out "linear"
         if flat.get("evaluate") and flat.get("initial") == flat["evaluate"]:
             del flat["initial"]
         self._check_files(with_absolute_paths(flat, self.file.parent), assigned)

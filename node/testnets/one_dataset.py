@@ -165,7 +165,7 @@ def make_of_dataset(directory: Path, options: TestnetOptions, progress: Progress
                     site = replace(site, read=load(kind, path, replace(reading, progress=progress)))
                 notify("building the recipe's initial model")
                 agreed = with_recipe_start(agreed, directory, settings, options, [site] * len(sites))
-            write_network_file(directory, agreed, sites)
+            write_network_file(directory, agreed, sites, options.rows)
             agreement = read_agreement(directory / NETWORK_FILE, TrialFile)
             whole = read_with_persons(agreement, site, wish, progress, unused=unused)
         key = b""

@@ -44,8 +44,7 @@ _ANY_SCHEMA = {"target": "y", "classes": {"no": [0], "yes": [1]}, "columns": {"x
 _MODEL_SPECIFIC = ("architecture", "rounds", "training.learning_rate", "initial")
 """Settings whose values do not carry over to another kind of model."""
 
-_OWN_SPLIT = "Trials differ in their test split, so compare each with its own local-only scores."
-"""A home's data key decides the split. It also hides the data's hashes, so it must not follow from the seed."""
+_OWN_SPLIT = "Trials with guests differ in their test split, so compare each with its own local-only scores."
 
 
 @dataclass(frozen=True, slots=True)
@@ -302,7 +301,7 @@ def _advice(report: Json, cause: str, changes: Mapping[str, Any], *, as_auto: bo
         own["schema"] = str(file)
     clients = 0 if {**filed, **own}.get("validators") else options.clients
     options = replace(options, clients=clients, agreed=nest(own | added))
-    if _is_table(report) or report["chain"]["epsilon"] or {**filed, **own}.get("text"):
+    if options.address and (_is_table(report) or report["chain"]["epsilon"] or {**filed, **own}.get("text")):
         cause += f" {_OWN_SPLIT}"
     return Advice(f"{cause} Next step:", trial_command(options, keep=_next_folder(report)))
 

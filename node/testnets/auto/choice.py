@@ -6,14 +6,13 @@ from typing import Any
 
 from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.images.folder import MODEL_SIDE
-from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.forest import TREES
-from bflnode.fl.sums._gam.budget import size_error
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.founding.sites import model_settings
 from bflnode.node.state.next_step import tree_depth, trees_obstacle
 from bflnode.node.task_profile import can_scale_sums
+from bflnode.node.tasks._default_model import with_table_model
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import with_default_participants
 from bflnode.node.tasks.sums import _method_of
@@ -74,7 +73,7 @@ class ModelChoice:
 
 
 def choose_model(facts: DataFacts, stated: Mapping[str, Any]) -> ModelChoice:
-    """Trees for a large table, `gam` for other tables, an encoder for photographs or texts, and otherwise the default.
+    """Trees for a large table, an encoder for photographs or texts, and otherwise the default.
 
     Args:
         facts: the properties of the data.
@@ -89,7 +88,7 @@ def choose_model(facts: DataFacts, stated: Mapping[str, Any]) -> ModelChoice:
     if given.get("encoder"):
         return ModelChoice("your setting `encoder` decides the model")
     if facts.schema is not None:
-        return _for_table(facts, facts.schema, given)
+        return _trees(facts, facts.schema, given)
     if facts.image_side > MODEL_SIDE:
         reason = f"the images are larger than {MODEL_SIDE}x{MODEL_SIDE} pixels"
         return _if_allowed("a pretrained encoder", reason, {"encoder": IMAGE_ENCODER}, facts, given)
@@ -119,14 +118,13 @@ def _text_column(facts: DataFacts, given: Mapping[str, Any]) -> str:
     return str(given.get("text") or (facts.text_columns[0] if facts.text_columns and is_wanted else ""))
 
 
-def _for_table(facts: DataFacts, schema: Schema, given: Mapping[str, Any]) -> ModelChoice:
-    trees = _trees(facts, schema, given)
-    if trees.settings:
-        return trees
-    if error := size_error(schema):
-        return ModelChoice(f"{trees.reason}, and it passed over {GAM}: {error}")
-    gam = _if_allowed(GAM, trees.reason, {"architecture": GAM}, facts, {"schema": schema, **given})
-    return gam if gam.settings else ModelChoice(f"{trees.reason}, and {gam.reason}")
+def default_table_model(facts: DataFacts, stated: Mapping[str, Any]) -> str:
+    """The architecture that a trial on a table gets without `auto`."""
+    try:
+        settings = model_settings({**stated, "schema": facts.schema}, flag_spelling)
+    except HomeError:  # the trial reports it
+        return "linear"
+    return with_table_model(with_default_participants(settings, facts.sites), TRIAL, facts.rows).architecture
 
 
 def _trees(facts: DataFacts, schema: Schema, given: Mapping[str, Any]) -> ModelChoice:

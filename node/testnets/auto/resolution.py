@@ -25,7 +25,7 @@ from bflnode.node.testnets.models import fetch_if_missing
 from bflnode.node.testnets.one_dataset import data_place, usable_schema_beside
 from bflnode.node.testnets.sites import wish_of
 
-from .choice import MODEL_KEYS, DataFacts, ModelChoice, choose_model
+from .choice import MODEL_KEYS, DataFacts, ModelChoice, choose_model, default_table_model
 from .command import trial_command
 from .facts import read_facts
 
@@ -60,9 +60,10 @@ def with_chosen_model(options: TestnetOptions, progress: Progress) -> TestnetOpt
         return plain
     if facts.rows:  # the facts already reflect these settings
         stated = {key: stated[key] for key in stated if key not in TABLE_KEYS}
+    options = replace(options, rows=facts.rows)
     choice = choose_model(replace(facts, faulty=options.faulty), stated)
     if not is_auto:
-        if choice.settings and choice.settings.get("architecture") != GAM:  # the trial's own notes name gam
+        if choice.settings:
             _log.warning("%s", printable(_hint(choice, facts, stated)))
         return replace(options, auto_settings=choice.settings)
     if facts.text_columns and facts.schema is None and not (choice.settings or stated.get("encoder")):
@@ -116,8 +117,6 @@ def _facts(options: TestnetOptions, stated: Mapping[str, Any], progress: Progres
 
 def _model_text(choice: ModelChoice, stated: Mapping[str, Any]) -> str:
     """The model, the reason for it, and its price."""
-    if choice.settings.get("architecture") == GAM:
-        return f"gam, an additive model with pairwise interactions, because {choice.reason}."
     if "architecture" in choice.settings:
         return f"boosted trees, because {choice.reason}. {TREES_PRICE}"
     encoder = choice.settings.get("encoder")
@@ -125,8 +124,12 @@ def _model_text(choice: ModelChoice, stated: Mapping[str, Any]) -> str:
     return f"{text} {download_text(encoder)}" if encoder else text
 
 
+def _table_model_text(facts: DataFacts, stated: Mapping[str, Any]) -> str:
+    return "additive model gam" if default_table_model(facts, stated) == GAM else "linear model"
+
+
 def _hint(choice: ModelChoice, facts: DataFacts, stated: Mapping[str, Any]) -> str:
-    present = "This trial fits a linear model. " * (facts.schema is not None)
+    present = "" if facts.schema is None else f"This trial fits the {_table_model_text(facts, stated)}. "
     if facts.image_side:
         condition = " if their sizes differ" * (facts.image_side <= MAX_SIDE)
         present = f"This trial learns from scratch, and shrinks the images to {MODEL_SIDE}x{MODEL_SIDE}{condition}. "
@@ -139,7 +142,7 @@ def _announcement(choice: ModelChoice, facts: DataFacts, stated: Mapping[str, An
     if is_decided and not choice.settings:
         return [f"--architecture auto changes nothing, because {choice.reason}."]
     is_table = facts.schema is not None and not settings.get("encoder")
-    default = f"the default {'linear model' if is_table else 'model'}, because {choice.reason}."
+    default = f"the default {_table_model_text(facts, stated) if is_table else 'model'}, because {choice.reason}."
     lines = [f"--architecture auto chose {_model_text(choice, stated) if choice.settings else default}"]
     if choice.settings.get("architecture") == TREES:
         lines[0] += " The private alternative is --architecture gam."

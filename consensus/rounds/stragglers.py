@@ -12,7 +12,6 @@ from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.task import PATIENCE, PATIENCE_WITH_MANY, SLOWEST, LearningRound, Phase, RoundClient
 from bflnode.consensus.chain.terms import is_masked
 from bflnode.consensus.store.clock import _leeway_ms, passed_ms
-from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.store.workspace import EventKind, Workspace
 
 from .copies import find_copies
@@ -145,8 +144,6 @@ def _longest_wait_ms(work: Workspace, current: LearningRound, client: RoundClien
     wait_ms = SLOWEST * (current.clock_ms - current.opened_header_ms)
     if work.rules.waits_by_size:
         # The round's own counts are capped at a multiple of their median, which leaves the median as it is.
-        registered = PARTICIPANTS.get(work.view, participant_key(current.slot.task, client.account))
-        assert registered is not None, "participants are kept"
         median = median_low(one.samples for one in current.clients)
-        wait_ms = wait_ms * max(registered.samples, median) // median
+        wait_ms = wait_ms * max(client.registered, median) // median
     return max(wait_ms, work.genesis.parameters.max_step_ms)

@@ -74,7 +74,8 @@ class ModelDescription:
         schema: canonical text of the schema by which rows of tables become inputs; empty for images.
         manifest: canonical text of the task's manifest (encoder, intensity range or recipe); empty if it has none.
         input_version: the version of the image readers that the model was trained with; see `Preprocessing`.
-        class_rates: the rates that the weights assume; None if they have learned those of their training data.
+        class_rates: the rates of the file's predictions; None if the weights have learned those of their training data.
+            They are in the weights, unless the file has class counts: its weights then assume equal rates.
         origin: which of a site's models this is, with its round and task; empty for a model of the chain.
         column_mapping: TOML text by which the exporting site reads its tables; empty if they follow the schema.
         differential_privacy: "yes" or "no", with details in brackets; empty in files from before version 0.9.0.

@@ -219,8 +219,7 @@ class TrainingResults:
             best: take the global model of the round that `select` chose, instead of the last.
             which: the site's "global", "personalised" or "local-only" model, or the "best" of them on its test data.
             class_rates: for a global model, as in `bflnode.load_model`, or "site" or "pooled". By default, those of
-                the training data of `site`, or else of all sites of a testnet, or else equal rates. A task of edition
-                7 gets this home's instead. They are applied outside `classifier` and `state_dict()`.
+                the training data of `site`, or else the model's pooled rates.
             recipe: the folder of an own model's code, if this home has not approved it, or only for a sandbox.
             cluster: a number from the table `groups()`: take that group's model in place of the global one.
         """
@@ -239,7 +238,7 @@ class TrainingResults:
         cluster: int | None = None,
         include_code: bool = True,
     ) -> Path:
-        """Write that model for `bflnode.load_model`. A global model's file contains class rates only if they are given.
+        """Write that model for `bflnode.load_model`. Every site gets the same global model.
 
         An own model's file contains its code, unless `include_code` is False; `load_model` runs it only with `trust`.
         A site's file also has its personal layers and the scaling of its table.
@@ -277,7 +276,7 @@ class TrainingResults:
         last = dict(trained or entries)
         with translated():
             if sites := final_scores(self._sites, self._task["id"]):
-                table = final_table(sites, self._delivery.pooled_scores, last, metric)
+                table = final_table(sites, last, metric)
                 return replace(table, notes=[*table.notes, *self._delivery._local_tensor_notes()])
             reasons = unscored_reasons(self._sites, self._task["id"])
         if reasons and not any(map(scores_of, last.values())):

@@ -15,6 +15,7 @@ from .chosen_model import description
 from .predictor import site_predictor, warn
 
 if TYPE_CHECKING:
+    from bflnode.fl.data.class_rates import ClassRates
     from bflnode.node.api.learning_types import Model
     from bflnode.node.config.home import Home
     from bflnode.node.operations.predictor import Predictor
@@ -24,7 +25,7 @@ class_rates_option = click.option(
     default="",
     metavar="RATES",
     help="Use the global model, or the chosen model of the chain, with probabilities for these class frequencies: "
-    "such as no=0.95,yes=0.05, `site` for those of the local dataset, or `equal`.",
+    "such as no=0.95,yes=0.05, `site` for those of the local dataset, `pooled` for those of all sites, or `equal`.",
 )
 
 
@@ -41,14 +42,19 @@ def which_for_rates(rates: str, which: str, is_personal: bool, choice: Mapping[s
 @command_errors()
 def rated_predictor(home: "Home", found: "Model", which: str, rates: str) -> "Predictor":
     """The shared model with the value of `--class-rates`; raises `ValueError` if that does not fit its classes."""
-    from bflnode.fl.data.class_rates import SITE, ClassRates
+    from bflnode.fl.data.class_rates import POOLED, SITE, ClassRates
     from bflnode.node.operations._local_dataset import unbound_choice_note
     from bflnode.node.operations.own_predictor import training_counts
 
     described = description(home, found)
     if described.class_rates is None:
         raise CommandError("this task's model does not assume equal class rates: leave out --class-rates")
-    if rates != SITE:
+    unadapted = None if which else False
+    predictor = site_predictor(home, found, unadapted, unadapted, which)
+    if rates == POOLED:
+        if (wanted := predictor.as_shared().rates) is None:
+            raise CommandError("this model has no pooled class rates: give --class-rates CLASS=RATE,... instead")
+    elif rates != SITE:
         wanted = ClassRates.given(rates, described.class_names)
     elif counts := training_counts(home, found):
         wanted = ClassRates.of_counts(counts)
@@ -56,19 +62,23 @@ def rated_predictor(home: "Home", found: "Model", which: str, rates: str) -> "Pr
             warn(note)
     else:
         raise CommandError("this home has no dataset for the task: give --class-rates CLASS=RATE,... instead")
-    unadapted = None if which else False
-    return site_predictor(home, found, unadapted, unadapted, which).with_rates(wanted)
+    return predictor.with_rates(wanted)
 
 
-def announce_rates(found: "Model", predictor: "Predictor | None" = None, command: str = "") -> dict[str, Any]:
+def announce_rates(
+    found: "Model", predictor: "Predictor | None" = None, command: str = "", stated: "ClassRates | None" = None
+) -> dict[str, Any]:
     """Say if a model assumes equal rates that nobody asked for, and return the key `class_rates` for `--json`.
 
-    `command` takes `--class-rates`, if the running command does not.
+    `command` takes `--class-rates`, if the running command does not. `stated` are the rates of a fetched file.
     """
-    from bflnode.fl.data.class_rates import ClassRates, equal_rates_notice
+    from bflnode.fl.data.class_rates import EQUAL, ClassRates, equal_rates_notice
+    from bflnode.node.data.model_files import stored_rates
 
     if predictor is not None and (predictor.rates is not None or predictor.is_personal):
         return {"class_rates": predictor.rates and predictor.rates.to_json()}
+    if predictor is None and (rates := stated or stored_rates(found)) and rates.source != EQUAL:
+        return {"class_rates": rates.to_json()}
     if not (classes := _equally_frequent_classes(found)):
         return {"class_rates": None}
     option = "--class-rates CLASS=RATE,..."

@@ -443,7 +443,7 @@ def _render_evaluation(answer: dict[str, Any]) -> None:
     if answer["comparison"] is not None:
         print_comparison(answer["comparison"], "model")
         if answer["omits_class_rates"]:
-            click.echo("Here the global model is the received one, with equal class rates: compare --which global.")
+            click.echo("Here the global model is the received one, without your class rates: compare --which global.")
         site = answer.get("site")
         is_own = answer["on"] == "own" and site and site.get("verdict")  # other data has a verdict of its own
         if text := against_alone_text(answer["site"]) if is_own else verdict(answer["comparison"]):

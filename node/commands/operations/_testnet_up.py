@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from bflnode.node.testnets.folder import Testnet, TestnetOptions
     from bflnode.node.testnets.processes import NodeStatus
 
-_LIVE_OPTIONS = ("rule", "election", "validators", "faulty", "pay")
+_LIVE_OPTIONS = ("rule", "probe_mode", "election", "validators", "faulty", "pay", "tasks")
 """The options of a testnet on the demo's digits."""
 
 
@@ -50,7 +50,7 @@ def _live_option_groups() -> OptionGroups:
     epilog=examples(
         "bflnode testnet up",
         "bflnode testnet up --address 192.0.2.7",
-        "bflnode testnet up --demo -v 10 --rule paa",
+        "bflnode testnet up --demo -v 10 --rule paa --probe-mode aggregator",
         "bflnode testnet up --demo -v 10 --pay shapley --election race --faulty 1",
         "bflnode testnet up --data patients.csv --outcome diagnosis",
         "bflnode testnet up net",
@@ -209,7 +209,7 @@ def _show_end(loaded: "Testnet", node: "NodeStatus") -> None:
         return
     if tasks and all(task["status"] in ("done", "cancelled") for task in tasks):
         paragraph(f"All tasks have ended; `bflnode task publish` adds one. {anew}")
-    elif loaded.options.is_live and not loaded.options.repeats:
+    elif loaded.options.is_live and not loaded.options.repeats and loaded.options.tasks == 1:
         paragraph(f"Its task ends after {loaded.options.rounds:,} rounds. {anew}")
 
 
@@ -217,9 +217,11 @@ def _require_settings(loaded: "Testnet", values: Mapping[str, Any]) -> None:
     """Refuse an option that differs from the testnet's setting, which its genesis has fixed."""
     for key, value in values.items():
         if value != (actual := _genesis_settings(loaded)[key]):
+            flag = f"--{key.replace('_', '-')}"
+            created = f"without {flag}" if actual is None else f"with {flag} {actual}"
             raise CommandError(
-                f"{loaded.directory} was created with --{key} {actual}: leave out --{key}, or run this command in "
-                "another folder to create a new testnet"
+                f"{loaded.directory} was created {created}: leave out {flag}, or run this command in another folder "
+                "to create a new testnet"
             )
 
 
@@ -231,7 +233,9 @@ def _genesis_settings(loaded: "Testnet") -> dict[str, Any]:
     task = loaded.homes[0].load_genesis().tasks[0]
     election = Election.CACC if task.terms is None else task.terms.election
     choices = {"rule": task.specification.rule, "election": election, "pay": pay_of(task.terms)}
-    sizes = {"validators": loaded.options.validators, "faulty": loaded.options.faulty}
+    choices["probe_mode"] = task.specification.probe_mode
+    tasks = loaded.options.tasks if loaded.options.tasks > 1 else None
+    sizes = {"validators": loaded.options.validators, "faulty": loaded.options.faulty, "tasks": tasks}
     return {key: choice_name(choice.name) for key, choice in choices.items()} | sizes
 
 
@@ -260,7 +264,8 @@ def _make_live(directory: Path, values: Mapping[str, Any], address: str) -> None
     made = make_testnet(directory, options)
     members = {group: founders_in(group, nodes) for group in GROUPS}
     groups = (f"{listed(names)} {'have' if names[1:] else 'has'} {group} digits" for group, names in members.items())
-    paragraph(f"made {directory}: {nodes} nodes that restart the task {options.dataset} every {options.rounds} rounds")
+    series = f"restart the task {options.dataset} every" if options.tasks == 1 else f"run {options.tasks} tasks of"
+    paragraph(f"made {directory}: {nodes} nodes that {series} {options.rounds} rounds")
     lines = list(zip(("two groups:", ""), groups, strict=True))
     if faulty := faulty_names(made):
         lines.append(("faulty:", f"the updates of {listed(faulty)} are multiplied by {UPDATE_SCALE:g}"))

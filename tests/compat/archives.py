@@ -70,14 +70,8 @@ def upgrade(network: homes.Testnet, directory: Path) -> Result:
     return run("chain", "upgrade", "apply", *files, "--home", network.homes[0].root, "--json")
 
 
-def stop_tasks(folder: Path, members: Sequence[str], tasks: Sequence[str]) -> None:
-    """Have the members of a running network end tasks by a decision, and wait until all of them know."""
-    homes, file = [("--home", folder / name) for name in members], folder / "stop.json"
-    read("decision", "draft", *(word for task in tasks for word in ("--stop-task", task)), "-o", file, *homes[0])
-    for name, home in zip(members, homes, strict=True):
-        eventually("it has the upgrade", lambda home=home: not read("chain", "upgrade", "status", *home)["corrections"])
-        read("decision", "approve", file, "-o", folder / f"{name}.stop", "--yes", *home)
-    read("decision", "apply", *(folder / f"{name}.stop" for name in members), *homes[0])
-    for home, task in product(homes, tasks):
-        shown = ("task", "show", task, *home)
+def wait_until_cancelled(folder: Path, members: Sequence[str], tasks: Sequence[str]) -> None:
+    """Wait until the members of a running network know that its upgrade has ended these outdated tasks."""
+    for name, task in product(members, tasks):
+        shown = ("task", "show", task, "--home", folder / name)
         eventually(f"{task} has ended", lambda shown=shown: read(*shown)["status"] == "cancelled")

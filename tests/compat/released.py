@@ -93,12 +93,6 @@ def check_out(commit: str, folder: Path, only: Collection[str] = ()) -> None:
         files.extractall(folder, [entry for entry in files if not only or entry.name.partition("/")[0] in only])
 
 
-_WITH_TOKEN = """
-from bflnode.node.api.client import RpcClient as _Client
-_Client.__init__ = lambda self, url, token=None, _init=_Client.__init__: _init(self, url, "{token}")
-"""
-
-
 class Released:
     """The program of a commit, with the dependencies that are installed for the present one.
 
@@ -140,17 +134,6 @@ class Released:
         finished = subprocess.run(command, capture_output=True, text=True, env=self.environment, check=False)
         assert finished.returncode == 0, f"{command} failed:\n{finished.stdout}\n{finished.stderr}"
         return finished.stdout
-
-    def python_at(self, home, program: Path, *arguments: object) -> str:
-        """Run a program against today's node on a home, so that it leaves this version's records there.
-
-        The release knows neither today's testnet setting nor the token of queries, so it is given both.
-        """
-        from bflnode.node.config.settings import change_settings  # a release's own code imports this module too
-
-        change_settings(home, {"rpc": {"public_queries": None}})
-        program.write_text(_WITH_TOKEN.format(token=home.rpc_token_file.read_text().strip()) + program.read_text())
-        return self.python(program, home.root, *arguments)
 
     def cli(self, *arguments: object) -> str:
         """Run this version's `bflnode`; its standard output."""

@@ -19,7 +19,7 @@ from tests.node.nodes import bearer
 from tests.ready_python import ready_python
 
 from .answers import answer_changes, describe_outputs
-from .archives import awake, recorded, start_without_upgrade, stop_tasks, unpack, upgrade
+from .archives import awake, recorded, start_without_upgrade, unpack, upgrade, wait_until_cancelled
 from .consortium import ANALYSES, ARCHIVED, DONE, SITES, TRIAL_ROWS, UNFINISHED, output
 from .test_frozen_studies import assert_same_values
 
@@ -190,7 +190,7 @@ def test_the_network_upgrades_and_that_program_publishes_more(short_path: Path) 
         assert applied.exit_code == 0, applied.output
         trust_head(folder / "west", folder / "north")
         network.up("west")
-        stop_tasks(folder, SITES, UNFINISHED)
+        wait_until_cancelled(folder, SITES, UNFINISHED)
         found = run_program(folder)
         address = read("page", "--home", folder / "west")["address"]
         for file in (min(folder.glob(f"paper/*.{suffix}")) for suffix in ("csv", "svg")):

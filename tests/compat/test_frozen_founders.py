@@ -1,4 +1,4 @@
-"""Founders join with the genesis files of 0.2.0 to 0.8.0, whose founding tasks this version cannot draft."""
+"""Founders join with the genesis files of earlier releases, whose founding tasks this version cannot draft."""
 
 import json
 import tomllib
@@ -11,10 +11,14 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.testnets import folder as testnets
 from tests.node.command_line import complaint, read, run
+from tests.node.founding.founders import TABLES
+from tests.node.founding.test_joining import FOUNDERS
 from tests.waiting import eventually
 
 from .answers import answer_changes, describe_outputs
-from .archives import awake, recorded, stop_tasks, unpack, without_baselines
+from .archives import awake, recorded, unpack, wait_until_cancelled, without_baselines
+from .released import VERSION_0_12, has
+from .shared_releases import preloaded_release
 from .test_frozen_consortium import wait_for_tasks
 
 SITES = ("north", "south")
@@ -51,6 +55,27 @@ def test_joining_gives_the_released_output_and_consents_to_nothing(number, tmp_p
         assert answer_changes(describe_outputs({"join": before}), describe_outputs({"join": now})) == {}
         assert consents(Home(folder / site)) == agreed
         assert "The task is outdated" in now["unchecked_task"]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not has(VERSION_0_12), reason="needs the repository's history")
+@pytest.mark.parametrize("settings", ["", 'epsilon = 0\nsolver = "newton"\n'], ids=["defaults", "sums without masks"])
+def test_the_founding_task_of_edition_12_waits_for_the_founders_approval(settings, tmp_path):
+    old, north = preloaded_release(VERSION_0_12), ("--home", tmp_path / "north")
+    (tmp_path / "network.toml").write_text(settings + TABLES)
+    (tmp_path / "rows.csv").write_text("age,cp,num\n" + "".join(f"{n},{n % 4 + 1},{n % 2}\n" for n in range(30, 90)))
+    for port, name in enumerate(FOUNDERS, start=24_001):
+        options = ("--name", name, "--port", port, "--data", tmp_path / "rows.csv", "--home", tmp_path / name)
+        old.cli("init", "--network", tmp_path / "network.toml", *options)
+    members = [tmp_path / name / f"{name}.member" for name in FOUNDERS]
+    old.cli("found", tmp_path / "network.toml", *members, "-o", tmp_path / "genesis.json")
+    agreed = consents(Home(tmp_path / "north"))
+
+    joined = read(*joining(tmp_path, "north", "--exact"))
+
+    assert "approve it with `bflnode task approve 0`" in joined["unchecked_task"]
+    assert consents(Home(tmp_path / "north")) == agreed
+    assert ("unmasked-sums" in json.dumps(read("task", "pending", *north))) == bool(settings)
 
 
 @pytest.mark.parametrize(
@@ -106,8 +131,7 @@ def test_founders_upgrade_publish_the_founding_task_again_and_learn(number, shor
 
     network.up()
     try:
-        assert "it is outdated" in complaint(run("task", "approve", 0, *north), 1)
-        stop_tasks(folder, SITES, ["0"])
+        wait_until_cancelled(folder, SITES, ["0"])
         read("task", "publish", 0, "--set", "seed=1", "--yes", *north)
         for home in (north, south):
             eventually("it is pending", lambda home=home: read("task", "pending", *home))

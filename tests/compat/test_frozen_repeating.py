@@ -1,13 +1,10 @@
-"""A repeating testnet of 0.6.0 to 0.8.0 opens whole, verifies, and is upgraded but stays idle (see `repeating`)."""
-
-import re
-import shlex
+"""A repeating testnet of 0.6.0 to 0.8.0 opens whole, verifies, and trains again once upgraded (see `repeating`)."""
 
 import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from tests.fork_server import fork_launcher
-from tests.node.command_line import read
+from tests.node.command_line import read, run
 
 from .answers import answer_changes, describe_outputs
 from .archives import awake, recorded, unpack, without_baselines
@@ -56,22 +53,26 @@ def test_the_chain_verifies_by_executing_everything_again(repeating):
 
 
 @pytest.mark.slow
-def test_up_upgrades_the_chain_once_and_its_advice_trains_a_task_with_todays_terms(edition, repeating):
+def test_up_upgrades_the_chain_once_and_the_series_continues_with_todays_terms(edition, repeating):
     network, home = without_baselines(awake(repeating)), ("--home", repeating)
     fork_launcher(network.testnet.run)
 
     try:
         first, second = (" ".join(network.cli("testnet", "up", str(repeating)).split()) for _ in range(2))
-        [advice] = re.findall(r"`bflnode (task publish .*?)`", first)
-        published = read(*shlex.split(advice), "--yes")
-        wait_for_tasks([repeating / "node0"], (published["id"],))
+        wait_for_tasks([repeating / "node0"], (str(TASKS),))
+        assert "task-cancelled" not in run("health", "--json", *home).stdout
     finally:
         network.down()
 
     assert f"Upgraded the chain from edition {edition} to {LATEST_EDITION}" in first
-    assert ("Upgraded" in second, "its series stays idle" in second) == (False, True)
+    assert ("ends the outdated task 2" in first, "The series continues" in first, "Upgraded" in second) == (
+        True,
+        True,
+        False,
+    )
     found = read("chain", "verify", "--reexecute", *home)
     assert found["is_valid"], found["fault"]
-    assert [task["settled"] for task in found["reexecution"]] == [ROUNDS, ROUNDS, 1, ROUNDS]
+    assert [task["reexecuted"] for task in found["reexecution"]][: TASKS + 1] == [ROUNDS, ROUNDS, 1, ROUNDS]
     terms = read("task", "show", TASKS, *home)["terms"]
-    assert (terms["training_version"], terms["bounds_updates"]) == (3, True)
+    assert (terms["training_version"], terms["bounds_updates"], terms["has_stable_groups"]) == (3, True, True)
+    assert [cluster["size"] for cluster in read("clusters", "--task", TASKS, *home)["clusters"]] == [2, 2]

@@ -13,7 +13,7 @@ from tests.e2e.network import eventually
 from tests.node.command_line import complaint, read, run
 
 from .answers import answer_changes, describe_outputs
-from .archives import awake, recorded, stop_tasks, unpack
+from .archives import awake, recorded, unpack, wait_until_cancelled
 from .studies import ANALYSES, SITES, UNFINISHED
 
 pytestmark = pytest.mark.slow
@@ -157,7 +157,7 @@ def test_the_network_upgrades_keeps_its_pins_and_verifies(short_path: Path) -> N
 
     network.up()
     try:
-        stop_tasks(folder, SITES, UNFINISHED)
+        wait_until_cancelled(folder, SITES, UNFINISHED)
         read("task", "publish", sites / "next.toml", "--yes", *south)
         read("data", "add", "fewer", *fewer, *east)
         eventually("east can approve", lambda: "next" in run("task", "pending", *east).stdout)

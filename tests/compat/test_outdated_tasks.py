@@ -9,6 +9,7 @@ import pytest
 from bflnode.client import connect
 from bflnode.consensus.chain.block import BlockCommit, CommitSignature, VoteKind, sign_vote
 from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.consensus.chain.outdated import is_outdated
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.ledger import build_block
@@ -25,12 +26,12 @@ from bflnode.consensus.store.tables import (
 from bflnode.consensus.store.workspace import BlockContext
 from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.config.home import Home
-from bflnode.node.state.outdated_tasks import is_outdated, is_stranded
+from bflnode.node.state.outdated_tasks import is_stranded
 from bflnode.node.state.stored_chain import open_store
 from tests.node.command_line import complaint, read, run
 from tests.waiting import eventually
 
-from .archives import awake, recorded, start_without_upgrade, stop_tasks, unpack, upgrade, without_baselines
+from .archives import awake, recorded, start_without_upgrade, unpack, upgrade, wait_until_cancelled, without_baselines
 from .test_frozen_consortium import wait_for_tasks
 
 MOST_BLOCKS = 400
@@ -100,7 +101,7 @@ def test_a_task_that_nobody_trains_is_refunded_and_keeps_its_rounds_model_and_ch
     assert read("chain", "verify", *home)["is_valid"]
 
 
-def test_the_successor_of_a_repeating_task_is_outdated_too(tmp_path):
+def test_the_successor_of_a_repeating_task_is_outdated_too_until_the_upgrade(tmp_path):
     homes = [Home(path.parent) for path in sorted(unpack("9/repeating", tmp_path).glob("*/config"))]
     keys = {one.load_account(): one.load_account_key() for one in homes}
     with open_store(homes[0]) as store:
@@ -142,13 +143,9 @@ def test_a_private_task_is_not_trained_and_the_advice_gives_its_result_under_tod
         read("chain", "upgrade", "approve", "-o", folder / "alone.json", *north)
         assert "more than two thirds are required" in said("chain", "upgrade", "apply", folder / "alone.json", *north)
         assert upgrade(network.testnet, folder).exit_code == 0
-        assert "`bflnode task cancel 2`" in reason
-        eventually("south has the upgrade", lambda: not read("chain", "upgrade", "status", *south)["corrections"])
-        read("task", "cancel", "2", *south)
-        assert "is already cancelled" in complaint(run("task", "cancel", "2", *south), 1)
+        wait_until_cancelled(folder, sites, ["2"])
         reason = read("task", "show", "study", *south)["status_reason"]
-        assert re.search("it is cancelled, so wait .* `bflnode decision draft --stop-task 2 --send`", reason)
-        stop_tasks(folder, sites, ["2"])
+        assert re.search(r"was refunded, .* Next: publish it again with `bflnode task publish 2`", reason)
         assert read("status", *north)["privacy"]["epsilon"] == pytest.approx(spent)
         network.down("south")
         network.up("south")
@@ -168,7 +165,7 @@ def test_a_private_task_is_not_trained_and_the_advice_gives_its_result_under_tod
     ("archive", "status", "settled"),
     [
         ("2/valued", "done", 5),
-        pytest.param("3/valued", "running", 4, marks=pytest.mark.release),
+        pytest.param("3/valued", "cancelled", 4, marks=pytest.mark.release),
         pytest.param("5/defaults", "done", 5, marks=pytest.mark.release),
         ("7/valued", "done", 5),
     ],

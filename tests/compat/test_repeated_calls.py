@@ -20,15 +20,15 @@ from bflnode.node.operations import drafting
 from bflnode.node.studies import training_request
 from bflnode.studies import PublicationError, connect
 from tests.node.command_line import read
-from tests.node.paying import paying_home, published
+from tests.node.paying import published
 from tests.node.studies.test_paid_once import with_four_sites
 from tests.node.studies.test_recipe_source import notebook
 from tests.waiting import eventually
 
 from .archives import awake, unpack
+from .paid_by_release import paid_by_release
 from .released import VERSION_0_12, has
 from .repeated_calls import CALLS, Network, findings, smoothed_loss
-from .shared_releases import preloaded_release
 from .test_frozen_studies import assert_same_values
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_recipes")]
@@ -233,19 +233,20 @@ if __name__ == "__main__":
     import sys
     from bflnode.studies import connect
     connect(sys.argv[1]).train(build)
+    connect(sys.argv[1]).train("mlp", name="paper", rule="paa", similarity="updates")
 """
 
 
 @pytest.mark.skipif(not has(VERSION_0_12), reason="needs the repository's history")
 def test_a_call_whose_recipe_had_internal_imports_keeps_its_task_and_its_recipe(tmp_path, short_path):
     (program := tmp_path / "program.py").write_text(MODEL + CALLING)
-    with paying_home(short_path, tokens=100) as home:
-        preloaded_release(VERSION_0_12).python_at(home, program)
+    with paid_by_release(VERSION_0_12, short_path, program) as home:
         node = connect(home.root, report=lambda _: None)
 
         repeated = node.train(notebook(MODEL)["build"])
+        paper = node.train("mlp", name="paper", rule="paa", similarity="updates")
         changed = node.train(notebook(MODEL.replace("Flatten()", "Flatten(1)"))["build"])
 
-        assert published(home) == [repeated.id, changed.id]
+        assert published(home) == [repeated.id, paper.id, changed.id]
     assert "bflnode.fl.models.architectures" in (repeated.code / "recipe.py").read_text()
     assert "bflnode.fl" not in (changed.code / "recipe.py").read_text()

@@ -4,13 +4,13 @@ The testnet is seeded and every round needs all four sites, so training is repea
 that a change to training, screening, clustering, aggregation, personalisation or valuation has reached those tasks.
 """
 
-import json
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 
 from bflnode.client import connect
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from tests.node.command_line import read
 from tests.waiting import eventually
 
@@ -23,8 +23,6 @@ from .skewed import KINDS, SITES, scored_kinds
 from .test_frozen_consortium import assert_reexecuted, wait_for_tasks
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_12), reason="needs the repository's history")]
-
-VERIFY = ("chain", "verify", "--reexecute", "--home")
 
 
 @pytest.fixture(scope="module")
@@ -88,7 +86,7 @@ def outcome(home):
     return found
 
 
-def test_after_the_software_update(expected, release, short_path):
+def test_after_the_software_update_and_the_chain_upgrade(expected, short_path):
     network = resumed(short_path)
 
     network.up()
@@ -98,4 +96,5 @@ def test_after_the_software_update(expected, release, short_path):
         network.down()
 
     assert outcome(short_path / "north") == expected
-    assert_reexecuted(json.loads(release.cli(*VERIFY, short_path / "north", "--json")), len(TASKS))
+    assert read("chain", "upgrade", "status", "--home", short_path / "north")["edition"] == LATEST_EDITION
+    assert_reexecuted(read("chain", "verify", "--reexecute", "--home", short_path / "north"), len(TASKS))

@@ -62,7 +62,6 @@ def found_and_upgrade() -> None:
     for name in ("north", "south"):
         ask(name, f"chain upgrade approve -o {name}.upgrade")
     ask("north", "chain upgrade apply north.upgrade south.upgrade")
-    decide("--stop-task first", "north", "south")  # it is outdated
     ask("north", "task publish 0 --name renewed --set seed=1 --yes --approve")
     catch_up("south", "north")
     ask("south", "task approve renewed")
@@ -84,7 +83,7 @@ def grow_beyond_the_genesis_limit() -> str:
     change_settings(home("west"), {"sync": {"state_sync": trusted}})
     let_in("west")
     assert [one["share"] for one in ask("west", "validator list")] == [0.25] * 4
-    assert [one["trust"] for one in ask("west", "decision list")["decisions"]] == [None, None, trusted]
+    assert [one["trust"] for one in ask("west", "decision list")["decisions"]] == [None, trusted]
     return anchor
 
 

@@ -22,7 +22,8 @@ def test_a_chain_on_which_guests_have_a_third_of_the_stake_is_left_to_its_member
     upgrade_chain(replace(testnet, nodes=testnet.nodes[:2]), said.append)
 
     assert [text.partition(" Upgrade it")[0] for text in said] == [
-        "The chain keeps edition 11, which takes no new task: guests have a third of its votes or stake."
+        "The chain keeps edition 11, which takes no new task and does not train its outdated ones: guests have a third "
+        "of its votes or stake."
     ]
 
 

@@ -31,7 +31,7 @@ from .encoding import encoded, encoded_inputs
 from .readers.in_memory import MemoryTable
 from .readers.limits import MAX_DRAFT_COLUMNS
 from .readers.reading import SharedRead, read_source
-from .schemas._finding_kinds import UnlistedFinding, UnmatchedFinding, WeakUnitFinding
+from .schemas._finding_kinds import RecodedFinding, UnlistedFinding, UnmatchedFinding, WeakUnitFinding
 from .schemas._stored_mapping import StoredMapping, with_lines, with_no_unit
 from .schemas.columns import DATE, CategoryColumn, NumberColumn
 from .schemas.derived import can_derive
@@ -490,6 +490,8 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
             site = read_site(path, options._review(path, options), progress)
             findings = site.check(schema).findings
     if isinstance(options.answers, StoredMapping):
+        if recoded := next((one for one in findings if isinstance(one, RecodedFinding)), None):
+            raise DatasetError(f"{path}: {recoded.column} {recoded.text}")
         findings += tuple(_ignored_columns(site, schema))
     serious = [finding for finding in findings if finding.is_serious]
     if serious:

@@ -129,6 +129,8 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
     with replacement.explaining():
         source = wanted.source if folder else replacement.source
         shard, names = founders_data(network, learnt, source, progress, agreement.task.schema)
+        if shard is not None:
+            replacement.refuse_reversal(shard, store.comparable)
     is_new_data = shard is not None
     inherited = () if shard is None else replacement.warnings(shard)
     if wanted.source.class_names is None and learnt.model is not None:

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import MAX_CLASS_NAME, Labels
 from bflnode.fl.support.bulk import FIRST_ROWS, first_rows
-from bflnode.fl.tables.schemas._finding_kinds import CodeFinding
+from bflnode.fl.tables.schemas._finding_kinds import CodeFinding, RecodedFinding
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable, text_of
 from bflnode.fl.tables.schemas.findings import SHOWN_VALUES, Finding, mapping_line, share_text
 from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
@@ -322,8 +322,11 @@ def _swap_evidence(
 def _overruled(name: str, evidence: str, answers: Answers) -> Iterator[Finding]:
     """A column mapping overrules a hint, but may itself be the mistake."""
     if name in answers.value or name in answers.factor or name in answers.offset:
-        text = "The mapped values still contradict this hint, and are used as mapped: check them against your codebook."
-        yield Finding(name, f"{evidence} {text}")
+        text = "The mapped values still contradict this hint: check the column mapping against your codebook."
+        codes = answers.value.get(name, {})
+        is_swapped = any(meant and comparable(own) != comparable(meant) for own, meant in codes.items())
+        is_recoded = is_swapped or answers.factor.get(name, 1) != 1 or answers.offset.get(name, 0) != 0
+        yield (RecodedFinding if is_recoded else Finding)(name, f"{evidence} {text}")
 
 
 def _opposition_text(others: Sequence[str]) -> str:

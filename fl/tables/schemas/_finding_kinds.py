@@ -35,6 +35,12 @@ class ZeroFinding(Finding):
     __slots__ = ()
 
 
+class RecodedFinding(Finding):
+    """Codes that contradict a hint after the column mapping has changed them. An inherited mapping is refused."""
+
+    __slots__ = ()
+
+
 class WeakUnitFinding(UnitFinding):
     """A distribution that another population explains as well as another unit. Training accepts it."""
 

@@ -1,6 +1,7 @@
-"""Counts the known persons whose values differ between two exports of a table. The counts stay at the site."""
+"""Compares the known persons' values in two exports of a table. The results stay at the site."""
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -9,7 +10,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, Shard, printable
 from bflnode.fl.data.splitting import held_out
-from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn, comparable
+from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn, comparable, text_of
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import name_key
 
@@ -17,6 +18,24 @@ from .roles import dictionary_of
 
 ROUNDING = 1e-9
 """A smaller relative difference comes from a file format or a conversion factor, and is no change."""
+
+REVERSED_SHARE, MIN_REVERSED_PERSONS = 0.9, 20
+"""Real corrections and follow-ups hardly ever change more than this fraction of so many persons."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reversal:
+    """A column whose codes seem to have another meaning in a later export.
+
+    Attributes:
+        column: its name in the schema.
+        persons: the known persons whose value has changed.
+        example: the most frequent change, as the earlier value and the later one.
+    """
+
+    column: str
+    persons: int
+    example: tuple[str, str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,26 +85,53 @@ def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
         return None
     if obstacle := _obstacle(before, now):
         return ExportChanges(obstacle=obstacle)
-    old, new = _Export(before), _Export(now)
-    known, old_places, new_places = np.intersect1d(old.persons, new.persons, assume_unique=True, return_indices=True)
-    sizes = np.minimum(old.sizes[old_places], new.sizes[new_places])
-    owners = np.repeat(np.arange(len(known)), sizes)
-    offsets = np.arange(len(owners)) - (sizes.cumsum() - sizes)[owners]
-    old_rows, new_rows = old.rows(old_places[owners], offsets), new.rows(new_places[owners], offsets)
-    changed, uncompared = {}, []
-    for name, column in new.columns.items():
-        if type(earlier := old.columns.get(name)) is not type(column):
-            uncompared.append(name)
-            continue
-        values = old.values(name)[old_rows]
-        if isinstance(earlier, CategoryColumn) and isinstance(column, CategoryColumn):
-            values = _as_levels_of(values, earlier, column)
-        is_same = np.isclose(values, new.values(name)[new_rows], rtol=ROUNDING, atol=0, equal_nan=True)
-        if count := len(np.unique(owners[~is_same])):
+    pair = _PairedExports(before, now)
+    changed = {}
+    for name, old, new in pair.columns():
+        is_same = np.isclose(old, new, rtol=ROUNDING, atol=0, equal_nan=True)
+        if count := len(np.unique(pair.owners[~is_same])):
             changed[name] = count
     ordered = dict(sorted(changed.items(), key=lambda item: -item[1]))
-    counts = len(known), len(new.persons) - len(known), len(old.persons) - len(known)
-    return ExportChanges(*counts, ordered, tuple(uncompared))
+    counts = pair.known, len(pair.new.persons) - pair.known, len(pair.old.persons) - pair.known
+    return ExportChanges(*counts, ordered, pair.uncompared)
+
+
+def reversals(before: Shard, now: Shard) -> Iterator[Reversal]:
+    """The columns in which nearly all known persons have another category, or two values have changed places.
+
+    Each person counts once, with the first row that has a value in both exports. The datasets are as in
+    `export_changes`, and have no reversals if they cannot be compared.
+    """
+    if not (before.schema and now.schema) or _obstacle(before, now):
+        return
+    pair = _PairedExports(before, now)
+    for name, old, new in pair.columns():
+        column = pair.new.columns[name]
+        levels = column.levels if isinstance(column, CategoryColumn) else ()
+        rows = np.flatnonzero((old >= 0 if levels else ~np.isnan(old)) & ~np.isnan(new))
+        rows = rows[np.unique(pair.owners[rows], return_index=True)[1]]
+        if (found := _reversal(old[rows], new[rows], is_categorical=bool(levels))) is not None:
+            persons, *example = found
+            earlier, later = (levels[int(value)] if levels else text_of(value) for value in example)
+            yield Reversal(name, persons, (earlier, later))
+
+
+def _reversal(
+    old: NDArray[np.float64], new: NDArray[np.float64], *, is_categorical: bool
+) -> tuple[int, float, float] | None:
+    """The number of changed persons and the most frequent change, if one column's values seem to be reversed."""
+    is_changed = old != new
+    if (changed := int(is_changed.sum())) <= REVERSED_SHARE * MIN_REVERSED_PERSONS:
+        return None
+    sizes = Counter(old.tolist())
+    moves = Counter(zip(old[is_changed].tolist(), new[is_changed].tolist(), strict=True))
+    if is_categorical and len(old) >= MIN_REVERSED_PERSONS and changed > REVERSED_SHARE * len(old):
+        return changed, *moves.most_common(1)[0][0]
+    for (first, second), count in moves.most_common():
+        is_swap = count > REVERSED_SHARE * sizes[first] and moves[second, first] > REVERSED_SHARE * sizes[second]
+        if is_swap and sizes[first] + sizes[second] >= MIN_REVERSED_PERSONS:
+            return changed, first, second
+    return None
 
 
 def _obstacle(before: Shard, now: Shard) -> str:
@@ -103,6 +149,37 @@ def _as_levels_of(places: NDArray[np.float64], own: CategoryColumn, other: Categ
     index = {comparable(level): place for place, level in enumerate(other.levels)}
     translation = np.array([*(index.get(comparable(level), -1) for level in own.levels), np.nan])
     return translation[np.nan_to_num(places, nan=-1).astype(np.intp)]
+
+
+class _PairedExports:
+    """The rows that two exports have of the same persons.
+
+    Attributes:
+        known: the number of those persons.
+        owners: each pair of rows' person, as a number below `known`, in ascending order.
+        uncompared: as in `ExportChanges`.
+    """
+
+    def __init__(self, before: Shard, now: Shard) -> None:
+        self.old, self.new = old, new = _Export(before), _Export(now)
+        _, old_places, new_places = np.intersect1d(old.persons, new.persons, assume_unique=True, return_indices=True)
+        sizes = np.minimum(old.sizes[old_places], new.sizes[new_places])
+        self.known, self.owners = len(sizes), np.repeat(np.arange(len(sizes)), sizes)
+        offsets = np.arange(len(self.owners)) - (sizes.cumsum() - sizes)[self.owners]
+        self._old_rows = old.rows(old_places[self.owners], offsets)
+        self._new_rows = new.rows(new_places[self.owners], offsets)
+        self.uncompared = tuple(
+            name for name, column in new.columns.items() if type(old.columns.get(name)) is not type(column)
+        )
+
+    def columns(self) -> Iterator[tuple[str, NDArray[np.float64], NDArray[np.float64]]]:
+        """Each comparable column's name, earlier values and later values. Level indices are the later export's."""
+        for name, column in self.new.columns.items():
+            if name not in self.uncompared:
+                earlier, values = self.old.columns[name], self.old.values(name)[self._old_rows]
+                if isinstance(earlier, CategoryColumn) and isinstance(column, CategoryColumn):
+                    values = _as_levels_of(values, earlier, column)
+                yield name, values, self.new.values(name)[self._new_rows]
 
 
 class _Export:

@@ -92,7 +92,7 @@ def test_the_models_own_predictions_are_those_of_scikit_learns_model(labels, has
         scores = probabilities[:, 1] if len(labels) == 2 else probabilities
         return [accuracy_score(y, one.predict(X)), log_loss(y, scores), roc_auc_score(y, scores, multi_class="ovr")]
 
-    for one in model, pickle.loads(pickle.dumps(model)):  # noqa: S301 - our own pickle
+    for one in model, pickle.loads(pickle.dumps(model)):
         assert one.classes_.tolist() == reference.classes_.tolist()
         assert one.predict(X).tolist() == reference.predict(X).tolist()
         assert softmax(one.outputs(X), axis=1) == pytest.approx(reference.predict_proba(X), abs=1e-5)

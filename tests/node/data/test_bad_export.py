@@ -152,3 +152,71 @@ def test_a_founder_who_repeats_init_sees_the_changes_too():
 
     assert "200 known persons, 0 new, 0 gone; changed: weight in 200" in run(*init, "--data", "own.csv").stdout
     assert json.loads(run(*init, "--json").stdout)["changes"] is None
+
+
+SWAP = 'value.y.yes = "no"\nvalue.y.no = "yes"\n'
+
+
+def south_with(columns, mapping=""):
+    """A home with this first export, under a dictionary of right data."""
+    read("data", "schema", write("north.csv", patients(700)), "--unit", "patient_id", "-o", "all.toml")
+    write("first.csv", columns)
+    Path("first.toml").write_text(mapping)
+    found("south", "--schema", "all.toml", "--data", "first.csv", "--unit", "patient_id")
+    return ("data", "add", "shard", "--force", "--home", "south")
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [((), "still contradict this hint"), (("--answers", "first.toml"), "y would change for 400 known persons")],
+)
+def test_an_earlier_mapping_cannot_reverse_a_corrected_export(options, reason):
+    add = south_with(reversed_outcome(right := patients(400, 1)), SWAP)
+    before = Home(Path("south")).shard.read_bytes()
+
+    message = complaint(run(*add, write("later.csv", right), *options), 1)
+
+    assert reason in message
+    assert Home(Path("south")).shard.read_bytes() == before
+    Path("later.toml").touch()
+    assert read(*add, "later.csv")["changes"]["changed"] == {}
+
+
+def test_an_inherited_mapping_cannot_reverse_new_persons_against_a_hint():
+    add = south_with(reversed_outcome(patients(400, 1)), SWAP)
+
+    message = complaint(run(*add, write("later.csv", patients(400, 2))), 1)
+
+    assert "The mapped values still contradict this hint" in message
+    assert "bflnode data mapping shard -o later.toml" in message
+    assert read(*add, write("later.csv", reversed_outcome(patients(400, 2))))["changes"]["new"] == 400
+
+
+ROWS = np.arange(90)
+GRADES, MANY = np.array(["low", "medium", "high"]), np.array(list("abcdef"))
+
+
+@pytest.mark.parametrize(
+    ("first", "later", "is_refused"),
+    [
+        pytest.param(GRADES[ROWS % 3], GRADES[2 - ROWS % 3], True, id="a scale whose middle stays"),
+        pytest.param(MANY[ROWS % 6], MANY[(ROWS + 1) % 6], True, id="shifted codes"),
+        pytest.param(ROWS % 12 + 0.5, 11.5 - ROWS % 12, False, id="a few persons per number"),
+        pytest.param(ROWS % 3 + 0.5, 2.5 - ROWS % 3, True, id="a numeric scale"),
+        pytest.param(*(np.where(ROWS < 20, words(ROWS % 2 == one), "") for one in (0, 1)), True, id="20 values"),
+        pytest.param(*(np.where(ROWS < 19, words(ROWS % 2 == one), "") for one in (0, 1)), False, id="19 values"),
+        pytest.param(np.where(ROWS < 6, words(ROWS % 2), ""), words(ROWS % 2), False, id="filled in"),
+        pytest.param(GRADES[ROWS % 3], GRADES[np.minimum(ROWS % 3 + 1, 2)], False, id="a follow-up"),
+        pytest.param(ROWS + 0.5, ROWS + 1.5, False, id="a year older"),
+    ],
+)
+def test_only_a_reversal_stops_a_later_export(first, later, is_refused):
+    levels = sorted({*first.tolist(), *later.tolist()} - {""})
+    column = {"U": f"levels = {json.dumps(levels)}", "f": f"centre = {np.median(ROWS % len(levels))}, scale = 20"}
+    Path("all.toml").write_text(f"[schema.columns]\nz = {{ scale = 50 }}\nx = {{ {column[first.dtype.kind]} }}\n")
+    own = {"patient_id": ROWS, "z": ROWS - 45.5}
+    found("south", "--schema", "all.toml", "--data", write("first.csv", own | {"x": first}), "--unit", "patient_id")
+
+    done = run("data", "add", "shard", write("later.csv", own | {"x": later}), "--force", "--home", "south")
+
+    assert (done.exit_code, "x would change" in done.output) == (int(is_refused), is_refused), done.output

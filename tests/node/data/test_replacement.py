@@ -91,13 +91,76 @@ def test_the_second_and_third_import_apply_the_stored_mapping(found):
 
 
 def test_another_mapping_replaces_the_stored_one_with_a_warning(found):
-    home = found()
+    home = found("missing.age = [999]\n")
     [warning] = read(*add(export("december.csv"), "--answers", os.devnull))["warnings"]
-    assert "had value.smoker, and this one does not" in warning
+    assert "had missing.age, and this one does not" in warning
     assert read(*add("december.csv"))["warnings"] == []
     assert read(*add("december.csv", "--answers", "june.toml"))["warnings"] == []
     write("december.toml", 'decimal = "."\n')
     assert read(*add("december.csv"))["warnings"] == [warning]
+    assert stored(home) == (120, 40)
+
+
+def advised_lines(message):
+    return [f"{part}\n" for part in message.split("`") if part.startswith("value.")]
+
+
+def test_a_dropped_swap_is_refused_and_either_advice_works(found):
+    home = found()
+    write("december.toml", "")
+    message = complaint(run(*add(export("december.csv"))), 1)
+    assert "smoker would change for 90 known persons, such as from '1' to '2'" in message
+    assert stored(home) == (90, 60)
+
+    for lines, smokers in (advised_lines(message)[:2], 80), (advised_lines(message)[2:], 40):
+        write("december.toml", "".join(lines))
+        read(*add("december.csv"))
+        assert stored(home) == (120, smokers)
+
+
+def reversed_export():
+    rows = Path(export("december.csv")).read_text()
+    write("december.csv", rows.replace(",1,", ",0,").replace(",2,", ",1,").replace(",0,", ",2,"))
+    return "december.csv"
+
+
+def test_lines_that_confirmed_one_export_do_not_confirm_the_next_reversal(found):
+    home = found(kept := 'value.smoker.1 = "1"\nvalue.smoker.2 = "2"\n')
+    assert "smoker would change for 90" in complaint(run(*add(reversed_export(), "--new-persons", name="next")), 1)
+    assert "bflnode data mapping shard" in complaint(run(*add("december.csv")), 1)
+    write("december.toml", kept)
+    assert 'delete `value.smoker.2 = "2"` and `value.smoker.1 = "1"`' in complaint(run(*add("december.csv")), 1)
+    assert stored(home) == (90, 30)
+
+    write("december.toml", "")
+    read(*add("december.csv"))
+
+    assert stored(home) == (120, 80)
+
+
+def test_a_reversal_under_translated_codes_can_be_corrected_or_confirmed(found):
+    home = found(words := 'value.smoker.a = "1"\nvalue.smoker.b = "2"\n')
+    write("december.csv", Path(export("december.csv")).read_text().replace(",1,", ",b,").replace(",2,", ",a,"))
+    write("december.toml", words)
+    lines = advised_lines(complaint(run(*add("december.csv")), 1))
+    assert lines[:2] == ['value.smoker.a = "2"\n', 'value.smoker.b = "1"\n']
+
+    write("december.toml", words + "".join(lines[2:]))
+    read(*add("december.csv"))
+
+    assert stored(home) == (120, 80)
+
+
+def test_a_reversal_that_no_mapping_line_can_confirm_needs_the_removal_of_the_dataset(found):
+    home, advice = found(), "run `bflnode data remove shard` first"
+    write("december.toml", SWAP)
+    assert advice in complaint(run(*add(reversed_export())), 1)
+    read("data", "add", "copy", "december.csv", "--schema", "dictionary.toml")
+    assert advice in complaint(run(*add("dataset:copy")), 1)
+
+    read("data", "remove", "shard")
+    read(*add("dataset:copy"))
+
     assert stored(home) == (120, 40)
 
 
@@ -153,6 +216,7 @@ def test_a_founder_who_repeats_init_keeps_the_mapping_and_the_unit(tmp_path):
     assert (stored(home), load_shard(home.shard).unit) == ((120, 80), "patient")
     follow(complaint(run(*init, export("march.csv", age="Alter")), 1))
     assert (tmp_path / "march.toml").read_text() == SWAP
+    assert "smoker would change for 120" in complaint(run(*init, "december.csv", "--answers", os.devnull), 1)
     write("december.toml", SWAP + 'unit = "consent"\n')
     assert "keeps its privacy unit patient" in run(*init, "december.csv").stderr
 

@@ -217,6 +217,8 @@ async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_m
         (dataset,) = west.participant.gate.store.names()
         assert WARNING in await manual.run(west, "bflnode data labels")
         write_export("corrected.csv", "west")
+        refusal = await said(west, "data", "add", dataset, "corrected.csv", "--force")
+        Path("corrected.toml").write_text("\n".join(re.findall("`(value.*?)`", refusal)[2:]))
         await manual.run(west, "bflnode data add patients corrected.csv --force", dataset=dataset)
         assert WARNING not in await said(west, "health")
         await by_program(north, lambda: connect(north.home.root).retrain(1, name="python", auto_cancel=False))

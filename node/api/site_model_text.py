@@ -100,7 +100,7 @@ def absent_classes_text(site: SiteModels) -> str:
     served = next((one for one in site["scores"] if one["kind"] == site["served"]), None)
     if not (absent := site.get("absent_classes")) or served is None or served["class_rates"] in (None, "equal"):
         return ""
-    has_equal_rates = any(one["class_rates"] == "equal" for one in site["scores"])
+    has_equal_rates = any(one["class_rates"] in ("equal", "pooled") for one in site["scores"])
     options = global_model_options(assumes_equal_rates=has_equal_rates) if is_result_suitable(site) else "--no-prior"
     return rare_classes_text(site["served"], absent, f"`{options}`")
 

@@ -30,7 +30,7 @@ def origin_text(model: "Model") -> str:
     This is a file format: `task_files.described_kind` recognises a site's model by it.
     """
     applied = model.get("applied")
-    if applied is None or (applied["id"] == model["id"] and applied["class_rates"] in (None, "equal")):
+    if applied is None or (applied["id"] == model["id"] and applied["class_rates"] in (None, "equal", "pooled")):
         return identity_text(model)
     return f"{identity_text(model)}; applied: {applied_text(applied)}"
 

@@ -8,7 +8,8 @@ from typing import Literal, cast
 
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.aggregate.leave_one_out import lazy_leave_one_out
-from bflnode.fl.data.class_rates import SITE, ClassRates
+from bflnode.fl.data.class_counts import pooled_rates
+from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE, ClassRates
 from bflnode.fl.data.samples import Shard, load_shard
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.recipes.label_check import request_label_check, request_training_loss
@@ -175,6 +176,8 @@ def _test_built_in(job: SiteScoreJob, model: TaskModel) -> Iterator[_Tested]:
             site = SiteModel(baseline_network(model.network, weights), is_newton=True, is_fitted=False)
         else:
             weights = _weights(one, model)
+        if pooled := _file_rates(one, weights):
+            one, site = replace(one, class_rates=POOLED), replace(site, rates=pooled)  # noqa: PLW2901 - as it is tested
         weights, function = site.applied(weights, dataset.train if one.is_personalised else None)
         has_site_rates = model.classes > 1 and (one.is_personalised or one.kind == LOCAL_ONLY)
         tested = replace(one, class_rates=SITE) if has_site_rates else one
@@ -205,11 +208,23 @@ def _test_recipe(job: SiteScoreJob, model: TaskModel, threads: int) -> Iterator[
             elif one.is_personalised and counts:
                 own = OwnModel(run, tensors, counts, smooths_rates=one.smooths_rates)
                 yield replace(one, class_rates=SITE), identifier, own.assess(), counts
+            elif pooled := _file_rates(one, weights):
+                yield (
+                    replace(one, class_rates=POOLED),
+                    identifier,
+                    OwnModel(run, tensors, rates=pooled).assess(),
+                    counts,
+                )
             else:
                 rates = ClassRates.of_counts(counts) if one.class_rates == SITE else None
                 yield one, identifier, OwnModel(run, tensors, rates=rates).assess(), counts
     finally:
         stop_processes(recipe.installation.log)
+
+
+def _file_rates(candidate: Candidate, weights: bytes | memoryview) -> ClassRates | None:
+    """The pooled rates of a candidate that is scored as its file predicts; None if the file has none."""
+    return pooled_rates(weights) if candidate.class_rates == EQUAL else None
 
 
 def _weights(candidate: Candidate, model: TaskModel) -> bytes:

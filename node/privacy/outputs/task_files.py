@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from bflnode.consensus.codec.types import Hash
-from bflnode.fl.data.class_rates import POOLED, SITE
+from bflnode.fl.data.class_rates import SITE
 from bflnode.fl.data.overlap import shared_records
 from bflnode.fl.data.splitting import all_records
 from bflnode.fl.dp.people import People
@@ -104,7 +104,7 @@ def described_kind(description: ModelDescription | None) -> str:
     origin = _ORIGIN.fullmatch(description.origin)
     if origin and origin["kind"] in (LOCAL_ONLY, PERSONALISED):
         return f"{origin['kind']} model"
-    has_site_rates = description.class_rates is not None and description.class_rates.source in (SITE, POOLED)
+    has_site_rates = description.class_rates is not None and description.class_rates.source == SITE
     if has_site_rates or (origin and description.origin.endswith("with the site's class rates")):
         return WITH_SITE_RATES
     return ""

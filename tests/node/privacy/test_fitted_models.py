@@ -10,7 +10,7 @@ from bflnode.node.privacy.datasets.withdrawing import plan_json, withdraw
 from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.stewardship.descriptions import withdrawal_consequences
 from tests.node.privacy.consortium import Consortium, colon_rows
-from tests.node.privacy.sites import Site
+from tests.node.privacy.sites import Site, patients
 from tests.node.privacy.test_differencing import DICTIONARY, EVERYONE
 
 
@@ -36,6 +36,19 @@ def test_a_withdrawal_lists_them_and_a_replacement_gives_the_command_that_delete
     assert all(path.exists() for path in models)
     subprocess.run(["sh", "-c", warning.split("`")[1]], check=True)
     assert not any(path.exists() for path in models)
+
+
+@pytest.mark.slow
+def test_only_an_export_that_lacks_a_known_person_proposes_to_delete_them(tmp_path):
+    site = Site(tmp_path, init=("--unit", "patient"))
+    record_origin(site.home, has_imported_key=True, is_rebuilt=True)  # so models without a ledger entry count
+    site.home.own_models.mkdir(exist_ok=True)
+    (site.home.own_models / f"{'ab' * 32}.personal").touch()
+
+    for count, is_proposed in (220, False), (219, True):
+        added = site.command("data", "add", "shard", patients(tmp_path, "north", count), "--force")
+        [warning] = [text for text in added["warnings"] if "personalised" in text]
+        assert ("rm -f" in warning) == is_proposed
 
 
 def test_a_rebuilt_home_deletes_models_that_its_ledger_lacks_and_says_that_its_chain_may_be_behind(tmp_path):

@@ -67,7 +67,7 @@ NO_LEDGER = {"chain": {"use": "never"}}
 METHODS: Mapping[str, Mapping[str, Any]] = {
     "default": DEFAULT,
     **{
-        name: {"methods": [{"name": name}], **NO_LEDGER}
+        name: {"methods": [{"name": name} | ({"warm_up": True} if name == "local" else {})], **NO_LEDGER}
         for name in ("paa", "fedavg", "fedrod", "ifca", "local", "centralised")
     },
 }
@@ -172,10 +172,12 @@ class EqualStepsRun(served_model.RecordingRun):
     @cached_property
     def _default_training(self) -> SiteTraining:
         options = entry_options(self._experiment, MethodEntry(name=DEFAULTS.rule), is_tabular=False)
-        return replace(options.for_task(), smooths_labels=False)
+        return replace(options.for_task(), smooths_labels=False, min_steps=self._settings.min_steps)
 
     def _training_config(self, number: int, client: int) -> TrainingConfig:
-        config = replace(super()._training_config(number, client), device="cpu")
+        config = replace(
+            super()._training_config(number, client), epochs=self._experiment.training.epochs, device="cpu"
+        )
         if self._plan.entry.name in (DEFAULTS.rule, "local"):  # these add the steps and shifts themselves
             return config
         sizes = [self._cohort.sample_count(site) for site in range(self._experiment.clients)]

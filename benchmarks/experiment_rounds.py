@@ -30,7 +30,7 @@ def write_file(path: Path, options: argparse.Namespace, methods: list[str], roun
         f'name = "rounds"\nrounds = {rounds}\nclients = {options.clients}\nseeds = [{options.seed}]\nalphas = [0.5]\n'
         f'architecture = "cnn"\nevaluate_every = {rounds}\n'
         f'[data]\nkind = "fashion-mnist"\nsamples = {options.samples}\n'
-        f'test_samples = {options.test_samples}\n[training]\ndevice = "cpu"\n'
+        f'test_samples = {options.test_samples}\n[training]\nepochs = 5\ndevice = "cpu"\n'
         + "".join(f'[[methods]]\nname = "{method}"\n' for method in methods)
     )
     return path

@@ -154,8 +154,9 @@ def experiment_file(exercise: Exercise, folder: Path, method: str) -> Path:
         f'alphas = [{population["alpha"]}]\narchitecture = "{exercise.model}"\nevaluate_every = {rounds}\n'
         f'[data]\nkind = "{kind}"\n{path}samples = {population["samples"]}\n'
         f"test_samples = {population['test_samples']}\n"
-        f'[training]\nbatch_size = {exercise.training["batch_size"]}\ndevice = "{exercise.device}"\n'
-        f'[[methods]]\nname = "{method}"\n{"min_steps = 0" if method == "prior-rows" else ""}'
+        f"[training]\nepochs = {exercise.training['epochs']}\nbatch_size = {exercise.training['batch_size']}\n"
+        f'device = "{exercise.device}"\n[[methods]]\nname = "{method}"\n'
+        + ('weighting = "uniform"\n' if method == "fedavg" else "")
     )
     return file
 

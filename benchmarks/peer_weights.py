@@ -58,20 +58,22 @@ class Case:
         return {"epochs": 5, "batch_size": 16, "learning_rate": 0.05 if self.optimiser == "sgd" else 0.001}
 
 
+UNIFORM = {"weighting": "uniform"}
+
 CASES = {
-    **{name: Case({"name": name}, "PFLlib") for name in ("fedavg", "fedper", "fedrep", "fedrod")},
-    "fedavg-samples": Case({"name": "fedavg", "weighting": "samples"}, "PFLlib", {"weighs_samples": True}),
-    "fedper-samples": Case({"name": "fedper", "weighting": "samples"}, "PFLlib", {"weighs_samples": True}),
-    "fedprox": Case({"name": "fedprox", "mu": 0.1}, "PFLlib", {"mu": 0.1}),
-    "ditto": Case({"name": "ditto"}, "PFLlib", {"mu": 0.1}),
-    "fedavg-cnn": Case({"name": "fedavg"}, "PFLlib", model="cnn"),
-    "fedprox-cnn": Case({"name": "fedprox", "mu": 0.1}, "PFLlib", {"mu": 0.1}, model="cnn"),
+    **{name: Case({"name": name, **UNIFORM}, "PFLlib") for name in ("fedavg", "fedper", "fedrep", "fedrod")},
+    "fedavg-samples": Case({"name": "fedavg"}, "PFLlib", {"weighs_samples": True}),
+    "fedper-samples": Case({"name": "fedper"}, "PFLlib", {"weighs_samples": True}),
+    "fedprox": Case({"name": "fedprox", "mu": 0.1, **UNIFORM}, "PFLlib", {"mu": 0.1}),
+    "ditto": Case({"name": "ditto", **UNIFORM}, "PFLlib", {"mu": 0.1}),
+    "fedavg-cnn": Case({"name": "fedavg", **UNIFORM}, "PFLlib", model="cnn"),
+    "fedprox-cnn": Case({"name": "fedprox", "mu": 0.1, **UNIFORM}, "PFLlib", {"mu": 0.1}, model="cnn"),
     "scaffold": Case({"name": "scaffold"}, "PFLlib", {"server_learning_rate": 1}),
     "scaffold-sampled": Case(
         {"name": "scaffold", "server_step": 1.5}, "PFLlib", {"server_learning_rate": 1.5}, sample=3
     ),
-    "fedavg-adam": Case({"name": "fedavg"}, "pfl", optimiser="adam"),
-    "fedprox-adam": Case({"name": "fedprox", "mu": 0.1}, "pfl", {"mu": 0.1}, optimiser="adam"),
+    "fedavg-adam": Case({"name": "fedavg", **UNIFORM}, "pfl", optimiser="adam"),
+    "fedprox-adam": Case({"name": "fedprox", "mu": 0.1, **UNIFORM}, "pfl", {"mu": 0.1}, optimiser="adam"),
     # pfl counts clients equally, so these clients have equal sizes.
     "fedavgm": Case({"name": "fedavgm"}, "pfl", {"momentum": 0.9}, alpha=0),
     "fedavgm-batch-norm": Case({"name": "fedavgm"}, "pfl", {"momentum": 0.9}, model="batch-norm", alpha=0),

@@ -144,7 +144,7 @@ def site_logits(shards: Sequence[Shard], seed: int, file: Path) -> list[NDArray[
     """For each site, the test logits of `MODELS`: (models, samples, classes)."""
     if not file.exists():
         run, personalised = train(shards, seed, task={})
-        _, alone = train(shards, seed, methods=[{"name": "local"}])
+        _, alone = train(shards, seed, methods=[{"name": "local", "warm_up": True}])
         results = [with_prior(run.result, ClassRates.of_counts(one.train.histogram()).values) for one in shards]
         by_site = zip(shards, personalised, results, alone, strict=True)
         np.savez(file, *(np.array([logits(one, shard.test.inputs) for one in models]) for shard, *models in by_site))

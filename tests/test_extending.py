@@ -31,6 +31,7 @@ rounds = 2
 clients = 4
 seeds = [1]
 data = { kind = "digits" }
+training = { epochs = 4 }
 task = { rule = "blend", pay = "samples", clusters = 2, similarity = "updates", screen = "off" }
 methods = [
     { name = "blend", clusters = 2, similarity = "updates" },

@@ -26,7 +26,7 @@ def test_pauses_and_groups_with_dropped_sites_replay(tmp_path, monkeypatch):
     monkeypatch.setattr(VirtualChain, "replay", recording_replay)
     monkeypatch.setattr(experiment_run, "_round_of", lambda *_: 0)
     monkeypatch.setattr(experiment_run, "_has_ended", lambda *_: False)
-    monkeypatch.setattr(experiment_run, "outdated_methods", lambda _: {})
+    monkeypatch.setattr(experiment_run, "outdated_reason", lambda _: "")
     monkeypatch.setattr(Simulation, "rounds", lambda _: iter(()))
 
     resumed = run("experiment", "resume", unpack("10/sampled", tmp_path) / "results")

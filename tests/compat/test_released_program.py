@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from bflnode.client import column, read_runs
-from tests.node.command_line import read
+from tests.node.command_line import complaint, read, run
 from tests.ready_python import ready_python
 
 from . import released_program_12 as rule_file
@@ -69,7 +69,7 @@ def test_a_program_of_version_0_9_reads_the_default_table_model_and_continues_fr
 def test_an_experiment_of_version_0_10_is_read_without_its_custom_methods(tmp_path: Path) -> None:
     before = json.loads((unpack("11/notebook", tmp_path) / "program.json").read_text())["results"]["builtin"]
 
-    now = [column(run.journal(), "post_accuracy").tolist() for run in read_runs(tmp_path / "builtin")]
+    now = [column(one.journal(), "post_accuracy").tolist() for one in read_runs(tmp_path / "builtin")]
 
     assert_same_values(before["post_accuracy"], json.loads(json.dumps(now), parse_constant=str))
 
@@ -85,26 +85,23 @@ def test_the_hooks_of_a_rule_file_of_version_0_11_get_the_same_arguments_and_res
     now = rule_file.run_whole(short_path)
 
     assert now["notes"].keys() == before["notes"].keys()
-    assert_same_values(before, now, tolerance=1e-4)
+    for part in ("results", "notes"):  # `queue` clustered by the equal prototypes of linear models, and now by updates
+        unaffected = {key: value for key, value in before[part].items() if not key.startswith("queue")}
+        assert_same_values(unaffected, now[part], tolerance=1e-4)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("method", rule_file.METHODS)
-def test_an_experiment_that_version_0_11_began_with_a_rule_file_resumes_to_its_results(
-    method: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The notes show that the stopped run continues in round 3, and does not start again."""
-    before = json.loads((unpack("12/notebook", tmp_path) / "program.json").read_text())
-    monkeypatch.setattr(sys, "executable", ready_python())
-    metadata = tmp_path / f"stopped-{method}" / "experiment.json"  # it has the absolute path of the rule file's folder
-    metadata.write_text(json.dumps(json.loads(metadata.read_text()) | {"source": str(tmp_path)}))
+def test_an_experiment_that_version_0_11_began_with_a_rule_file_is_reported_and_not_continued(tmp_path: Path) -> None:
+    stopped = unpack("12/notebook", tmp_path) / "stopped-strict"
+    before = rule_file.results(stopped)
 
-    resumed = rule_file.experiment(tmp_path, "resume", f"stopped-{method}", LAB_NOTES=str(tmp_path / "notes"))
+    refusal = complaint(run("experiment", "resume", stopped), 1)
 
-    assert resumed.returncode == 0, resumed.stderr
-    assert_same_values(before["results"], rule_file.results(tmp_path / f"stopped-{method}"), tolerance=1e-4)
-    places = [json.loads(line)[0].split() for line in (tmp_path / "notes").read_text().splitlines()]
-    assert {int(number) for name, _, number, *_ in places if name == method} == {3, 4, 5}
+    assert "because it has the rules and defaults of edition 12" in refusal
+    assert "bflnode experiment run" in refusal
+    assert rule_file.results(stopped) == before
+    (report,) = read("experiment", "report", stopped, "--no-plots")["experiments"]
+    assert [row["method"] for row in report["last_round"]] == ["council", "queue"]
 
 
 @pytest.mark.slow

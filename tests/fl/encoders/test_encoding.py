@@ -315,7 +315,6 @@ def test_an_experiment_encodes_its_subset_once_for_all_seeds(image, tmp_path, ba
 
     assert sum(batches) == 50
     assert folder.experiment.training.learning_rate == 0.01
-    assert folder.experiment.methods[0].settings == {"similarity": "updates"}
 
 
 @pytest.mark.parametrize(("kind", "path"), [("table", "sites/a.csv"), ("sites", "sites")])

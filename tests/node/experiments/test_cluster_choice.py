@@ -32,7 +32,7 @@ METHOD = 'methods = [{ name = "prior-rows" }]\n'
     ],
 )
 def test_the_number_of_clusters_in_the_first_round_and_after_a_resume(folder, text, first, last):
-    made = folder(FILE + text)
+    made = folder(f"{FILE}training.epochs = 10\n{text}" if "methods" in text else FILE + text)
     (plan,) = made.plans
     population = make_population(read_data(made), population_options(made.experiment, plan.alpha, plan.seed))
     interrupted = Run(made, plan, make_configured_method(plan.entry), population, SamePool(population))

@@ -1,4 +1,4 @@
-"""An experiment's `local` is a node's local-only baseline, byte for byte."""
+"""An experiment's `local` with `warm_up` is a node's local-only baseline, byte for byte."""
 
 import secrets
 from contextlib import ExitStack
@@ -46,7 +46,7 @@ SMALL = {
     "clients": 2,
     "rounds": 3,
     "training": {},
-    "methods": [{"name": "local"}],
+    "methods": [{"name": "local", "warm_up": True}],
 }
 
 
@@ -148,14 +148,15 @@ def test_only_a_regularised_mlp_of_the_second_version_has_the_longest_first_roun
 @pytest.mark.parametrize(
     ("settings", "is_tabular", "expected"),
     [
-        ({}, False, LocalOnly(local_training="regularised", min_steps=20, warm_up=True, version=2)),
-        ({"warm_up": False, "min_steps": 0}, False, LocalOnly(local_training="regularised", version=2)),
-        ({}, True, LocalOnly(min_steps=20, warm_up=True, version=2)),
+        ({}, False, LocalOnly(local_training="regularised", version=2)),
+        ({}, True, LocalOnly(version=2)),
         ({"local_training": "plain"}, False, LocalOnly()),
         ({"interpolation": 0.5}, False, LocalOnly(interpolation=0.5)),
     ],
 )
-def test_local_is_a_nodes_baseline_unless_its_training_is_plain(tmp_path, settings, is_tabular, expected):
+def test_local_has_the_techniques_of_a_nodes_baseline_unless_its_training_is_plain(
+    tmp_path, settings, is_tabular, expected
+):
     experiment = make(tmp_path, "run", **SMALL | {"methods": [{"name": "local", **settings}]}).experiment
     assert (
         with_task_defaults(LocalOnly(**settings), experiment, experiment.methods[0], is_tabular=is_tabular) == expected
@@ -163,14 +164,13 @@ def test_local_is_a_nodes_baseline_unless_its_training_is_plain(tmp_path, settin
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("warms_up", [False, True])
-def test_the_report_states_the_training_and_warns_of_a_weak_baseline(tmp_path, warms_up):
-    methods = [{"name": "local", "warm_up": warms_up}]
-    folder = run(make(tmp_path, "run", **SMALL | {"methods": methods, "rounds": 1, "task": {}}))
+def test_the_report_states_the_training_of_the_task_and_its_baseline(tmp_path):
+    folder = run(make(tmp_path, "run", **SMALL | {"rounds": 1, "task": {}}))
     write_report([folder], folder.path, with_plots=False)
     report = " ".join((folder.path / "report.md").read_text().split())
     assert "Training of task: regularised; image shifts auto; local label prior; min_steps 20" in report
-    assert ("first round of at least 300 steps" in report, "Caution: local" in report) == (warms_up, not warms_up)
+    assert "first round of at least 300 steps" in report
+    assert "| 20, more in the first round |" in report
 
 
 def test_a_recipes_own_loop_refuses_the_baselines_settings(tmp_path):

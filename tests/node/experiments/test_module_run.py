@@ -47,8 +47,7 @@ def last_rounds(folder):
 
 
 def entries(names):
-    """The baseline's long first round would outlast all other methods together."""
-    return [{"name": name} | ({"warm_up": False} if name == "local" else {}) for name in names]
+    return [{"name": name} for name in names]
 
 
 @pytest.mark.slow
@@ -223,8 +222,8 @@ def test_the_batch_size_also_bounds_evaluation(tmp_path, loss):
 
 
 OWN_LOSS_CLASSIFIER = CLASSIFIER + "loss = nn.CrossEntropyLoss()"
-FEDAVG = (1000, 0, "SAMPLES", 0)
-DEFAULT_METHOD = (1250, 700, "UNIFORM", 20)
+FEDAVG = (1000, 0, "SAMPLES")
+DEFAULT_METHOD = (1250, 700, "UNIFORM")
 
 
 @pytest.mark.slow
@@ -240,16 +239,16 @@ def test_an_own_loss_has_the_defaults_and_metrics_of_a_node(tmp_path, monkeypatc
     def record(self):
         start(self)
         task, method = self.chain.task.specification, self._method
-        found.append((task.step_permille, task.momentum_permille, task.weighting.name, method.min_steps))
+        found.append((task.step_permille, task.momentum_permille, task.weighting.name))
         assert (method.server_step, method.momentum) == (task.step_permille / 1000, task.momentum_permille / 1000)
 
     found, start = [], ModuleRun._open
     monkeypatch.setattr(ModuleRun, "_open", record)
     module_recipe(tmp_path / "recipe", source)
     listed = [{"name": "prior-rows"}, {"name": "prior-rows", "label": "chosen", "momentum": 0.5}]
-    settings = {"data": {"samples": 240}, "clients": 3, "rounds": 1}
+    settings = {"data": {"samples": 240}, "clients": 3, "rounds": 1, "training": {"epochs": 5}}
     folder = run(make(tmp_path, **settings, methods=listed, task={}))
 
     assert found == [expected, expected, (expected[0], 500, *expected[2:])]
     assert ("post/auc" in last_rounds(folder)["task"]) == has_accuracy
-    assert f"image shifts auto; min_steps {expected[3]}" in (folder.path / "report.md").read_text()
+    assert f"image shifts auto; min_steps {20 if has_accuracy else 100}" in (folder.path / "report.md").read_text()

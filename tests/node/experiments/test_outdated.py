@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.node.experiments.file import ExperimentError
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.store import describe, open_folder
@@ -44,19 +45,21 @@ def repeated(message):
 
 
 def test_a_new_experiment_needs_the_latest_edition(make):
-    with pytest.raises(ExperimentError, match=r"edition is 11, but .* need edition \d+: leave out edition"):
-        make(None, ["fedavg"], edition=11)
+    with pytest.raises(ExperimentError, match=r"edition is 12, but .* need edition \d+: leave out edition"):
+        make(None, ["fedavg"], edition=12)
 
 
 @pytest.mark.parametrize("original", ["kept", "gone", "with edition"])
 def test_a_run_of_an_earlier_edition_is_kept_and_its_refusal_repeats_it(make, tmp_path, original):
     rules = 'class Mine(Mechanism):\n    name = "mine"\n'  # a relative path, which the repetition must find
-    folder = make(rules, into="runs/my results", **SMALL, **({"edition": 12} if original == "with edition" else {}))
-    folder = stored_with(run(folder, stop_after=1), edition=11)
+    folder = make(
+        rules, into="runs/my results", **SMALL, **({"edition": LATEST_EDITION} if original == "with edition" else {})
+    )
+    folder = stored_with(run(folder, stop_after=1), edition=12)
     if original == "gone":
         (tmp_path / "x.toml").unlink()
 
-    with pytest.raises(ExperimentError, match=r"cannot be completed, because it has the rules .* edition 11") as raised:
+    with pytest.raises(ExperimentError, match=r"cannot be completed, because it has the rules .* edition 12") as raised:
         run(folder)
 
     assert rounds(folder) == [1]
@@ -65,9 +68,9 @@ def test_a_run_of_an_earlier_edition_is_kept_and_its_refusal_repeats_it(make, tm
 
 
 def test_the_runs_of_an_earlier_edition_are_not_reused(make):
-    stored_with(run(make(None, ["fedavg"], **SMALL)), edition=11)
+    stored_with(run(make(None, ["fedavg"], **SMALL)), edition=12)
 
-    with pytest.raises(ExperimentError, match=r"cannot be reused, because .* edition 11.*another folder"):
+    with pytest.raises(ExperimentError, match=r"cannot be reused, because .* edition 12.*another folder"):
         make(None, ["fedavg"], seeds=[1, 2], **SMALL)
 
 
@@ -78,6 +81,7 @@ def test_the_runs_of_an_earlier_edition_are_not_reused(make):
         (6, "regularised; image shifts auto; local label prior; min_steps 0", "plain; image shifts off; min_steps 0"),
         (8, "regularised; image shifts auto; local label prior; min_steps 20", "regularised; image shifts auto"),
         (9, "regularised; image shifts auto; local label prior; min_steps 20", "regularised, without label smoothing"),
+        (12, "regularised; image shifts auto; local label prior; min_steps 20", "regularised, without label smoothing"),
     ],
 )
 def test_the_report_states_the_training_of_the_stored_edition(make, edition, task, local):
@@ -89,33 +93,12 @@ def test_the_report_states_the_training_of_the_stored_edition(make, edition, tas
     assert ("Caution: local trains less" in text) == (edition < 7)
 
 
-def test_a_private_run_with_the_larger_delta_stops_while_the_other_runs_finish(make):
-    folder = run(make(None, ["private", "fedavg"], **SMALL), stop_after=1)
+def test_a_finished_run_of_an_earlier_edition_is_named_and_reported_with_its_delta(make, caplog):
+    folder = run(make(None, ["private"], **SMALL))
     assert FIXED_DELTA in report(folder)
-    folder = stored_with(folder, format=1)
 
-    with pytest.raises(ExperimentError, match="the runs of private have less noise than delta 1e-5 needs") as raised:
-        run(folder)
+    run(stored_with(folder, edition=12))
 
-    assert rounds(folder) == [1, 2]
-    assert LARGER_DELTA in report(folder)
-    assert FIXED_DELTA in report(repeated(str(raised.value)))
-
-
-def test_a_finished_private_run_with_the_larger_delta_is_named_and_not_reused(make, caplog):
-    folder = stored_with(run(make(None, ["private"], **SMALL)), format=1)
-
-    run(folder)
-
-    assert "is outdated, because the runs of private have less noise" in caplog.text
-    assert LARGER_DELTA in report(folder)
-    with pytest.raises(ExperimentError, match="cannot be reused, because the runs of private have less noise"):
-        make(None, ["private"], seeds=[1, 2], **SMALL)
-
-
-@pytest.mark.parametrize("methods", [["fedavg", "private"], [{"name": "private", "edition": 4}]], ids=str)
-def test_a_stored_experiment_resumes_if_no_run_had_the_larger_delta(make, methods):
-    folder = stored_with(run(make(None, methods, **SMALL), stop_after=1), format=1)
-
-    assert describe(run(folder))["state"] == "done"
-    assert FIXED_DELTA in report(folder)
+    assert "is outdated, because it has the rules and defaults of edition 12" in caplog.text
+    assert LARGER_DELTA in report(open_folder(folder.path))
+    assert FIXED_DELTA in report(stored_with(folder, format=2))

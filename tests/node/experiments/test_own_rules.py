@@ -360,9 +360,10 @@ def test_the_report_counts_unsampled_clients_and_warns_of_useless_models(make):
     assert "no method beats predicting each client's most frequent class" in report
 
 
-def test_the_report_shows_unselected_clients_and_clusters_that_mean_nothing(make):
+def test_the_report_shows_unselected_clients_and_a_stored_runs_clusters_that_mean_nothing(make):
     methods = ["fedavg", "bfln", "mine"]
     folder = run(make(hook("select", "[0]"), methods, sample=1, alphas=[0], architecture="linear", rounds=6))
+    folder.save_metadata(equal_prototypes=["bfln"])
 
     (found,) = write_report([folder], folder.path, with_plots=False)["experiments"]
 
@@ -468,7 +469,7 @@ def test_a_returning_client_gets_its_own_clusters_model(make, tmp_path):
 
 
 def test_one_cluster_with_sampled_clients_is_fedavg(make):
-    methods = ["fedavg", {"name": "bfln", "clusters": 1}]
+    methods = [{"name": "fedavg", "weighting": "uniform"}, {"name": "bfln", "clusters": 1}]
 
     folder = run(make(None, methods, clients=12, sample=2, rounds=8, alphas=[0]))
 

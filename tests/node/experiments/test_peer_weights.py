@@ -38,10 +38,23 @@ def test_a_method_gives_the_weights_of_its_peer(make, recipe, name):
 
 
 def test_fedavgm_without_momentum_is_fedavg_by_samples(make):
-    folder = run(make(RULES, [{"name": "fedavgm", "momentum": 0}, {"name": "fedavg", "weighting": "samples"}]))
+    folder = run(make(RULES, [{"name": "fedavgm", "momentum": 0}, "fedavg"]))
 
     first, second = global_model(folder, 0), global_model(folder, 1)
     assert all(np.allclose(first[name], second[name], atol=1e-6) for name in second)
+
+
+def test_a_rule_that_inherits_fedavgs_aggregation_has_its_weights(make):
+    rules = f"""{MINE}
+class Wrapped(FedAvg):
+    name = "wrapped"
+    def aggregate(self, gathered):
+        return super().aggregate(gathered)
+"""
+
+    folder = run(make(rules, ["fedavg", "mine", "wrapped"], rounds=1))
+
+    assert len({folder.run(plan).state().newcomers for plan in folder.plans}) == 1
 
 
 def test_scaffold_resumes_and_trains_a_model_with_batch_norm(make, recipe):
@@ -54,7 +67,7 @@ def test_scaffold_resumes_and_trains_a_model_with_batch_norm(make, recipe):
     assert float(column(whole, "rounds.csv", "post")[-1]) > 0.5
 
 
-@pytest.mark.parametrize("name", ["fedprox", "fedhkd", "fedrod", "apfl", "ifca", "label-clusters"])
+@pytest.mark.parametrize("name", ["fedprox", "fedhkd", "fedrod", "apfl", "ifca", "label-clusters", "wang"])
 def test_weighting_changes_a_baseline_and_is_reported(make, name):
     settings = {"name": name} | ({"clusters": 2} if name in ("ifca", "label-clusters") else {})
     entries = [settings, *({**settings, "label": one, "weighting": one} for one in ("uniform", "samples"))]
@@ -62,7 +75,8 @@ def test_weighting_changes_a_baseline_and_is_reported(make, name):
     folder = run(make(None, entries, rounds=1))
 
     default, uniform, samples = heads(folder)
-    assert default == uniform != samples
+    assert uniform != samples
+    assert default == (uniform if name in ("label-clusters", "wang") else samples)
     assert [list(folder.run(plan).state().usage["weights"]) for plan in folder.plans][1:] == [["equal"], ["samples"]]
     assert "samples" in report(folder)[0]
 

@@ -22,7 +22,7 @@ with (config.state / "calls").open("a") as file:
 def make(tmp_path, output="results", **settings):
     base = {"name": "test", "recipe": "recipe", "clients": 4, "rounds": 2, "methods": [{"name": "fedavg"}]}
     file = tmp_path / "test.toml"
-    file.write_text(tomli_w.dumps(base | settings))
+    file.write_text(tomli_w.dumps(base | settings | {"training": {"epochs": 5} | settings.get("training", {})}))
     return make_folder(tmp_path / output, file, *read_experiment(file))
 
 

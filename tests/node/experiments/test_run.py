@@ -424,7 +424,7 @@ def test_what_is_learned_is_the_same_with_and_without_the_ledger(folder: Folder,
     text = FILE.replace("samples = 200", "samples = 300").replace("clients = 4", f"clients = 6\nsample = {sample}")
     text += '[[methods]]\nname = "prior-rows"\nclusters = 2\n'
     text += '[[methods]]\nname = "prior-rows"\nlabel = "one-model"\nclusters = 2\nshared = 1.0\n'
-    text += '[[methods]]\nname = "paa"\nclusters = 1\n[robust]\nname = "trimmed-mean"\nhostile = 0.2\n'
+    text += '[[methods]]\nname = "paa"\nclusters = 1\n[robust]\nname = "trimmed-mean"\nhostile = 0.34\n'
     on_it, without = folder(text, "on"), folder(f'{text}[chain]\nuse = "never"\n', "without")
     assert set(run(on_it)).isdisjoint(run(without))
 
@@ -554,7 +554,9 @@ def write_sites(folder: Path) -> None:
 
 def test_clients_can_have_data_of_their_own(folder: Folder, tmp_path: Path) -> None:
     write_sites(tmp_path)
-    text = 'name = "own"\nrounds = 1\nclients = 2\n[data]\nkind = "sites"\ntarget = "kind"\npath = '
+    text = (
+        'name = "own"\nrounds = 1\nclients = 2\ntraining.epochs = 1\n[data]\nkind = "sites"\ntarget = "kind"\npath = '
+    )
     by_folder = folder(f'{text}"sites"\n{PAA}', "folder")
     by_column = folder(f'{text}"all.csv"\nsite = "place"\n{PAA}', "column")
     run(by_folder)

@@ -236,6 +236,23 @@ def test_sites_of_one_table_that_differ_widely_are_standardised_by_all_rows(tmp_
     assert 0 < np.ptp(width.train.inputs[..., 0]) < 5
 
 
+@pytest.mark.parametrize("name", ["paa", "bfln"])
+def test_clustering_compares_the_updates_of_a_linear_model_and_refuses_its_prototypes(tmp_path, name):
+    text = SITES.replace("clients = 2", "clients = 4").replace('"fedavg"', f'"{name}", clusters = 2')
+    folder, rows = begun(tmp_path, text), pd.read_csv(tmp_path / "rows.csv")
+    rows["site"] = ["abcd"[n % 4] for n in rows.index]
+    is_reversed = rows["site"].isin(["b", "c"])
+    rows.loc[is_reversed, "size"] = rows["size"].map({"large": "small", "small": "large"})
+    rows.to_csv(tmp_path / "rows.csv", index=False)
+
+    accuracies(folder)
+
+    assert pd.read_csv(folder.path / "clients.csv")["cluster"].tolist() == [0, 1, 1, 0] * 3
+    (tmp_path / "refused").mkdir()
+    with pytest.raises(ExperimentError, match="linear models all have equal prototypes"):
+        accuracies(begun(tmp_path / "refused", SITES.replace('"fedavg"', f'"{name}", similarity = "prototypes"')))
+
+
 def test_a_mistyped_site_is_named(tmp_path):
     folder = begun(tmp_path, SITES)
     with (tmp_path / "rows.csv").open("a") as file:

@@ -44,6 +44,8 @@ def make(tmp_path: Path) -> Make:
 
     def folder(task: dict[str, Any], **outer: Any) -> ExperimentFolder:
         base = {"name": "test", "clients": 4, "rounds": 2, "alphas": [0], "architecture": "mlp"}
+        if (task.get("rule") == "paa" or "server_optimiser" in task) and "epsilon" not in task:
+            task = {"min_steps": 0} | task  # the default of 100 would only cost time
         if outer.get("data", {}).get("kind") == "sites":
             del base["alphas"]
         content = tomli_w.dumps({**base, "data": {"kind": "npz", "path": "data.npz"}, **outer, "task": task}).encode()
@@ -149,9 +151,9 @@ def test_without_the_screen_a_faulty_client_is_aggregated(make):
     assert exclusions(folder, 3) == ["none"] * 2
 
 
-def test_the_default_method_learns_exactly_as_a_task_without_settings(make):
+def test_at_equal_epochs_the_default_method_learns_exactly_as_a_task_without_settings(make):
     attack = {"name": "scale", "share": 0.25, "strength": 5.0}
-    folder = make({}, methods=[{"name": "prior-rows"}], attack=attack, rounds=3)
+    folder = make({}, methods=[{"name": "prior-rows"}], attack=attack, rounds=3, training={"epochs": 20})
     run_experiment(folder, Workers(), lambda _: None)
     task, method = (folder.run(plan).state() for plan in folder.plans)
     assert task.received == method.received

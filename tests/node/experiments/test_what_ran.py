@@ -1,9 +1,7 @@
 """An experiment reports what really ran: hooks, aggregation functions, attackers, and runs that diverge."""
 
-import json
 import re
 import sys
-from hashlib import sha256
 
 import numpy as np
 import pytest
@@ -108,16 +106,18 @@ def test_a_model_from_with_delta_gets_the_median_statistics_of_its_clusters_acce
 
 
 @pytest.mark.parametrize(
-    ("model", "is_cautioned"),
+    ("model", "variance"),
     [
-        ("{k: v + 1e-6 if v.dtype.kind == 'f' else v for k, v in first.with_delta(first.delta).items()}", True),
-        ("first.with_delta(first.delta + 1e-6)", False),
-        ("first.with_delta(first.delta) and first.tensors", False),
-        ("first.with_delta(first.delta) and gathered.combined([0] * 5)[0]", False),
+        ("{k: v + 1e-3 if v.dtype.kind == 'f' else v for k, v in first.with_delta(first.delta).items()}", 3),
+        ("first.with_delta(first.delta) and gathered.combined([0] * 5)[0]", 22),
     ],
 )
-def test_statistics_that_follow_one_client_after_an_edit_have_a_caution(make, recipe, caplog, model, is_cautioned):
+def test_an_edited_model_from_with_delta_has_the_median_statistics_too(make, recipe, model, variance):
     rules = f"""{MINE}
+    def screen(self, gathered):
+        for update, variance in zip(gathered.sent, (100, 1, 2, 3, 4)):
+            update.tensors["1.running_var"] = np.full(4, variance, np.float32)
+        return range(5)
     def aggregate(self, gathered):
         first = gathered.sent[0]
         return same_for_all(gathered, {model})
@@ -125,8 +125,7 @@ def test_statistics_that_follow_one_client_after_an_edit_have_a_caution(make, re
 
     folder = run(make(rules, recipe=recipe(), rounds=1, clients=5))
 
-    for text in (caplog.text, report(folder)[0]):
-        assert ("kept one client's BatchNorm statistics" in text) is is_cautioned
+    assert global_model(folder)["1.running_var"].tolist() == [variance] * 4
 
 
 def test_a_negative_variance_is_named_and_predicts_nothing(make, recipe, caplog):
@@ -152,19 +151,6 @@ def test_built_in_attacks_leave_the_statistics_as_trained(make, recipe, attack):
     changed = {name for name, one in global_model(attacked).items() if (one != global_model(plain)[name]).any()}
     assert changed
     assert not any("running" in name for name in changed)
-
-
-@pytest.mark.parametrize(("rules", "restarts"), [(MOMENTUM, True), (MINE, False)])
-def test_only_an_affected_run_of_an_earlier_version_restarts(make, recipe, caplog, rules, restarts):
-    folder = run(make(rules, recipe=recipe(), clients=3), stop_after=1)
-    path = folder.run(folder.plans[0]).path / "state.json"
-    path.write_text(json.dumps({k: v for k, v in json.loads(path.read_text()).items() if k != "usage"}))
-
-    run(open_folder(folder.path))
-
-    assert ("restarts from round 1" in caplog.text) == restarts
-    assert folder.run(folder.plans[0]).state().usage["pay"] == {"Mechanism": 3 if restarts else 2}
-    assert column(folder, "rounds.csv", "round") == ["1", "2", "3"]
 
 
 def test_a_hidden_hook_is_refused_and_the_advised_order_runs_it(make):
@@ -196,26 +182,47 @@ class Mine(FedAvg, Counted):
     assert numbers["methods"][0]["usage"]["hooks"] == {"Counted.work": 2}
 
 
-def test_functions_that_nothing_calls_are_named_before_the_run_and_in_the_report(make, caplog):
-    rules = f"""{MOMENTUM}
+@pytest.mark.parametrize(
+    ("rules", "message"),
+    [
+        (
+            hook("payment", "{0: 1}"),
+            "Mine.payment is no hook, and nothing calls it: correct its name (the hooks are st",
+        ),
+        (hook("payment", "(payment := {0: 1}) and payment"), "Mine.payment is no hook"),
+        (f"{MINE}def elect(self, gathered, result): return 0", "the function elect is outside any class"),
+        (f"{MOMENTUM}    def cluster(self, gathered): ...", "nothing calls Mine.cluster, because Mine.aggregate"),
+        (hook("train", "None") + "    def work(self, local): ...", "nothing calls Mine.work, because Mine.train"),
+    ],
+    ids=["misspelt", "named like its variable", "outside", "cluster", "work"],
+)
+def test_a_function_that_nothing_calls_is_refused(make, rules, message):
+    with pytest.raises(ExperimentError, match=re.escape(message)):
+        make(rules)
+
+
+def test_a_misspelt_property_of_an_attack_is_refused(make):
+    rules = attack("send(self, seen)", "return {}") + "    @property\n    def rate_factor(self): return 9"
+
+    with pytest.raises(ExperimentError, match=r"Mine\.rate_factor is no hook"):
+        make(rules, ["fedavg"], attack={"name": "mine"})
+
+
+def test_helpers_are_allowed_and_a_hook_that_a_run_did_not_reach_is_reported(make):
+    rules = f"""{MINE}
+    def aggregate(self, gathered):
+        return super().aggregate(gathered) if gathered.round > 2 else same_for_all(gathered, self.first(gathered))
     def cluster(self, gathered):
         return [0] * len(gathered.sent)
-    def payment(self, gathered, result):
-        "The payment."
-    def fee(self, gathered, result):
-        return self.helper()
-    def helper(self):
-        return 0.1
-def elect(self, gathered, result):
-    return 0
+    def first(self, gathered):
+        return gathered.sent[0].tensors
+    def _unused(self): ...
 """
-    folder = run(make(rules, rounds=2), stop_after=1)
-    assert re.findall(r"(\S+) is no hook", caplog.text) == ["Mine.payment", "elect"]
 
-    _, numbers = report(run(folder))
+    _, numbers = report(run(make(rules, rounds=2)))
 
-    assert [line.split()[1] for line in numbers["cautions"]] == ["Mine.cluster", "Mine.payment", "elect"]
-    assert numbers["methods"][0]["usage"]["hooks"] == {"Mine.aggregate": 2, "Mine.fee": 2}
+    assert numbers["cautions"] == ["Caution: Mine.cluster was never called in the runs of mine."]
+    assert numbers["methods"][0]["usage"]["hooks"] == {"Mine.aggregate": 2}
 
 
 def test_attackers_are_counted_from_an_overridden_hostile(make):
@@ -235,26 +242,35 @@ def test_attackers_are_counted_from_an_overridden_hostile(make):
     assert set(column(folder, "clients.csv", "hostile", attack="none")) == {"0"}
 
 
-def test_each_method_has_its_own_robust_function_and_fallbacks_are_reported(make, caplog):
-    functions = {"krum": 0.4, "median": 0.4, "trimmed-mean": 0.05, "multi-krum": 0.2, "mean": 0.2}
-    methods = [{"name": "fedavg", "label": key, "robust": {"name": key, "hostile": f}} for key, f in functions.items()]
-    methods.append({"name": "paa", "clusters": 2, "robust": {"name": "krum", "hostile": 0.4}})
+def test_each_method_has_its_own_robust_function_and_fallbacks_in_small_clusters_are_reported(make):
+    methods = [{"name": "fedavg", "label": key, "robust": {"name": key}} for key in ("multi-krum", "median", "mean")]
+    methods.append({"name": "paa", "clusters": 3, "robust": {"name": "krum"}})
 
     folder = run(make(None, methods, rounds=2))
 
     text, numbers = report(folder)
     used = {one["method"]: list(one["usage"]["functions"]) for one in numbers["methods"]}
     assert "median" in used.pop("paa")
-    assert used == {key: [{"krum": "median", "trimmed-mean": "mean"}.get(key, key)] for key in functions}
-    assert "krum: krum (hostile 0.4) falls back to the median for 6 updates" in caplog.text
-    assert "krum used the median in place of krum in 2 of 2 rounds" in text
+    assert used == {key: [key] for key in ("multi-krum", "median", "mean")}
+    assert "paa used the median in place of krum" in text
     assert "| multi-krum (hostile 0.2) | equal | none |" in text
-    assert re.findall(r"Caution: (.*) have equal run hashes", "\n".join(numbers["cautions"])) == [
-        "krum-alpha0.5, median-alpha0.5",
-        "trimmed-mean-alpha0.5, mean-alpha0.5",
-    ]
-    shared = run(make(None, ["fedavg"], "shared", robust={"name": "multi-krum"}, rounds=2))
-    assert heads(shared) == [heads(folder)[3]]
+    shared = run(make(None, ["fedavg", "local"], "shared", robust={"name": "multi-krum"}, rounds=2))
+    assert heads(shared)[0] == heads(folder)[0]
+
+
+@pytest.mark.parametrize(
+    ("name", "robust", "message"),
+    [
+        ("fedavg", {"name": "krum", "hostile": 0.4}, "krum (hostile 0.4) is only the median for 6 updates per round"),
+        ("paa", {"name": "trimmed-mean", "hostile": 0.1}, "is only the mean for 6 updates per round"),
+        ("fedavg", {"name": "multi-krum", "hostile": 0.1}, "raise robust.hostile"),
+        ("fedproto", {"name": "median"}, "fedproto averages no models, so median cannot apply"),
+        ("local", {"name": "median"}, "local averages no models"),
+    ],
+)
+def test_a_robust_function_that_cannot_apply_is_refused(make, name, robust, message):
+    with pytest.raises(ExperimentError, match=re.escape(message)):
+        make(None, [{"name": name, "robust": robust}])
 
 
 def test_a_wrong_robust_table_names_its_method(make):
@@ -281,7 +297,7 @@ def test_the_table_has_each_methods_aggregation_and_weights(make):
     table = [line.split(" | ") for line in text.split("## ")[1].splitlines() if line.startswith("| ")][1:]
     assert [(cells[4], cells[5]) for cells in table] == [
         ("mean; server optimiser adam (eta 0.03, beta1 0.9, beta2 0.99, tau 0.001)", "samples"),
-        ("mean", "equal"),
+        ("mean", "samples"),
         ("mean; 2 clusters", "equal"),
         ("mean; averaging by class; server learning rate 1.25", "equal"),
         ("mean of the clients' class prototypes", "-"),
@@ -344,36 +360,6 @@ def test_poisoned_needs_an_answer_and_can_take_a_seed_per_client(make, tmp_path)
     assert (len(seeds) >= 4, len(set(seeds))) == (True, 2)
 
 
-def test_editing_a_dictionary_reaches_no_other_client(make):
-    rules = """class Edits(Attack):
-    name = "edits"
-    def send(self, seen):
-        for model in (seen.own.received, seen.honest[0].tensors):
-            model.update({name: 0 * tensor for name, tensor in model.items()})
-        return seen.own.tensors
-class Mine(Mechanism):
-    name = "mine"
-    def train(self, local):
-        update = super().train(local)
-        local.received.clear()
-        return update
-    def screen(self, gathered):
-        assert all(np.abs(update.delta).max() < 0.05 for update in gathered.sent)
-        gathered.sent[0].received.clear()
-        assert gathered.sent[1].received
-        return range(6)
-    def fee(self, gathered, result):
-        assert gathered.sent[0].received
-        result.newcomers.clear()
-        return 0.05
-"""
-
-    edited = run(make(rules, attack={"name": "edits"}))
-
-    plain = run(make(MINE + "    def train(self, local): return super().train(local)", into="plain"))
-    assert column(edited, "clients.csv", "loss") == column(plain, "clients.csv", "loss")
-
-
 def test_settings_may_be_optional_literal_or_tuples(make):
     rules = f"""from typing import Literal
 {MINE}    keep: int | None = None
@@ -424,15 +410,6 @@ def test_a_module_beside_the_rules_is_imported_and_hashed(make, tmp_path):
     assert heads(run(make(UNUSUAL, into="second", rounds=1))) != heads(first)
     make(MINE, into="third")
     assert ("beside" in sys.modules, str(tmp_path) in sys.path) == (False, False)
-
-
-def test_a_released_run_is_pinned_to_its_rule_file_without_the_imports(make, tmp_path):
-    (tmp_path / "beside.py").write_text("RATE = 0.1")
-    folder = run(make(UNUSUAL, rounds=1))
-    pin = folder.run(folder.plans[0]).path / "code.sha256"
-    pin.write_text(f"{sha256((tmp_path / 'rules.py').read_bytes()).hexdigest()}  rules.py\n")
-
-    assert heads(run(folder)) == heads(folder)
 
 
 def test_factories_and_lambdas_reach_worker_processes(make, tmp_path):

@@ -11,11 +11,11 @@ from ._comparison import ATTACKER_PAY, Comparison, Condition, Measure
 from ._report_markup import markdown_text
 from ._screening import SCREENING_KINDS
 from ._usage_text import NOT_RECORDED, divergence_text, method_usage, some_runs, usage_cautions
-from .file import CENTRALISED, MAX_SCORED_CLIENTS, SITES, Experiment, HostileClients
+from .file import CENTRALISED, EQUAL_STEPS_EDITION, MAX_SCORED_CLIENTS, SITES, Experiment, HostileClients
 from .outdated import has_larger_delta
 from .results import last_measures
 from .run_task import with_fedavg_defaults
-from .stored_defaults import EQUAL_STEPS_EDITION, SAMPLING_EDITION, stored_table_defaults, stored_training
+from .stored_defaults import SAMPLING_EDITION, stored_table_defaults, stored_training
 
 _TABLE_ADVICE = (
     "By default, a network trains on tables with Newton's method and differential privacy: "

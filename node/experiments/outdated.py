@@ -12,8 +12,7 @@ from bflnode.fl.dp.accounting import FIXED_DELTA_EDITION
 from bflnode.node.config.toml_file import parse_table
 
 from ._growth import StoredFolder
-from .file import Experiment, MethodEntry
-from .stored_defaults import EQUAL_STEPS_EDITION
+from .file import EQUAL_STEPS_EDITION, Experiment, MethodEntry
 
 FIXED_DELTA_FORMAT = 2
 """The `format` of a folder of edition 12 in which the method `private` defaults to delta 1e-5, and not to n^-1.1."""

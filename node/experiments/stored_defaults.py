@@ -7,7 +7,7 @@ from typing import Any
 from bflnode.fl.train.settings import PLAIN, SiteTraining, TrainingOptions
 from bflnode.node.tasks.task_file import DEFAULTS, Training
 
-from .file import Experiment, MethodEntry
+from .file import EQUAL_STEPS_EDITION, Experiment, MethodEntry
 from .run_task import LOCAL, entry_training, is_linear, is_plain, with_table_defaults
 from .task import TASK_LABEL
 
@@ -26,11 +26,8 @@ SECOND_BASELINE_EDITION = 9
 SAMPLING_EDITION = 12
 """From this edition on, an absent client follows its cluster, and the last round scores absent clients too."""
 
-EQUAL_STEPS_EDITION = 13
-"""From this edition on, all methods take the same local steps, and the baselines weight clients by their samples."""
-
 _FORMER_MIN_STEPS = 20
-"""Before that edition, only `prior-rows` and a node's baseline had a minimum."""
+"""Before `EQUAL_STEPS_EDITION`, only `prior-rows` and a node's baseline had a minimum."""
 
 
 def stored_table_defaults(experiment: Experiment) -> Experiment:

@@ -93,6 +93,16 @@ def test_the_report_states_the_training_of_the_stored_edition(make, edition, tas
     assert ("Caution: local trains less" in text) == (edition < 7)
 
 
+def test_a_stored_experiment_keeps_the_learning_rate_of_its_encoders_head(make):
+    folder = make(None, ["fedavg"], encoder="resnet18", rounds=10)
+
+    rates = [
+        one.experiment.training.learning_rate for one in (open_folder(folder.path), stored_with(folder, edition=12))
+    ]
+
+    assert rates == [0.002, 0.01]
+
+
 def test_a_finished_run_of_an_earlier_edition_is_named_and_reported_with_its_delta(make, caplog):
     folder = run(make(None, ["private"], **SMALL))
     assert FIXED_DELTA in report(folder)

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.data.class_rates import ClassRates
+from bflnode.fl.data.class_rates import EQUAL, ClassRates
 from bflnode.fl.data.manifest import SEVERAL_INPUTS
 from bflnode.fl.data.samples import DatasetError, as_float
 from bflnode.fl.recipes.installation import RecipeConfig, RecipeError
@@ -63,7 +63,7 @@ class OwnModel:
     def _prior(self) -> tuple[float, ...]:
         if self.counts and self.smooths_rates:
             return ClassRates.of_counts(self.counts).values
-        return self.counts or (self.rates.values if self.rates else ())
+        return self.counts or (self.rates.values if self.rates and self.rates.source != EQUAL else ())
 
     def assess(self) -> Assessment:
         """Test the model on the dataset's test split."""

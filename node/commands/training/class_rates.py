@@ -65,6 +65,19 @@ def rated_predictor(home: "Home", found: "Model", which: str, rates: str) -> "Pr
     return predictor.with_rates(wanted)
 
 
+def fitted_to_format(predictor: "Predictor", form: str) -> "Predictor":
+    """The predictor to export. A state dict cannot hold pooled rates if the head has no bias, which a warning says."""
+    from bflnode.fl.data.class_rates import POOLED, ClassRates, equal_rates_notice
+    from bflnode.fl.models.task_model import head_bias
+
+    rates = predictor.rates
+    if form != "state-dict" or rates is None or rates.source != POOLED or head_bias(predictor.model):
+        return predictor
+    remedy = "its head has no bias, so add the logarithms of `load_model(FILE).class_rates.values` to its logits"
+    warn(equal_rates_notice(f"{remedy}, with the FILE of `bflnode task result --described`", "This state dict"))
+    return predictor.with_rates(ClassRates.equal(predictor.model.classes))
+
+
 def announce_rates(
     found: "Model", predictor: "Predictor | None" = None, command: str = "", stated: "ClassRates | None" = None
 ) -> dict[str, Any]:

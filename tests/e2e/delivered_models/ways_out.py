@@ -98,7 +98,7 @@ class Ways:
         return self._load("FILE")
 
     def predicted(self) -> Any:
-        rates = " --class-rates equal" * (self.rates == "equal")
+        rates = f" --class-rates {self.rates}" * (self.rates in ("equal", "pooled"))
         return self._predict(f"model predict {self.samples.file} {self._choice()}{rates}")
 
     def described_file(self) -> Any:
@@ -106,13 +106,12 @@ class Ways:
         return self._load("FILE")
 
     def exported(self) -> Any:
-        """Like `model predict`, it has the site's class rates unless it is given others."""
-        rates = ["--class-rates", "equal"] * (self.rates == "equal")
+        rates = ["--class-rates", "site"] * (self.rates == "site")
         ask(self.site, f"model export -o FILE --force --task {self.task} --which {self.model} {' '.join(rates)}")
         return self._load("FILE")
 
     def from_home(self) -> Any:
-        rates = "equal" if self.rates == "equal" else None
+        rates = self.results.model().class_rates.values if self.rates in ("equal", "pooled") else None
         code = self.task if self.task in NOTEBOOKS else None  # which is approved for another interpreter
         model = bflnode.load_model(self.site, task=self.task, which=self.model, class_rates=rates, recipe=code)
         return self._apply(model)

@@ -68,14 +68,15 @@ def true_labels(kind):
 
 
 class Choice:
-    """The global model or the site's own, as arguments of each way out. A global model gets equal class rates."""
+    """The global model or the site's own, as arguments of each way out. A global model gets its file's rates."""
 
     def __init__(self, name, which, scores):
         self.score = [one for one in scores if one["kind"] == which and one["class_rates"] != "site"]
         self.score = (self.score or [one for one in scores if one["kind"] == which])[0]
-        has_rates = which == "global" and self.score["class_rates"] == "equal"
-        self.flags = f"--home {HOME} --task 0 --which {which}" + " --class-rates equal" * has_rates
-        self.arguments = {"class_rates": "equal"} if has_rates else {}
+        rates = self.score["class_rates"]
+        has_rates = which == "global" and rates in ("equal", "pooled")
+        self.flags = f"--home {HOME} --task 0 --which {which}" + f" --class-rates {rates}" * has_rates
+        self.arguments = {"class_rates": rates} if has_rates else {}
         if which != "global":
             self.arguments["site"] = SITE
         elif name == "site-differs":  # otherwise the call concerns no site

@@ -219,7 +219,8 @@ def open_predictor(
         dataset = load_shard(data_path(run), exact=False) if is_imported else None
         rates = ClassRates.of_counts(counts) if kind == GLOBAL and counts and assumes_equal_rates(found) else None
         own = OwnModel(run, parse(weights, model.table), () if kind == GLOBAL else counts, rates, source.smooths_rates)
-        yield build(dataset, None, False, rates=rates, own=own)
+        predictor = build(dataset, None, False, rates=rates, own=own)
+        yield predictor if rates else predictor.as_shared()
 
 
 def training_counts(home: Home, found: Model) -> tuple[int, ...]:

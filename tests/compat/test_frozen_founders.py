@@ -134,7 +134,7 @@ def test_founders_upgrade_publish_the_founding_task_again_and_learn(number, shor
         wait_until_cancelled(folder, SITES, ["0"])
         read("task", "publish", 0, "--set", "seed=1", "--yes", *north)
         for home in (north, south):
-            eventually("it is pending", lambda home=home: read("task", "pending", *home))
+            eventually("it is pending", lambda home=home: bool(read("task", "pending", *home)))
             read("task", "approve", 1, *home)
         wait_for_tasks([folder / "north"], ("1",))
     finally:

@@ -94,7 +94,7 @@ def test_a_network_is_updated_and_upgraded_as_the_page_says_and_its_tasks_lose_n
         wait_for_tasks([first.root], ("1",))
 
         read(*publish, "later")
-        eventually("task 2 is pending", lambda: read("task", "pending", "--home", last.root))
+        eventually("task 2 is pending", lambda: bool(read("task", "pending", "--home", last.root)))
         read("task", "approve", 2, "--home", last.root)
         wait_for_tasks([last.root], ("2",))
     finally:
@@ -112,7 +112,7 @@ def test_a_network_is_updated_and_upgraded_as_the_page_says_and_its_tasks_lose_n
 def shown(home: Home, task: int) -> dict:
     """A task as a node shows it, once the node has it."""
     command = ("task", "show", task, "--json", "--home", home.root)
-    return json.loads(eventually(f"{home.root} has task {task}", lambda: run(*command).stdout))
+    return json.loads(eventually(f"{home.root} has task {task}", lambda: run(*command).stdout or None))
 
 
 def copy_files(network: Network, target: Home) -> None:

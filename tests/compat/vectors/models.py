@@ -33,7 +33,7 @@ from bflnode.fl.sums.task import MEAN, NEWTON, SumTask
 from bflnode.fl.tables.schemas.columns import NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.compression import MAGIC
-from bflnode.fl.tensors.weights import DType, TensorSpec, TensorTable, serialize
+from bflnode.fl.tensors.weights import CLASS_COUNTS, DType, TensorSpec, TensorTable, parse, serialize
 from bflnode.node.workers import worker_protocol as jobs
 from bflnode.node.workers.worker_jobs import run_job
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
@@ -206,6 +206,35 @@ def group_models(folder: Path) -> Iterator[bytes]:
         for variant in (job, replace(job, weights=WEIGHTS, uses_median_statistics=True)):
             _run(variant)
             yield _read(*outputs)
+
+
+def class_counts(folder: Path) -> Iterator[bytes]:
+    """The counts of groups and of all, from plausible and from absurd claims. One update has no counts."""
+    files = Files(folder)
+    groups = jobs.RuleSettings("prior-rows", "mean", shared_permille=0, has_group_models=True)
+    rules = groups, replace(groups, combination="median", shared_permille=300, has_group_models=False)
+    claims = integers("counts", 21, 40).reshape(7, 3) + 30, integers("absurd", 21, 1).reshape(7, 3) * (2**63 - 1)
+    for rule, claimed, samples in product(rules, claims, (WEIGHTS, (2**63 - 1, *WEIGHTS[1:]))):
+        job = replace(_aggregate_job(files, rule), samples=samples)
+        for path, counts in zip(job.input_paths[1:], claimed, strict=False):
+            Path(path).write_bytes(serialize(parse(_read(path), files.task_model.table) | {CLASS_COUNTS: counts}))
+        three = replace(job, labels=(0, 0, 1, 0, 1, 1, 2), output_paths=(*job.output_paths, files.write()))
+        for variant in (job, three, replace(three, result_clusters=(0, 1) * rule.has_group_models)):
+            _run(variant)
+            yield _read(*variant.output_paths)
+
+
+def compressed_class_counts(folder: Path) -> Iterator[bytes]:
+    """The counts that follow the codes of an 8-bit update."""
+    files = Files(folder)
+    layout = compressed_format(files.task_model)
+    _, scales_at, codes_at = layout.sections
+    scales = np.abs(dense("scales", (codes_at - scales_at) // 4)).astype("<f4")
+    codes = integers("codes", layout.size_bytes - codes_at, 127).astype("i1")
+    update = files.write(MAGIC + scales.tobytes() + codes.tobytes() + np.array([41, -2, 17], "<i8").tobytes())
+    job = jobs.AggregateJob(MLP, (update,), (1,), (0,), (files.write(),), jobs.RuleSettings("prior-rows"))
+    _run(replace(job, base_paths=(files.model("base"),), classes=CLASSES[:1], samples=(60,)))
+    yield _read(*job.output_paths)
 
 
 def results_of_groups(folder: Path) -> Iterator[bytes]:
@@ -483,6 +512,8 @@ EXACT: dict[str, Callable[[Path], Iterator[bytes]]] = {
     "named sites": named_sites,
     "kept clusters": kept_clusters,
     "calibration of skewed outcomes": skewed_rounds,
+    "class counts": class_counts,
+    "class counts of a compressed update": compressed_class_counts,
 }
 
 WITH_RECIPE = {"similarities of an own model": own_similarities, "coalitions of an own model": own_coalitions}

@@ -134,6 +134,12 @@ def take(kind, results, way, file, choice):
     return {}
 
 
+def saved(which, choice):
+    """The tensors of a saved file. Those of a file with class counts get their rates when they are loaded."""
+    tensors = load_file(f"files/{which}.save")
+    return choice.model.classifier.state_dict() if "~class_counts" in tensors else tensors
+
+
 def main(name, *ways):
     """Each way is WHICH.WAY. They must include `model` and `save` of both models."""
     kind = KINDS[name]
@@ -152,9 +158,7 @@ def main(name, *ways):
 
     site_model = choices["personalised"].model  # a site scores the global model with its personal layers
     references = {
-        which: expected(
-            kind, one, site_model.classifier.state_dict() | load_file(f"files/{which}.save"), one.model.class_names
-        )
+        which: expected(kind, one, site_model.classifier.state_dict() | saved(which, one), one.model.class_names)
         for which, one in choices.items()
     }
     Path("notebook.json").write_text(json.dumps({"cells": cells, "notices": notices, "references": references}))

@@ -3,6 +3,7 @@
 import json
 import re
 from html import escape
+from itertools import product
 
 import numpy as np
 import pytest
@@ -23,6 +24,8 @@ def patients(count, rate, seed):
     inputs = draw.normal(0.35 + 0.25 * is_ill[:, None, None, None], 0.2, (count, 1, 1, 2)).clip(0, 1)
     return inputs.astype("f"), np.where(is_ill, "ill", "well")
 
+
+RESULT = "task result --described"
 
 NEW = torch.tensor(patients(2000, 0.1, 2)[0])
 
@@ -46,10 +49,10 @@ def test_each_column_is_the_score_of_the_call_in_its_note(trained):
     table = results.accuracy("loss")
     calls = dict(re.findall(r"^(\w+): (model\(.*?\))", "\n".join(table.notes), re.MULTILINE))
 
-    assert table.headings[2:-1] == [*calls] == ["global", "global_site", "global_equal", "personalised", "local_only"]
+    assert table.headings[2:-1] == [*calls] == ["global", "global_site", "personalised", "local_only"]
     shown = ["site", "round", "global", "personalised", "local_only", "served"]
     assert str(table).splitlines()[1].split() == re.findall("<th>(.*?)</th>", table.to_html()) == shown
-    means = [np.mean([row[column] for row in table.records]) for column in ("global_site", "global_equal")]
+    means = [np.mean([row["global_site"] for row in table.records])]
     assert [*map(float, re.findall(r"rates: mean ([\d.]+)", " ".join(table.notes)))] == pytest.approx(means, abs=1e-3)
     for row in table.records:
         test = load_shard(net.nodes[row["site"]].home.shard).test
@@ -72,16 +75,43 @@ def test_a_temporary_testnet_prints_summaries_and_keeps_the_details(trained):
     assert net.training(0).on_chain()[0].startswith("Kept on the chain for good: each site's participation")
 
 
-def test_the_module_has_the_pooled_rates_and_its_file_only_on_request(trained, tmp_path):
-    _, results, _, said = trained
-    model, plain = results.model(), bflnode.load_model(results.save(tmp_path / "plain"))
-    assert said[-1].startswith("The saved file assumes that all classes are equally frequent")
-    pooled = bflnode.load_model(results.save(tmp_path / "pooled", class_rates="pooled"))
+def test_every_way_gives_every_site_the_same_model_with_the_pooled_rates(trained, tmp_path, monkeypatch):
+    net, results, _, said = trained
+    monkeypatch.chdir(tmp_path)
+    model, files = results.model(), [results.save("saved")]
+    for site, line in product("ab", ("model export --which global --task", "model get --described --task", RESULT)):
+        files.append(tmp_path / f"{len(files)}.safetensors")
+        done = run(*line.split(), "risk", "-o", files[-1], "--json", "--home", net.nodes[site].home.root)
+        assert json.loads(done.stdout)["class_rates"] == model.class_rates.to_json(), line
+        said.append(done.stderr)
+    loaded = [*map(bflnode.load_model, files), net.nodes["a"].training("risk").wait(300).model()]
 
-    assert model.class_rates.values == pytest.approx((0.1, 0.9), abs=0.001)
-    assert mean_risk(model) == pytest.approx(0.1, abs=0.03)
-    assert (plain.id, mean_risk(plain) > 0.2) == (model.id, True)
-    assert mean_risk(pooled) == pytest.approx(mean_risk(model), rel=1e-5)
+    assert model.class_rates.values == pytest.approx((0.1, 0.9), abs=0.02)
+    assert mean_risk(model) == pytest.approx(0.1, abs=0.04)
+    assert {(one.id, mean_risk(one), mean_risk(one.classifier)) for one in loaded} == {
+        (model.id, *[mean_risk(model)] * 2)
+    }
+    assert mean_risk(bflnode.load_model(files[0], class_rates="equal")) > 0.2
+    assert not any("equally frequent" in line for line in said)
+
+
+def test_the_chain_has_no_counts_and_the_consent_says_where_they_show(trained):
+    net, *_ = trained
+    task = read("task", "show", "risk", "--home", net.home.root)
+
+    assert [np.ptp(one["histogram"]) for one in task["participants"]] == [0, 0]
+    assert "show its approximate class rates" in net.training("risk").on_chain()[0]
+    assert "class rates" not in net.training("idle").on_chain()[0]
+
+
+def test_a_task_of_another_strategy_starts_from_the_result_under_its_id(trained, tmp_path):
+    net, results, *_ = trained
+    settings = {"rule": "paa", "similarity": "updates", "initial": str(results.save(tmp_path / "start"))}
+    later = net.train("linear", rounds=1, name="later", **settings).wait(300)
+
+    task = read("task", "show", "later", "--home", net.home.root)
+    assert task["specification"]["initial_model"] == results.model().id
+    assert later.model().class_rates is None
 
 
 def test_a_built_in_model_of_floats_is_not_exported_as_one_of_bytes(trained, tmp_path):
@@ -91,35 +121,20 @@ def test_a_built_in_model_of_floats_is_not_exported_as_one_of_bytes(trained, tmp
         assert run_onnx(graph, NEW.numpy())[0] == pytest.approx(expected, abs=1e-4)
 
 
-def test_one_site_alone_gets_its_class_rates_only_on_request(trained):
-    net, results, _, said = trained
-    alone = net.nodes["a"].training("risk").wait(300)
-    model, notice = alone.model(), said[-1]
-    [row] = alone.accuracy("loss").records
-
-    assert (model.class_rates.source, mean_risk(model)) == ("equal", mean_risk(results.model(class_rates="equal")))
-    assert 'class_rates="site"' in notice
-    assert alone.model(class_rates="site").class_rates.values == pytest.approx((0.05, 0.95), abs=0.001)
-    assert row["global"] == row["global_equal"] != row["global_site"]
-
-
-def test_the_advice_of_task_result_gives_the_probabilities_for_given_rates(trained, tmp_path, monkeypatch):
+def test_a_site_gets_its_own_or_given_rates_on_request(trained, tmp_path, monkeypatch):
     net, results, *_ = trained
     monkeypatch.chdir(tmp_path)
     np.savez("new.npz", inputs=NEW)
-    home, rates = ("--home", net.home.root), "well=99,ill=1"
-    done = run("task", "result", "risk", "--json", *home)
-    assert json.loads(done.stdout)["class_rates"] == {"source": "equal", "values": [0.5, 0.5]}
-    with pytest.raises(ValueError, match="task result --described"):
-        bflnode.load_model("risk.safetensors")
+    choice = "--task", "risk", "--home", net.home.root, "--class-rates"
 
-    read(*re.search("`bflnode (model get .*?) CLASS", done.stderr)[1].split(), rates, *home)
-    rows = read("model", "predict", "new.npz", "--task", "risk", "--class-rates", rates, *home)["predictions"]
+    read("model", "get", "-o", "FILE", *choice, "well=99,ill=1")
+    rows = read("model", "predict", "new.npz", *choice, "well=99,ill=1")["predictions"]
 
     risks = [mean_risk(bflnode.load_model("FILE")), np.mean([row["probabilities"][0] for row in rows])]
     assert risks == pytest.approx([mean_risk(results.model(class_rates={"ill": 0.01, "well": 0.99}))] * 2, rel=1e-3)
-    evaluated = read("model", "eval", "--task", "risk", "--class-rates", "equal", *home)
-    assert evaluated["loss"] == pytest.approx(results.accuracy("loss").records[0]["global_equal"])
+    assert results.model("a", which="global").class_rates.values == pytest.approx((0.05, 0.95), abs=0.001)
+    evaluated = read("model", "eval", *choice, "pooled")
+    assert evaluated["loss"] == pytest.approx(results.accuracy("loss").records[0]["global"])
 
 
 def test_rates_are_refused_where_they_would_count_twice(trained):

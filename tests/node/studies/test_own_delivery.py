@@ -12,8 +12,6 @@ from torch import nn
 
 import bflnode
 from bflnode.datasets import load_shard
-from bflnode.fl.recipes import calls
-from bflnode.node.operations import own_predictor
 from bflnode.studies import StudyError, connect, start_testnet
 from tests.node.command_line import complaint, read, run
 
@@ -82,24 +80,26 @@ def test_each_delivery_of_a_classifier_has_the_reported_loss(trained, test):
 
     losses = [-np.log(np.asarray(one)[np.arange(len(test)), test.labels]).mean() for one in probabilities]
     assert [*losses, read("model", "eval", *choice)["loss"]] == pytest.approx([reported] * 6, rel=1e-4)
-    pooled = results.model()
-    losses = [
-        nn.functional.cross_entropy(one(inputs), torch.tensor(test.labels)) for one in (pooled, pooled.classifier)
-    ]
-    assert [one.item() for one in losses] == pytest.approx([rows[0]["global"], rows[0]["global_equal"]], rel=1e-4)
 
 
-def test_one_process_gives_each_site_the_score_of_its_own_process(trained, monkeypatch):
+def test_each_delivery_of_the_global_model_has_the_pooled_rates(trained, test):
     net, task, _ = trained
-    start, started, earlier = calls.RecipeProcess, [], set(calls._processes)
-    monkeypatch.setattr(calls, "RecipeProcess", lambda *arguments: started.append(arguments) or start(*arguments))
+    results, inputs = task.wait(), torch.tensor(test.inputs)
+    choice, pooled, mine = (
+        ("--home", net.home.root, "--task", "net", "--which", "global"),
+        results.model(),
+        Net().eval(),
+    )
+    read("model", "export", "--format", "state-dict", "-o", "weights", *choice)
+    mine.load_state_dict(load_file("weights"), strict=True)
 
-    shared = task.wait(0).accuracy("loss").rows
-    assert (len(started), set(calls._processes) - earlier) == (1, set())
-
-    monkeypatch.setattr(own_predictor, "_can_share", lambda *_: False)
-    assert task.wait(0).accuracy("loss").rows == shared
-    assert len(started) == 1 + len(net.nodes)
+    losses = [
+        nn.functional.cross_entropy(one(inputs), torch.tensor(test.labels)) for one in (pooled, pooled.classifier, mine)
+    ]
+    assert [one.item() for one in losses] == pytest.approx(
+        [results.accuracy("loss").records[0]["global"]] * 3, rel=1e-4
+    )
+    assert pooled.class_rates.source == "pooled"
 
 
 def test_a_model_with_its_own_loss_predicts_arrays_with_the_reported_loss(trained, test):

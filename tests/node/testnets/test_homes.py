@@ -17,6 +17,7 @@ from bflnode.consensus.codec.types import TOKEN
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.loaders import datasets
 from bflnode.fl.models.architectures import UnknownArchitecture, architecture
+from bflnode.fl.models.task_model import task_model
 from bflnode.node.commands.operations._testnet_setup import DATASETS
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
@@ -89,7 +90,9 @@ def test_every_home_holds_the_tasks_files_and_no_samples_that_its_rules_do_not_n
 
     assert (specification.probe_set, specification.validation_set) == (bytes(32), bytes(32))
     for home in made.homes:
-        assert BlobStore(home.blobs).size(specification.initial_model) == specification.model_bytes
+        assert (
+            BlobStore(home.blobs).size(specification.initial_model) == task_model(specification.architecture).size_bytes
+        )
         assert [path.name for path in home.blobs.glob("??/*")] == [specification.initial_model.hex()]
         assert home.test_set.exists()
 

@@ -33,9 +33,9 @@ Outcome = Literal["better", "worse", "cannot tell"]
 """The federated model's result against the local-only one, by a two-sided test at the 5 % level."""
 
 Obstacle = Literal["", "few samples", "no losses", "repeated rows", "rare class"]
-"""Why no test was possible: fewer than `MIN_UNITS` samples or persons, only the metrics of the whole split, or test
-rows with copies in the training data. With a `rare class`, the test still chooses the served model, but its interval
-is too narrow for `better` or `worse`."""
+"""Why there is no `better` or `worse`: fewer than `MIN_UNITS` samples or persons, only the metrics of the whole split,
+test rows with copies in the training data, or a rare class. Only repeated rows keep the comparison from choosing the
+served model."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +101,8 @@ class Verdict:
     def favours_local(self) -> bool:
         """Whether the local-only model should be served, which needs less evidence than the outcome `worse`."""
         if self.margin is None:
-            return self.obstacle == "no losses" and -self.difference > NEGLIGIBLE * abs(self.federated)
+            can_choose = self.obstacle != "repeated rows" and self.samples != 1
+            return can_choose and -self.difference > NEGLIGIBLE * abs(self.federated)
         return -self.difference > MIN_STANDARD_ERRORS * self.margin / CONFIDENT
 
 
@@ -154,40 +155,43 @@ def _paired_test(
     lead = ours - theirs if metric == "accuracy" else theirs - ours
     found = Verdict(model, round_number, metric, ours, theirs, federated.samples, lead)
     error = _standard_error_of(metric, federated, alone)
-    if isinstance(error, str):
-        return replace(found, obstacle=error)
-    margin = CONFIDENT * error
+    margin = None if error is None else CONFIDENT * error
+    if 0 < (federated.samples if federated.units is None else len(np.unique(federated.units))) < MIN_UNITS:
+        return replace(found, margin=margin, obstacle="few samples")
+    if margin is None:
+        return replace(found, obstacle="no losses")
     return replace(
         found, margin=margin, outcome="better" if lead > margin else "worse" if -lead > margin else "cannot tell"
     )
 
 
-def standard_error(gains: NDArray[np.float64], units: NDArray[Any] | None = None) -> float | None:
-    """The standard error of the mean of paired differences; None with fewer than `MIN_UNITS` samples or persons.
+def standard_error(
+    gains: NDArray[np.float64], units: NDArray[Any] | None = None, min_units: int = MIN_UNITS
+) -> float | None:
+    """The standard error of the mean of paired differences; None with fewer than `min_units` samples or persons.
 
     The samples of one person are not independent, so their deviations are summed first.
     """
-    if len(gains) < MIN_UNITS:
+    if len(gains) < min_units:
         return None
     deviations = gains - gains.mean()
     if units is not None:
         deviations = np.bincount(np.unique(units, return_inverse=True)[1], deviations).astype(np.float64)
     count = len(deviations)
-    return None if count < MIN_UNITS else sqrt(count / (count - 1) * float(deviations @ deviations)) / len(gains)
+    return None if count < min_units else sqrt(count / (count - 1) * float(deviations @ deviations)) / len(gains)
 
 
-def _standard_error_of(metric: str, federated: Measured, alone: Measured) -> float | Obstacle:
+def _standard_error_of(metric: str, federated: Measured, alone: Measured) -> float | None:
     if federated.has_own_metrics:
-        count = federated.samples if federated.units is None else len(np.unique(federated.units))
-        return "few samples" if 0 < count < MIN_UNITS else "no losses"
+        return None
     if metric == "accuracy" and federated.samples:
-        error = standard_error(_accuracy_gains(federated, alone), federated.units)
+        error = standard_error(_accuracy_gains(federated, alone), federated.units, min_units=2)
         # One more disagreement keeps a few unanimous samples from looking certain (Agresti and Min 2005).
-        return "few samples" if error is None else sqrt(error**2 + 1 / federated.samples**2)
+        return None if error is None else sqrt(error**2 + 1 / federated.samples**2)
     if metric == "accuracy" or federated.losses is None or alone.losses is None:
-        return "no losses"
-    if (error := standard_error(alone.losses - federated.losses, federated.units)) is None:
-        return "few samples"
+        return None
+    if (error := standard_error(alone.losses - federated.losses, federated.units, min_units=2)) is None:
+        return None
     # The losses are squared errors, and a - b = (a² - b²) / (a + b).
     return error / (federated.metrics[metric] + alone.metrics[metric] or 1) if metric == "rmse" else error
 

@@ -61,10 +61,21 @@ def test_training_rows_count_against_the_federated_model_but_never_for_it():
     assert judge(*pair(1, 40), all_rows=pair(9, 200)) == judge(*pair(1, 40))
 
 
+@pytest.mark.parametrize(
+    ("samples", "hits", "favours_local"), [(18, 2, True), (6, 1, True), (18, 17, False), (1, 0, False)]
+)
+def test_few_samples_choose_a_far_better_model_without_a_verdict(samples, hits, favours_local):
+    federated, alone = (
+        Measured({"accuracy": count / samples}, samples, hits=np.arange(samples) < count) for count in (hits, samples)
+    )
+    found = judge(federated, alone, is_table=False)
+    assert (found.outcome, found.obstacle, found.favours_local) == ("cannot tell", "few samples", favours_local)
+
+
 def test_the_test_counts_persons():
     federated, alone = pair(-9)
     few = judge(replace(federated, units=np.arange(100) % 19), alone)
-    assert (few.outcome, few.obstacle, few.favours_local) == ("cannot tell", "few samples", False)
+    assert (few.outcome, few.obstacle, few.favours_local) == ("cannot tell", "few samples", True)
     copies = (by_losses(np.repeat(one.losses, 9), np.repeat(np.arange(100), 9)) for one in pair(1))
     assert judge(*copies).margin == pytest.approx(judge(*pair(1)).margin)
 
@@ -127,7 +138,7 @@ def test_a_rare_class_does_not_let_training_rows_speak_for_the_federated_model()
 
 @pytest.mark.parametrize("names", [("loss", "accuracy"), ("accuracy",)])
 @pytest.mark.parametrize(("samples", "obstacle"), [(19, "few samples"), (20, "no losses"), (0, "no losses")])
-def test_an_own_evaluate_needs_20_samples_to_change_the_served_model(names, samples, obstacle):
+def test_an_own_evaluate_changes_the_served_model_by_its_totals(names, samples, obstacle):
     models = {"loss": 2.0, "accuracy": 0.1}, {"loss": 1.0, "accuracy": 0.9}
     found = judge(*(Assessment({name: one[name] for name in names}, samples).measured for one in models), False)
-    assert (found.metric, found.obstacle, found.favours_local) == (names[0], obstacle, obstacle == "no losses")
+    assert (found.metric, found.obstacle, found.favours_local) == (names[0], obstacle, True)

@@ -60,7 +60,7 @@ def run_bflnode(testnet: Testnet, model_file: Path) -> list[float]:
             if not (node.status or {}).get("settled_rounds"):
                 failures.check(processes.statuses(testnet))
             time.sleep(LOOK_S)
-        export = ("model", "get", "--home", first.root, "-o", model_file)
+        export = ("model", "get", "--raw", "--home", first.root, "-o", model_file)
         subprocess.run([sys.executable, "-P", "-m", "bflnode.node.cli", *export], check=True, stdout=subprocess.DEVNULL)
     finally:
         processes.down(testnet)

@@ -122,6 +122,8 @@ class SiteScores:
     """Why that task's model has no `previous_verdict`, as a clause."""
     mean_check: MeanCheck | None = None
     """The global model's means for a numeric target. None in releases before 0.11."""
+    previous_served_verdict: Verdict | None = None
+    """As `previous_verdict`, for the two tasks' models in service, unless both are the global ones."""
 
 
 def have_same_outcomes(first: LabelledData, second: LabelledData) -> bool:

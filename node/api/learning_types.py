@@ -856,6 +856,10 @@ class Model(Consequences):
     """Added by commands that have waited for the file, if it is still arriving."""
     withheld: NotRequired[str]
     """If the file is not here and peers do not send it to this node: the reason, and where to get it."""
+    group: NotRequired["Group"]
+    """If this is a group's model: that group."""
+    refusal: NotRequired[str]
+    """If nothing shows that this default model suits the site, because it is in no group: the groups, and the step."""
     personalisation: str
     """How a site adapts the model to its data: `none`, `label-prior`, `fine-tuning`, `newton-steps` or `blend`."""
     has_prior: bool
@@ -919,3 +923,5 @@ class Result(Model):
     """Those of the `cautions` that report no fault, such as a site that joined late."""
     groups: list[Group]
     """Empty if all sites hold the result."""
+    own_cluster: NotRequired[int]
+    """At a site in one of the `groups`: its number. That group's model is the site's global model."""

@@ -78,7 +78,7 @@ def classes_text(names: Sequence[str]) -> str:
 
 
 def is_result_suitable(site: SiteModels) -> bool:
-    """Whether advice may name the global model. A group's sites need their shared model instead."""
+    """Whether advice may name the global model. A site that is alone in its cluster needs its shared model."""
     return bool(site["result"]) and not site.get("has_group_model")
 
 
@@ -186,8 +186,8 @@ class PoorFit(NamedTuple):
 
 def poor_fit(site: SiteModels) -> PoorFit:
     """Explain a global model that is no better than a constant. The labels are doubted only if nothing learns them."""
-    if site.get("has_group_model"):
-        return PoorFit("This site's group has its own model, which `bflnode model predict --no-prior` applies.", "")
+    if site.get("cluster", 0) is None:
+        return PoorFit("The sites have formed groups, and this site is in none of them.", "")
     if "label_warning" in site:  # it has the cause: reversed labels are learnt at the site as well as correct ones
         return PoorFit("", "")
     if "mean_warning" in site:  # it has the cause
@@ -241,12 +241,14 @@ def mean_warning(site: SiteModels, *, is_private: bool) -> str:
 
 
 def previous_text(site: SiteModels) -> str:
-    """The global model beside that of the last comparable task; empty if there is none, or if a warning says it."""
+    """The comparisons with the last comparable task; empty if there is none, or if a warning has them."""
     if (previous := site.get("previous")) is None or previous_warning(site):
         return ""
-    if previous["verdict"] is None:
-        return f"No comparison with task {previous['task_number']}: {previous['reason']}."
-    return change_text(previous["verdict"], previous["task_number"])
+    number, shared, served = previous["task_number"], previous["verdict"], previous.get("served_verdict")
+    if shared is None:
+        return f"No comparison with task {number}: {previous['reason']}."
+    shown = [served or shared, *[shared] * (served is not None and shared["outcome"] == "worse")]
+    return " ".join(change_text(one, number) for one in shown)
 
 
 def written_score_text(site: SiteModels, written: AppliedModel | None) -> str:
@@ -264,16 +266,18 @@ def written_score_text(site: SiteModels, written: AppliedModel | None) -> str:
     return ""
 
 
-def previous_warning(site: SiteModels) -> str:
-    """The warning if the global model is clearly worse than that task's; otherwise empty."""
-    previous = site.get("previous")
-    if previous is None or (found := previous["verdict"]) is None or found["outcome"] != "worse":
+def previous_warning(site: SiteModels, *, is_global: bool = False) -> str:
+    """The warning if the model in service, or the global one, is clearly worse than that task's; otherwise empty."""
+    if (previous := site.get("previous")) is None or (shared := previous["verdict"]) is None:
         return ""
-    number = previous["task_number"]
+    found = shared if is_global else previous.get("served_verdict") or shared
+    if found["outcome"] != "worse":
+        return ""
+    number, which = previous["task_number"], f" --which {GLOBAL}" * (found is shared)
     return (
         f"{change_text(found, number)} A site's data may be wrong, or the task may have more noise or other settings. "
-        f"`bflnode model use {number}` selects the earlier task, and `bflnode model export --task {number} --which "
-        "global` writes its model again, even if its file was overwritten."
+        f"`bflnode model use {number}` selects the earlier task, and `bflnode model export --task {number}{which}` "
+        "writes its model again, even if its file was overwritten."
     )
 
 

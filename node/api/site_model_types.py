@@ -5,7 +5,7 @@ from typing import Final, Literal, NotRequired, TypedDict
 from ._dataset_choice import ChoiceFacts
 
 GLOBAL: Final = "global"
-"""The task's result."""
+"""The task's result; at a site in a group, that group's model."""
 
 PERSONALISED: Final = "personalised"
 
@@ -18,7 +18,7 @@ BEST_ROUND: Final = "best-round"
 """The model that the task's `select` chose."""
 
 PREVIOUS: Final = "previous"
-"""The global model of the last comparable task. It is only scored, and never chosen."""
+"""A model of the last comparable task. It is only scored, and never chosen."""
 
 BEST_MODEL: Final = "best"
 
@@ -76,8 +76,8 @@ class Verdict(TypedDict):
     """Half the width of the difference's 95 % confidence interval; None if no test was possible."""
     outcome: Literal["better", "worse", "cannot tell"]
     obstacle: Literal["", "few samples", "no losses", "repeated rows", "rare class"]
-    """Why no test was possible: fewer than 20 samples or persons, no losses per sample, or test rows with copies in
-    the training data. `rare class`: one of two classes has fewer than 20 persons, so `margin` can be too small, and
+    """Why there is no `better` or `worse`: fewer than 20 samples or persons, no losses per sample, test rows with
+    copies in the training data, or fewer than 20 persons in one of two classes. Any `margin` can then be too small, and
     only chooses the served model."""
     task_steps: NotRequired[int]
     """This site's optimiser steps in the task. Absent for tables, private tasks and a recipe's own loop."""
@@ -101,11 +101,13 @@ class AgainstAlone(TypedDict):
 
 
 class PreviousScore(TypedDict):
-    """The global model of the last comparable task, on the same test samples as this task's global model."""
+    """The models of the last comparable task, on the same test samples as this task's."""
 
     task_number: int
     verdict: Verdict | None
     """This task's global model (`federated`) against the earlier one (`alone`); None if that was not scored."""
+    served_verdict: NotRequired[Verdict | None]
+    """The same for the models in service, with the `model` `best`; None if both are the global ones, or unscored."""
     reason: str
     """Without a `verdict`: why not, as a clause."""
 
@@ -140,9 +142,11 @@ class SiteModels(TypedDict):
     scores: list[ModelScore]
     """A global model that assumes equal class rates comes twice: with the site's rates, then as its file is."""
     result: str
-    """The id of the global model; empty if the task has none."""
+    """The id of the global model, which is its group's at a site in a group; empty if the task has none."""
+    cluster: NotRequired[int | None]
+    """Present if the sites have formed groups: the number of this site's; None if it is in none, or alone."""
     has_group_model: NotRequired[bool]
-    """The site's shared model is that of its group, and the global model is another one."""
+    """The site's shared model is not its global model, as when it is alone in its cluster."""
     default: str
     """The kind of model that is served unless another scores higher."""
     best: str

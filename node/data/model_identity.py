@@ -29,10 +29,12 @@ def origin_text(model: "Model") -> str:
 
     This is a file format: `task_files.described_kind` recognises a site's model by it.
     """
-    applied = model.get("applied")
+    applied, text = model.get("applied"), identity_text(model)
+    if "group" in model and (applied is None or applied["id"] == model["id"]):
+        text += f", cluster {model['group']['cluster']}"
     if applied is None or (applied["id"] == model["id"] and applied["class_rates"] in (None, "equal", "pooled")):
-        return identity_text(model)
-    return f"{identity_text(model)}; applied: {applied_text(applied)}"
+        return text
+    return f"{text}; applied: {applied_text(applied)}"
 
 
 def identity_headers(model: "Model") -> tuple[tuple[str, str], ...]:
@@ -42,4 +44,5 @@ def identity_headers(model: "Model") -> tuple[tuple[str, str], ...]:
         ("bflnode-task-name", quote(model["task_name"], safe="")),
         ("bflnode-round", str(model["round"])),
         ("bflnode-model", model["id"]),
+        *([("bflnode-cluster", str(model["group"]["cluster"]))] if "group" in model else []),
     )

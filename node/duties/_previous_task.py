@@ -1,8 +1,8 @@
-"""Finds the earlier task whose global model is scored beside a task's own, on the site's present test rows."""
+"""Finds the earlier task whose models are scored beside a task's own, on the site's present test rows."""
 
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 
 from bflnode.consensus.chain.task import Task
@@ -12,15 +12,15 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.class_rates import SITE
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.api.site_model_types import PREVIOUS
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, PREVIOUS
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import UsedData
 from bflnode.node.privacy.guarantee import is_of_table
-from bflnode.node.privacy.outputs.final_scores import SiteFiles, SiteTask, site_task
+from bflnode.node.privacy.outputs.final_scores import SiteFiles, SiteTask, last_scores, site_files, site_task
 from bflnode.node.state.results import description_files
 from bflnode.node.state.served_task import has_stopped_training, was_cancelled
-from bflnode.node.task_profile import profile_of
-from bflnode.node.workers.worker_protocol import Candidate, SiteScoreJob
+from bflnode.node.task_profile import Personalisation, profile_of
+from bflnode.node.workers.worker_protocol import Candidate, Memory, SiteScoreJob
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.task_archives import MissingArchiveError
 
@@ -30,7 +30,7 @@ MAX_SEARCHED_TASKS = 100
 
 @dataclass(frozen=True, slots=True)
 class PreviousTask:
-    """The last comparable task, with the job that scores its global model, or else the obstacle as a clause."""
+    """The last comparable task, with the job that scores its global and its served model, or else the obstacle."""
 
     number: int
     job: SiteScoreJob | None = None
@@ -103,6 +103,22 @@ def _prepared(part: SiteTask, files: SiteFiles, used: UsedData, store: DatasetSt
     model = Candidate(
         PREVIOUS, part.round, str(blobs.path(part.result)), None, profile.personalisation, class_rates=rates
     )
+    models = (model, *_served(part, store, blobs, is_built_in=is_built_in))
     content = b"" if manifest == NO_BLOB else blobs.path(manifest).read_bytes()
-    job = SiteScoreJob(earlier.specification.architecture, str(data), (model,), PREVIOUS, manifest=content)
+    job = SiteScoreJob(earlier.specification.architecture, str(data), models, PREVIOUS, manifest=content)
     return PreviousTask(earlier.number, job)
+
+
+def _served(part: SiteTask, store: DatasetStore, blobs: BlobStore, *, is_built_in: bool) -> list[Candidate]:
+    """The earlier task's model in service, unless that is the global one. An own loop's would need its local state."""
+    profile, files = profile_of(part.task), site_files(store, part)
+    best = stored.scores.best if (stored := last_scores(store.home, files)) else ""
+    if best == LOCAL_ONLY and is_built_in and (local := files.local):
+        is_trained, adapted = profile.trains_baseline and not is_of_table(part.task.terms), Personalisation.LABEL_PRIOR
+        return [Candidate(LOCAL_ONLY, local.round, str(local.path), None, adapted, is_personalised=is_trained)]
+    is_served = files.default == PERSONALISED and best != GLOBAL
+    if not (is_served and (profile.defines_inputs or profile.trains_module) and blobs.has(part.received)):
+        return []
+    memory = None if files.personal is None else Memory(str(files.personal.path), share=1.0)
+    model = Candidate(PREVIOUS, part.round, str(blobs.path(part.received)), memory, profile.personalisation)
+    return [replace(model, is_personalised=True, smooths_rates=profile.smooths_rates)]

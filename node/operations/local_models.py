@@ -45,7 +45,7 @@ from bflnode.node.workers.worker_protocol import Memory
 from bflnode.storage.home_lock import running_pid
 
 from .errors import OperationError
-from .results import fetch_result, require_obtainable, site_weights
+from .results import announce_group, fetch_site_result, require_obtainable, site_weights
 from .waiting import ignore
 
 FETCH_WAIT_S = 10.0
@@ -145,7 +145,8 @@ def chosen_kind(found: Model, which: str, notify: Notify) -> str:
             raise OperationError(f"the node does not report its {which} model: restart it with this version")
         return which
     is_global = (site["best"] if which == BEST_MODEL else which) == GLOBAL
-    findings = previous_warning(site), site.get("mean_warning") if is_global else "", site.get("label_warning")
+    previous = previous_warning(site, is_global=is_global)
+    findings = previous, site.get("mean_warning") if is_global else "", site.get("label_warning")
     of_all_models = [*site["warnings"][: site["is_uninformative"]], *filter(None, findings)]
     for warning in of_all_models if which else site["warnings"]:
         if warning != NEW_SPLIT_WARNING:  # it belongs beside a score
@@ -166,16 +167,18 @@ def chosen_kind(found: Model, which: str, notify: Notify) -> str:
 
 
 def global_model(home: Home, found: Model, notify: Notify) -> Model:
-    """The result of a model's task, on this disk. If the sites formed groups, `notify` learns which of them it fits."""
-    if "has_group_model" in found.get("site", ()):
-        with open_reader(home) as reader:
-            result = reader.result(task=found["task"])
-        for note in result["notes"] if result["groups"] else ():
-            notify(note)
-    if "site" in found and found["site"]["result"] == found["id"]:
+    """The global model of a model's task, on this disk. At a site in a group, it is that group's model."""
+    site = found.get("site")
+    if site is not None and site.get("cluster") is not None and "group" in found:
+        announce_group(found, notify)
+        return found
+    if site is not None and site["result"] == found["id"] and "cluster" not in site:
         return {**found, "origin": f"global model of round {found['round']}"}
     with open_reader(home) as reader:
-        return fetch_result(reader, found["task"], "", notify)
+        result = fetch_site_result(reader, found["task"], "", notify)
+    for note in result["notes"] if result["groups"] else ():
+        notify(note)
+    return result
 
 
 class HomeWork:

@@ -12,6 +12,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.formatting import printable
 from bflnode.node.privacy.outputs.stored_models import RESTORE_ADVICE, DamagedModelError, StoredModel, read_latest_model
 from bflnode.node.queries.reader import Reader
+from bflnode.node.state.result_groups import group_origin
 from bflnode.node.wait_notices import Notify
 
 from .errors import NotReadyError, OperationError
@@ -33,13 +34,43 @@ def fetch_result(
         found = reader.result(task=reference, number=number, cluster=cluster)
         if found["is_stored"]:
             return found
-        require_obtainable(found)
+        _require_sent(found)
         download = _check_search(reader, f"the {found['origin']}", found["id"], started_s)
         notify(f"fetching the {found['origin']}: {download}" if download else f"looking for the {found['origin']}")
 
 
+def fetch_site_result(
+    reader: Reader, reference: str, number: str = "", notify: Notify = ignore, cluster: int | None = None
+) -> Result:
+    """`fetch_result`, but at a site in a group by default that group's model.
+
+    Raises:
+        OperationError: the site has to choose a group.
+    """
+    if cluster is None:
+        found = reader.result(task=reference, number=number)
+        if refusal := found.get("refusal"):
+            raise OperationError(refusal)
+        cluster = found.get("own_cluster")
+    found = fetch_result(reader, reference, number, notify, cluster)
+    announce_group(found, notify)
+    return found
+
+
+def announce_group(found: Model, notify: Notify) -> None:
+    """Name the group whose model this is, if any."""
+    if group := found.get("group"):
+        notify(printable(f"The sites have formed groups: this is the {group_origin(group)}."))
+
+
 def require_obtainable(found: Model) -> None:
-    """Raise `OperationError` if peers do not send this node a model that it lacks."""
+    """Raise `OperationError` if the site has to choose a group, or peers do not send it a model that it lacks."""
+    if refusal := found.get("refusal"):
+        raise OperationError(refusal)
+    _require_sent(found)
+
+
+def _require_sent(found: Model) -> None:
     if reason := found.get("withheld"):
         raise OperationError(f"this node does not get the {found['origin']}: {reason}")
 

@@ -412,11 +412,14 @@ class Pages:
     async def _task(self, request: Request) -> Context:
         found = await self._ask(lambda node: node.task(request.path_params["task"]))
         model = await self._maybe(lambda node: node.model(task=found["id"]))
+        result = await self._maybe(lambda node: node.result(found["id"]))
+        if result is not None and (own := result.get("own_cluster")) is not None:
+            result = await self._maybe(lambda node: node.result(found["id"], cluster=own))
         return {
             **await self._overview(found, _before(request)),
             "model": model,
             "curves": await self._curves.of(model),
-            "result": await self._maybe(lambda node: node.result(found["id"])),
+            "result": result,
             "analysis": await self._maybe(lambda node: node.analysis(found["id"])),
         }
 

@@ -17,7 +17,7 @@ from urllib.parse import quote
 
 import trio
 from starlette.requests import Request
-from starlette.responses import FileResponse, Response
+from starlette.responses import Response
 
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.fl.data.samples import DatasetError
@@ -81,6 +81,7 @@ class StewardPages:
             task: self._task,
             f"{task}/results.zip": partial(self._download, views.analysis_archive),
             f"{task}/model": self._model,
+            f"{task}/model-in-service": partial(self._download, views.served_model),
             f"{task}/proof": self._proof,
             f"{INBOX_PATH}/datasets": partial(self._show, "datasets", views.datasets),
             WITHDRAW: partial(self._show, "withdraw", views.withdrawals),
@@ -196,8 +197,7 @@ class StewardPages:
 
     async def _model(self, request: Request) -> Response:
         number, cluster = (request.query_params.get(key, "") for key in ("round", "cluster"))
-        name, path = await self._run(request, self._views.model, request.path_params["task"], number, cluster)
-        return FileResponse(path, headers=_attachment(name), media_type="application/octet-stream")
+        return await self._download(partial(self._views.model, number=number, cluster=cluster), request)
 
 
 def _attachment(name: str) -> dict[str, str]:

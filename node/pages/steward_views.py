@@ -19,6 +19,7 @@ from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import summary
 from bflnode.node.formatting import hex_digits, short, task_title
+from bflnode.node.operations.downloads import served_file, shared_file
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.disclosure.objections import own_objections
 from bflnode.node.privacy.gate import Gate
@@ -106,7 +107,8 @@ class StewardViews:
             "dataset_choice": choice_text(choice) if (choice := recorded_choice(gate.ledger, found["id"])) else "",
             "objections": own_objections(self._home, found["id"]),
             "analysis": None if found["has_model"] else _maybe(lambda: self._reader.analysis(found["id"])),
-            "result": _maybe(lambda: self._reader.result(found["id"])) if found["has_model"] else None,
+            "model": _maybe(lambda: self._reader.model(task=found["id"])) if found["has_model"] else None,
+            "result": _maybe(lambda: self._result(found, "", "", may_refuse=False)[0]) if found["has_model"] else None,
             "best_result": _maybe(lambda: self._reader.result(found["id"], BEST)) if found.get("selection") else None,
         }
         if task is not None and is_open and (is_reopened or not (decision or has_joined)):
@@ -209,13 +211,18 @@ class StewardViews:
                 archive.writestr(name, data)
         return f"{_stem(task)}.zip", content.getvalue()
 
-    def model(self, reference: str, number: str, cluster: str = "") -> tuple[str, str]:
-        """The download name and the path of a task's global model or a cluster's, by default after the last round."""
+    def model(self, reference: str, number: str, cluster: str = "") -> tuple[str, bytes]:
+        """The file of a task's global model or a cluster's, by default after the last round."""
         task = self._reader.task(reference)
         found, name = self._result(task, number, cluster)
-        if not found["is_stored"] or found["path"] is None:
+        if not (found["is_stored"] or "withheld" in found):
             raise InspectionError("the node is still looking for the model among its peers: try again in a minute")
-        return name, found["path"]
+        return name, shared_file(self._home, found)
+
+    def served_model(self, reference: str) -> tuple[str, bytes]:
+        """The file of a task's model in service."""
+        task = self._reader.task(reference)
+        return f"{_stem(task)}-in-service.safetensors", served_file(self._home, self._reader.model(task=task["id"]))
 
     def proof(self, reference: str, number: str, cluster: str = "") -> tuple[str, bytes]:
         """The proof of an analysis' result or of `model`, for `proof check`."""
@@ -225,15 +232,19 @@ class StewardViews:
             proof = self._reader.proof(kind="analysis", reference=state or "", task=task["id"])
             return f"{_stem(task)}.proof", bytes.fromhex(proof["proof"])
         found, name = self._result(task, number, cluster)
-        proven_round = number if number and not cluster else str(found["round"])
+        proven_round = number if number and not cluster and "group" not in found else str(found["round"])
         proof = self._reader.proof(kind="result", reference=found["id"], number=proven_round, task=task["id"])
         return f"{name}.proof", bytes.fromhex(proof["proof"])
 
-    def _result(self, task: Task, number: str, cluster: str) -> tuple[Result, str]:
-        """A model and the name of its file."""
+    def _result(self, task: Task, number: str, cluster: str, *, may_refuse: bool = True) -> tuple[Result, str]:
+        """A model, by default that of the site's group, and the name of its file."""
         if cluster and not (cluster.isascii() and cluster.isdigit() and len(cluster) < 10):
             raise InspectionError("the cluster must be a number: use a link on the task's page")
         found = self._reader.result(task["id"], number, int(cluster) if cluster else None)
+        if may_refuse and "refusal" in found:
+            raise InspectionError(found["refusal"])
+        if not cluster and "own_cluster" in found:
+            return self._result(task, number, str(found["own_cluster"]))
         suffix = f"-cluster-{cluster}" if cluster else ""
         return found, f"{_stem(task)}-round-{found['round']}{suffix}.safetensors"
 

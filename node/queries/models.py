@@ -339,7 +339,9 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
     of_global = _global_verdict(scores, verdict, is_table=is_of_table(task.terms))
     if of_global := with_steps(of_global, store.home, task.id):
         site["global_verdict"] = of_global
-    if task.terms is not None and has_group_models(task.terms) and part.has_trained and any(part.result):
+    if part.has_groups:
+        site["cluster"] = part.cluster
+    if (part.has_groups or has_group_models(task.terms)) and part.has_trained and any(part.result):
         site["has_group_model"] = part.received != part.result
     if scores.is_uninformative:
         site["has_noise"] = task.terms is not None and task.terms.epsilon_milli > 0
@@ -347,7 +349,9 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         site["has_informative_own_model"] = scores.has_informative_own_model
     if scores.models and not has_new_split and (previous := previous_score(scores)):
         is_doubted = _label_finding(store, files, scores) or _has_open_finding(store, files.dataset)
-        site["previous"] = {**previous, "verdict": None, "reason": _DOUBTED_LABELS} if is_doubted else previous
+        site["previous"] = (
+            {**previous, "verdict": None, "served_verdict": None, "reason": _DOUBTED_LABELS} if is_doubted else previous
+        )
     if scores.absent_classes:
         site["absent_classes"] = class_labels(scores.absent_classes, found["class_names"])
         site["untested_classes"] = class_labels(scores.untested_classes, found["class_names"])
@@ -374,8 +378,8 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
             site["image_advice"] = POLARITY_ADVICE
         subject = "the labels and the images' polarity" if has_images else "the labels"
         site["label_warning"] = f"Check {subject}: {finding}{effect}. Then {ways_out}."
-        if site.get("has_group_model"):
-            site["label_warning"] += " This site's group has its own model, so the other groups may just differ."
+        if part.has_groups:
+            site["label_warning"] += " The sites have formed groups, so the other groups may just differ."
     _add_means(site, scores, task)
     site["warnings"] = [*_warnings(site, task), *filter(None, [site.get("mean_warning"), site.get("label_warning")])]
     if has_new_split and scores.models:
@@ -445,7 +449,7 @@ def _command(score: ModelMetrics, files: SiteFiles, can_predict: bool) -> str:
         option = " --no-prior" if profile.personalisation is Personalisation.NONE else " --prior"
     if not can_predict:
         rates = " --class-rates site" if (score.kind, score.class_rates) == (GLOBAL, SITE) else ""
-        return f"model get --described -o FILE --task {task.number}{option.removesuffix(' --no-prior')}{rates}"
+        return f"model get -o FILE --task {task.number}{option.removesuffix(' --no-prior')}{rates}"
     output = "" if profile.has_classes else " -o OUTPUT.npz"
     return f"model predict FILE{output} --task {task.number}{option}"
 
@@ -480,7 +484,8 @@ def _add_means(site: SiteModels, scores: SiteScores, task: Task) -> None:
 def _warnings(site: SiteModels, task: Task) -> list[str]:
     warnings, best = [], site["best"]
     if site["is_uninformative"]:
-        warnings.append("The task's result is no better than a constant prediction on this site's test data.")
+        name = "The task's result" if site.get("cluster") is None else f"The model of cluster {site['cluster']}"
+        warnings.append(f"{name} is no better than a constant prediction on this site's test data.")
         warnings[0] += f" {poor_fit(site).cause}".rstrip()
     warnings += filter(None, [previous_warning(site)])
     if task.status is TaskStatus.CANCELLED and "baseline_rounds_left" in site:

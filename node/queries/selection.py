@@ -159,13 +159,13 @@ def best_cautions(state: StateReader, found: "ProvenResult", account: AccountId)
     ):
         cautions.append(
             "The sites scored their cluster models, and this global model may be much worse: write those with "
-            f"`bflnode model get --task {task.number} --round {found.round} --cluster N --described -o FILE`."
+            f"`bflnode model get --task {task.number} --round {found.round} --cluster N -o FILE`."
         )
     return cautions
 
 
 def group_result(state: StateReader, found: "ProvenResult", groups: Sequence[Group], cluster: int) -> "ProvenResult":
-    """The model of one of a result's groups, in the round that made it.
+    """The model of one of a result's groups, in the round that made it. The next number selects the result itself.
 
     Raises:
         InspectionError: there is no such group.
@@ -174,7 +174,12 @@ def group_result(state: StateReader, found: "ProvenResult", groups: Sequence[Gro
 
     group = next((one for one in groups if one["cluster"] == cluster), None)
     if group is None:
-        there = f"it has {clusters_text(groups)}" if groups else "all sites share one model, so leave out the cluster"
+        whole = len(found.settled.aggregation.centroids) if found.settled.aggregation else 0
+        if groups and cluster == whole:
+            return found
+        there = "all sites share one model, so leave out the cluster"
+        if groups:
+            there = f"it has {clusters_text(groups)}, and {whole} selects the result for all sites"
         name = found.task.specification.name
         raise InspectionError(f"learning round {found.round} of task {name} has no cluster {cluster}: {there}")
     settled = SETTLED.get(state, settled_key(found.task.id, group["round"]))
@@ -188,7 +193,7 @@ def find_group(
     """`group_result` for any round; None unless it has groups with models of their own members only."""
     from bflnode.consensus.lightclient.proof_file import describe_result
 
-    if cluster is None or isinstance(record, LearningRound) or not has_group_models(task.terms):
+    if cluster is None or isinstance(record, LearningRound) or task.terms is None or not task.keeps_bases:
         return None
     groups = result_groups(state, task, record, names)
     return group_result(state, describe_result(task, record), groups, cluster) if groups else None
@@ -199,6 +204,13 @@ def round_group_cautions(state: StateReader, found: "ProvenResult", groups: Sequ
     kept = [] if found.is_initial else kept_result_cautions(state, found.settled)
     is_last = found.round == last_successful_round(state, found.task)
     return group_cautions(found.task, found.round, groups, is_last=is_last) + kept
+
+
+def single_update_cautions(found: "ProvenResult") -> list[str]:
+    """A sentence if a cluster's model was made from one update."""
+    if found.cluster is None or found.members != 1:
+        return []
+    return [f"The model of cluster {found.cluster} is a single site's update: do not share it."]
 
 
 def result_origin(found: "ProvenResult") -> str:

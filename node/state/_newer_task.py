@@ -9,14 +9,21 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import Home
 from bflnode.node.task_profile import profile_of
 
-from .served_task import has_stopped_training, last_successful_round, read_choice, trusted_tasks, was_cancelled
+from .served_task import (
+    has_stopped_training,
+    has_trained,
+    last_successful_round,
+    read_choice,
+    trusted_tasks,
+    was_cancelled,
+)
 
 
 def newer_task_caution(genesis: Genesis, state: StateReader, account: AccountId, home: Home, served: Task) -> str:
     """A sentence that names the newest finished task after `served`; empty if there is none.
 
-    Any member can publish a task, so only the owner's trusted tasks count, and those that the served task's requester
-    has published under the same name.
+    Any member can publish a task, so only the owner's trusted tasks count, those that the site has trained in, and
+    those that the served task's requester has published under the same name.
 
     Raises:
         HomeError: the choice or the approvals cannot be read.
@@ -24,13 +31,19 @@ def newer_task_caution(genesis: Genesis, state: StateReader, account: AccountId,
     later = [task for task in all_tasks(state) if task.number > served.number and _has_final_model(state, task)]
     if not later:
         return ""
-    trusted = {task.id for key in lineage(state, account) for task in trusted_tasks(genesis, later, key, home)}
+    keys = lineage(state, account)
+    trusted = {task.id for key in keys for task in trusted_tasks(genesis, later, key, home)}
     is_chosen, series = bool(read_choice(home)), (served.requester, served.specification.name)
     for task in reversed(later):
         news = f"This is the model of task {served.number}, and task {task.number} has a newer one"
         if task.id in trusted and is_chosen:
             return f"{news}. `model use` has chosen the older task: `bflnode model use --clear` switches."
-        if task.id not in trusted and (task.requester, task.specification.name) == series:
+        is_first_own = has_trained(state, task, keys) and not has_trained(state, served, keys)
+        is_related = (is_first_own and served.requester not in keys) or (
+            task.requester,
+            task.specification.name,
+        ) == series
+        if task.id not in trusted and is_related:
             return f"{news}. This site has not approved that task: `bflnode model use {task.number}` switches."
     return ""
 

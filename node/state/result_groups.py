@@ -1,4 +1,4 @@
-"""The groups of sites that have their own models beside a task's result, and the caution that says so."""
+"""The groups of sites that have their own models beside a task's result, and the sentences that name them."""
 
 from collections.abc import Mapping, Sequence
 
@@ -9,7 +9,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.registration import is_expelled
 from bflnode.consensus.rounds.screening import LEFT_OUT
-from bflnode.consensus.store.membership import current_key, is_removed
+from bflnode.consensus.store.membership import current_key, is_removed, lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.learning_types import Group
@@ -19,7 +19,7 @@ from bflnode.node.task_profile import profile_of
 
 from ._group_names import names_text, split_names
 from .results import has_cluster_models, received_model
-from .served_task import last_successful_round
+from .served_task import has_trained, last_successful_round
 
 MAX_NAMED_SITES = 6
 """A sentence names at most this many sites of one group, and counts the others."""
@@ -38,18 +38,55 @@ def result_groups(
     `names` maps names to accounts.
     """
     aggregation = settled.aggregation
-    if aggregation is None or task.terms is None or optimiser_of(task.terms) or not profile_of(task).has_clusters:
+    if aggregation is None or optimiser_of(task.terms) or not profile_of(task).has_clusters:
         return []
-    number, result = settled.slot.number, aggregation.outputs[-1]
+    number, result = settled.slot.number, NO_BLOB if task.terms is None else aggregation.outputs[-1]
     models = aggregation.outputs[: len(aggregation.centroids)]
     groups = [_group(label, model, number, result) for label, model in enumerate(models)]
     for position, label in zip(settled.included, aggregation.labels, strict=True):
         groups[label]["sites"].append(account_text(settled.clients[position].account))
-    if state is not None and has_group_models(task.terms):
+    if state is not None and task.keeps_bases:
         _add_absent_sites(state, settled, groups, result)
     for group in groups:
         group["names"] = [account_label(site, names) for site in group["sites"]]
     return groups if len(groups) > len(models) or has_cluster_models(settled) else []
+
+
+def final_groups(state: StateReader, task: Task, names: Mapping[str, str]) -> list[Group]:
+    """The `result_groups` of a task's last round with a result."""
+    settled = SETTLED.get(state, settled_key(task.id, last_successful_round(state, task)))
+    return [] if settled is None else result_groups(state, task, settled, names)
+
+
+def own_group(state: StateReader, task: Task, groups: Sequence[Group], account: AccountId) -> Group | None:
+    """The group whose model is an account's global model; None if the site has never trained, or is alone.
+
+    The model of a site that is alone in its cluster is its own update, which must not pass for a model to share.
+    """
+    if not (groups and has_trained(state, task, keys := lineage(state, account))):
+        return None
+    own = {account_text(key) for key in keys}
+    return next((one for one in shared_groups(groups) if not own.isdisjoint(one["sites"])), None)
+
+
+def shared_groups(groups: Sequence[Group]) -> list[Group]:
+    """The groups of several sites."""
+    return [one for one in groups if len(one["sites"]) > 1]
+
+
+def group_origin(group: Group) -> str:
+    """Such as `model of cluster 1 (a, b) of round 7`."""
+    return f"model of {clusters_text([group])} of round {group['round']}"
+
+
+def choice_refusal(task: Task, groups: Sequence[Group], number: int = 0) -> str:
+    """Why a site outside these groups has to choose among them, and how; `number` names an earlier round."""
+    chosen = f"--task {task.number}{f' --round {number}' * bool(number)} --cluster N"
+    return (
+        f"the sites of task {task.number} have a model per group, and this site is in none of them: "
+        f"{clusters_text(shared_groups(groups) or groups)}. Score each on your data with "
+        f"`bflnode model eval {chosen}`, and write the best with `bflnode model get {chosen} -o FILE`"
+    )
 
 
 def _group(cluster: int, model: BlobId, number: int, result: BlobId) -> Group:
@@ -137,13 +174,10 @@ def joint_rounds_command(task: Task) -> str:
     return f"bflnode task publish --name joint-{task.number} {settings}"
 
 
-def group_cautions(
-    task: Task, number: int, groups: Sequence[Group], *, is_last: bool, advice: str = "", joint: str = ""
-) -> list[str]:
-    """For users of a round's result: the `result_groups`, which of them the result fits, and how to get their models.
+def group_cautions(task: Task, number: int, groups: Sequence[Group], *, is_last: bool) -> list[str]:
+    """For those who get a round's result and not a group's model: the groups, and how to get their models.
 
-    Clusters are numbered anew in every round, so the default `advice` selects the round unless it `is_last`.
-    `joint` replaces the command that continues the task.
+    Clusters are numbered anew in every round, so the advice selects the round unless it `is_last`.
     """
     if not groups or not has_group_models(task.terms):
         return []
@@ -152,42 +186,30 @@ def group_cautions(
         fit = "The result is a mean that fits none of them in particular, and can be much worse than their own models"
     else:
         fit = f"The result is cluster {fitted['cluster']}'s model, and can be much worse at the other sites"
-    advice = advice or _advice(task, number, is_last)
-    joint = joint or f"`{joint_rounds_command(task)}`"
     return [
-        f"After round {number}, {_groups_text(groups)}. {fit}. Get a cluster's model with {advice}. "
-        "For a single model, continue the finished task with `clusters = 1`: "
-        f"{joint}. Sites that were set apart then take part again, and no single model can fit "
-        "groups whose labels conflict."
+        f"After round {number}, {_groups_text(groups)}. {fit}. Get a cluster's model with "
+        f"{_advice(task, number, is_last)}. For a single model, continue the finished task with `clusters = 1`: "
+        f"`{joint_rounds_command(task)}`."
     ]
 
 
 def _advice(task: Task, number: int, is_last: bool) -> str:
     if is_last:
-        command = f"bflnode task result {task.number} --cluster N --described -o FILE"
-        return f"`{command}`, or in Python with `results.model(cluster=N)`"
+        return f"`bflnode task result {task.number} --cluster N`, or in Python with `results.model(cluster=N)`"
     if task.best is not None and task.best.round == number:
-        command = f"bflnode task result {task.number} --best --cluster N --described -o FILE"
+        command = f"bflnode task result {task.number} --best --cluster N"
         return f"`{command}`, or in Python with `results.model(best=True, cluster=N)`"
-    return f"`bflnode model get --task {task.number} --round {number} --cluster N --described -o FILE`"
+    return f"`bflnode model get --task {task.number} --round {number} --cluster N -o FILE`"
 
 
-def last_group_cautions(
-    state: StateReader, task: Task, names: Mapping[str, str], advice: str = "", joint: str = ""
-) -> list[str]:
-    """`group_cautions` for a task's latest result; for a table's clusters, what their scores mean."""
+def group_remarks(state: StateReader, task: Task, names: Mapping[str, str]) -> list[str]:
+    """The groups of a task's latest round, if it has group models or clusters a table."""
     has_clustered_table = task.terms is not None and task.terms.schema != NO_BLOB and task.specification.clusters > 1
     number = last_successful_round(state, task) if has_group_models(task.terms) or has_clustered_table else 0
     if not number or (settled := SETTLED.get(state, settled_key(task.id, number))) is None:
         return []
     groups = result_groups(state, task, settled, names)
-    if groups and not has_group_models(task.terms):
-        return [
-            f"After round {number}, {_groups_text(groups)}. In the scores of a round, a site's global model is its "
-            "cluster's. The task's single result (`--which global`) can be much worse."
-        ]
-    cautions = group_cautions(task, number, groups, is_last=True, advice=advice, joint=joint)
-    return cautions + kept_result_cautions(state, settled)
+    return [f"After round {number}, {_groups_text(groups)}."] * bool(groups) + kept_result_cautions(state, settled)
 
 
 def _groups_text(groups: Sequence[Group]) -> str:

@@ -1,6 +1,7 @@
 """The task whose model a node serves when a request names none. Other members cannot change it."""
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 from bflnode.consensus.chain.genesis import Genesis
@@ -10,7 +11,7 @@ from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.rounds.sums import has_failed
 from bflnode.consensus.store.archive import SUMMARIES
 from bflnode.consensus.store.membership import lineage
-from bflnode.consensus.store.tables import SETTLED, all_tasks, settled_key
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.task_profile import profile_of
@@ -63,8 +64,9 @@ def trusted_tasks(genesis: Genesis, tasks: Sequence[Task], account: AccountId, h
 def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: Home | None) -> Task | None:
     """The chosen task, else the newest trusted task with a trained model, else the first that may still get one.
 
-    A task that has finished comes before any that runs, and that before any that was cancelled. A task
-    that its requester's node may have cancelled for a site's wrong data replaces no earlier model.
+    A task that the site has published or trained in comes before any other. Then a task that has finished comes before
+    any that runs, and that before any that was cancelled. A task that its requester's node may have cancelled for a
+    site's wrong data replaces no earlier model.
 
     Returns:
         None if no task is chosen or trusted.
@@ -81,16 +83,26 @@ def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: 
                 "`bflnode model use` with a task or --clear"
             )
         return chosen
-    own = {task.id for key in lineage(state, account) for task in trusted_tasks(genesis, tasks, key, home)}
+    keys = lineage(state, account)
+    own = {task.id for key in keys for task in trusted_tasks(genesis, tasks, key, home)}
     trusted = [task for task in tasks if task.id in own and profile_of(task).has_model]
-    preferred = sorted(trusted, key=_serving_order)
+    preferred = sorted(trusted, key=partial(_serving_order, state, keys))
     trained = next((task for task in preferred if last_successful_round(state, task)), None)
     return trained or min(trusted, key=lambda task: task.status is TaskStatus.CANCELLED, default=None)
 
 
-def _serving_order(task: Task) -> tuple[bool, bool, bool, int]:
+def _serving_order(state: StateReader, keys: Sequence[AccountId], task: Task) -> tuple[int, ...]:
     is_suspect = was_cancelled(task) and profile_of(task).is_cancelled_early
-    return is_suspect, was_cancelled(task), not has_stopped_training(task), task.number if is_suspect else -task.number
+    is_foreign = task.requester not in keys and not has_trained(state, task, keys)
+    age = task.number if is_suspect else -task.number
+    return is_suspect, is_foreign, was_cancelled(task), not has_stopped_training(task), age
+
+
+def has_trained(state: StateReader, task: Task, keys: Sequence[AccountId]) -> bool:
+    """Whether a round has aggregated an update of a site, given its keys. This needs no archive."""
+    if (summary := SUMMARIES.get(state, task.id)) is not None:
+        return any(client.included for client in summary.clients_among(keys))
+    return any(one.included for key in keys if (one := PARTICIPANTS.get(state, participant_key(task.id, key))))
 
 
 def has_stopped_training(task: Task) -> bool:

@@ -39,10 +39,11 @@ def previous_score(scores: SiteScores) -> PreviousScore | None:
     """The stored comparison with the last comparable task; None if there is no such task."""
     if scores.previous_task is None:
         return None
-    found = scores.previous_verdict
+    found, served = scores.previous_verdict, scores.previous_served_verdict
     return {
         "task_number": scores.previous_task,
         "verdict": None if found is None else _to_json(found, found.round, is_final=True),
+        "served_verdict": None if served is None else _to_json(served, served.round, is_final=True),
         "reason": "" if found else scores.previous_obstacle or "the models have no loss or accuracy in common",
     }
 
@@ -58,6 +59,7 @@ def running_verdict(entries: Sequence[RoundEntry], *, is_table: bool) -> site_mo
 
 def against_alone(verdict: site_model_types.Verdict) -> AgainstAlone:
     """The same verdict in the keys of release 0.7."""
+    is_tested = verdict["margin"] is not None and verdict["obstacle"] != "few samples"
     return AgainstAlone(
         model=verdict["model"],
         metric=verdict["metric"],
@@ -65,7 +67,7 @@ def against_alone(verdict: site_model_types.Verdict) -> AgainstAlone:
         alone=verdict["alone"],
         is_peak=False,
         has_gain=verdict["outcome"] == "better",
-        is_significant=None if verdict["margin"] is None else verdict["outcome"] != "cannot tell",
+        is_significant=verdict["outcome"] != "cannot tell" if is_tested else None,
     )
 
 

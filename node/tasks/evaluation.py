@@ -37,7 +37,7 @@ def with_evaluated_model(settings: TaskSettings, folder: Path) -> TaskSettings:
     if not (described or settings.architecture or settings.needs_code_approval):
         raise OrderError(
             f"{settings.initial} does not describe its inputs: name its task in evaluate, use a file from "
-            "`bflnode model get --described`, or give its schema or architecture"
+            "`bflnode model get`, or give its schema or architecture"
         )
     changes = {key: value for key, value in described.items() if not settings.is_given(key)}
     if "schema" in changes:

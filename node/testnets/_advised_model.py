@@ -34,7 +34,7 @@ def advised_model(report: Json) -> AdvisedModel | None:
     scored = {name: site for name, site in report["models"].items() if site.get("scores")}
     if not scored:
         return None
-    if all(map(is_result_suitable, scored.values())):
+    if all(is_result_suitable(site) and "cluster" not in site for site in scored.values()):
         return AdvisedModel(next(iter(scored)), GLOBAL, is_common=True)
     name = min(scored, key=lambda name: scored[name]["served"] == LOCAL_ONLY)
     return AdvisedModel(name, scored[name]["served"], is_common=False)

@@ -53,7 +53,7 @@ from bflnode.node.state._round_findings import task_warnings
 from bflnode.node.state._task_reputation import task_bars
 from bflnode.node.state.journal import EVALUATIONS, RoundEntry
 from bflnode.node.state.next_step import finished_task, trees_obstacle
-from bflnode.node.state.result_groups import joint_rounds_command, last_group_cautions
+from bflnode.node.state.result_groups import group_remarks
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.notes import privacy_note
 
@@ -311,20 +311,13 @@ class _Reporter:
         state = self._chain.state
         return {**task_statement(self._chain.genesis, state, task), "barred": task_bars(state, task)}
 
-    def _group_cautions(self, task: Task) -> list[str]:
-        names = {node.name: account_text(node.account) for node in self._chain.nodes}
-        home = f"DIR/{self._chain.first.name}"
-        command = f"bflnode task result {task.number} --cluster N --described -o FILE --home {home}"
-        advice = f"`{command}`, where DIR is the testnet's folder (`testnet run --keep DIR` keeps it)"
-        joint = f"`bflnode testnet up DIR`, then `{joint_rounds_command(task)} --home {home}`"
-        return last_group_cautions(self._chain.state, task, names, advice, joint)
-
     def _model_facts(self) -> dict[str, Any]:
         first = all_tasks(self._chain.state)[0]
         model = next(filter(None, (known_model(node.blobs, first) for node in self._chain.nodes)), None)
         options_suffice = profile_of(first).has_clusters and optimiser_of(first.terms) is None
         unnamed = [one for one in task_warnings(self._chain.state, first) if one.site is None]  # sites have own lines
-        group_cautions = self._group_cautions(first)
+        names = {node.name: account_text(node.account) for node in self._chain.nodes}
+        group_cautions = group_remarks(self._chain.state, first, names)
         return {
             "model": first.specification.architecture if model is None else model.label,
             **report_keys(first),

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Literal, cast
 
@@ -30,7 +30,7 @@ from bflnode.fl.sums.trees.histograms import MAX_REMEMBERED
 from bflnode.fl.sums.trees.incremental import IncrementalOutputs
 from bflnode.fl.sums.trees.local import with_site_intercept
 from bflnode.fl.tensors.weights import Tensors, parse
-from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, PERSONALISED, PREVIOUS
+from bflnode.node.api.site_model_types import BEST_MODEL, BEST_ROUND, GLOBAL, LOCAL_ONLY, PERSONALISED, PREVIOUS
 from bflnode.node.task_profile import Personalisation, defines_inputs
 
 from .job_files import combined_model, read_models, write_result
@@ -50,10 +50,10 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
     tested = _test_built_in(job, model) if defines_inputs(model.id) else _test_recipe(job, model, threads)
     absent: tuple[int, ...] = ()
     untested: tuple[int, ...] = ()
-    previous: Assessment | str = ""
+    earlier: list[Assessment] = []
     for one, identifier, found, counts in tested:
         if one.kind == PREVIOUS:
-            previous = found
+            earlier.append(found)
             continue
         if found.test_classes:
             absent = absent_labels(counts)
@@ -87,15 +87,15 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
     )
     if job.previous is None or GLOBAL not in measured:
         return scores
-    if defines_inputs(model.id):
-        previous = _test_previous(job, job.previous)
+    previous = _test_previous(job, job.previous) if defines_inputs(model.id) else earlier
     if isinstance(previous, str):
         return replace(scores, previous_obstacle=previous)
-    number = _candidate(job, GLOBAL).round
-    against = compare_with_alone(
-        measured[GLOBAL], previous.measured, model=GLOBAL, round_number=number, is_table=job.is_table
-    )
-    return replace(scores, previous_verdict=against)
+    compare = partial(compare_with_alone, round_number=_candidate(job, GLOBAL).round, is_table=job.is_table)
+    scores = replace(scores, previous_verdict=compare(measured[GLOBAL], previous[0].measured, model=GLOBAL))
+    if scores.best not in measured or (scores.best == GLOBAL and len(previous) == 1):
+        return scores
+    served = compare(measured[scores.best], previous[-1].measured, model=BEST_MODEL)
+    return replace(scores, previous_served_verdict=served)
 
 
 def _has_informative_own_model(tested: dict[str, Assessment]) -> bool | None:
@@ -105,13 +105,13 @@ def _has_informative_own_model(tested: dict[str, Assessment]) -> bool | None:
     return False if LOCAL_ONLY in tested else None
 
 
-def _test_previous(job: SiteScoreJob, previous: SiteScoreJob) -> Assessment | str:
-    """An earlier built-in model on its own view of the job's test rows; or the obstacle, which fails no other score."""
+def _test_previous(job: SiteScoreJob, previous: SiteScoreJob) -> list[Assessment] | str:
+    """Earlier built-in models on their own view of the job's test rows; or the obstacle, which fails no other score."""
     try:
         rows = (load_shard(Path(one.data_path), exact=False).test for one in (job, previous))
         if not have_same_outcomes(*rows):
             return "it uses other rows of the dataset"
-        return next(_test_built_in(previous, task_model(previous.architecture_id, previous.manifest)))[2]
+        return [one[2] for one in _test_built_in(previous, task_model(previous.architecture_id, previous.manifest))]
     except (ImportError, OSError, ValueError) as error:
         return f"its model cannot be applied here ({error})"
 
@@ -170,9 +170,11 @@ def _test_built_in(job: SiteScoreJob, model: TaskModel) -> Iterator[_Tested]:
     dataset = load_shard(Path(job.data_path), exact=False)
     for one in job.candidates if len(dataset.train) and len(dataset.test) else ():
         site = _site_model(one, model, dataset)
-        if one.kind == LOCAL_ONLY and job.baseline_path:
-            weights = _fitted_baseline(job).weights
-            write_result(Path(job.baseline_path), weights)
+        if one.kind == LOCAL_ONLY and (job.baseline_path or not one.is_personalised):  # fitted, now or earlier
+            if job.baseline_path:
+                write_result(Path(job.baseline_path), weights := _fitted_baseline(job).weights)
+            else:
+                weights = Path(one.path).read_bytes()
             site = SiteModel(baseline_network(model.network, weights), is_newton=True, is_fitted=False)
         else:
             weights = _weights(one, model)

@@ -20,7 +20,7 @@ from bflnode.fl.tables.checks._omitted_cells import NOTE
 from bflnode.fl.tables.checks.mapped_cells import _GENERATED_TITLE
 from bflnode.node import formatting
 from bflnode.node.api.wait_types import job_text
-from bflnode.node.commands.console.task_report import _GROUP_ADVICE, _ILLUSTRATION
+from bflnode.node.commands.console.task_report import _ILLUSTRATION
 from bflnode.node.data.mapping_file import _TITLE
 from bflnode.node.data.model_identity import origin_text
 from bflnode.node.invitations.join_client import KEY_REMOVED
@@ -29,7 +29,6 @@ from bflnode.node.privacy.datasets.recorded_policy import policy_note, recorded_
 from bflnode.node.privacy.guarantee import privacy_text
 from bflnode.node.privacy.outputs.label_warnings import _DATASET_PREFIX
 from bflnode.node.privacy.outputs.task_files import WITH_SITE_RATES, described_kind
-from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.task_remarks import round_remarks
 from bflnode.node.state.decision_file import FEW_VALIDATORS, FEW_VOTERS
 from bflnode.node.state.participation import NOT_NAMED
@@ -41,7 +40,6 @@ from bflnode.node.wait_notices import with_elapsed
 from bflnode.node.workers.learners import _StepCounter
 from tests.consensus.economy.contract_harness import TERMS, ordered
 from tests.consensus.rounds.test_screening import FOUR, play
-from tests.node.state.test_result_groups import named_home, trained
 
 TASK, MODEL, APPLIED = "2" * 64, "3" * 64, "1" * 64
 
@@ -68,15 +66,6 @@ def test_a_tasks_summary_finds_the_illustration_of_epsilon():
 
     assert _ILLUSTRATION.fullmatch(illustration)
     assert _ILLUSTRATION.search(privacy_text(replace(BFLN_TERMS, epsilon_milli=2000)))
-
-
-@pytest.mark.slow
-def test_a_tasks_summary_finds_the_advice_on_group_models(tmp_path):
-    with open_reader(named_home(tmp_path, trained((0, 0, 1, 1)))) as reader:
-        (caution,) = reader.result("order")["cautions"]
-
-    assert _GROUP_ADVICE.sub("", caution).endswith("can be much worse than their own models.")
-    assert _GROUP_ADVICE.sub("", "2 groups. Get a cluster's model with `bflnode task result 1`.") == "2 groups."
 
 
 def test_a_testnets_stored_note_on_its_classes_is_recognised():

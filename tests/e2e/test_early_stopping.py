@@ -71,7 +71,7 @@ def test_a_task_stops_early_and_delivers_the_best_model(tmp_path):
             "the task is done", lambda: '"status": "done"' in run("task", "list", "--json", *place).output, DEADLINE_S
         )
         task = read("task", "show", 0, *place)
-        result = read("task", "result", 0, "--best", "-o", output, *place)
+        result = read("task", "result", 0, "--best", "--raw", "-o", output, *place)
     finally:
         processes.down(testnet)
 

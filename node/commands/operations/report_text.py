@@ -79,12 +79,27 @@ def _with_cause(report: dict[str, Any]) -> tuple[dict[str, Any], str]:
     has_own_data = report["options"].get("data") or report["options"].get("sites")
     cause = unscreened_fault(report) if has_own_data else likely_cause(report)
     if not (cause or is_mismatch_the_cause(report)):
-        return report, ""
+        return report if has_own_data else _without_data_suspicions(report), ""
     if not has_own_data and unsuitable_rate(report):  # the groups' models are as useless as the result
         chain = report["chain"]
         remarks = [text for text in chain.get("remarks", ()) if text not in chain.get("group_cautions", ())]
         report = {**report, "chain": {**chain, "remarks": remarks}}
     return {**report, "models": without_suspicions(report.get("models", {}))}, "" if has_own_data else cause
+
+
+def _without_data_suspicions(report: dict[str, Any]) -> dict[str, Any]:
+    """The sites of a partitioned dataset have their labels from one source, so none of them can have wrong data."""
+    from bflnode.node.testnets._likely_cause import without_suspicions
+
+    sites = report.get("models", {})
+    doubting = {
+        name: site for name, site in sites.items() if site.get("has_informative_own_model") or "label_warning" in site
+    }
+    plain = {
+        name: site if "label_warning" in site else {**sites[name], "warnings": site["warnings"]}
+        for name, site in without_suspicions(doubting).items()
+    }
+    return {**report, "models": sites | plain} if plain else report
 
 
 def _print_trial(report: dict[str, Any]) -> None:

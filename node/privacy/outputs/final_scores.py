@@ -22,13 +22,14 @@ from bflnode.consensus.store.membership import lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.scoring.site_scores import SiteScores
+from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, SHARED
 from bflnode.node.config.home import KEY_MODE, Home
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import UsedData
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.held import ensure_folder
+from bflnode.node.state.result_groups import final_groups, own_group
 from bflnode.node.state.results import final_outputs
 from bflnode.node.state.served_task import has_stopped_training, last_successful_round
 from bflnode.node.task_profile import Personalisation, profile_of
@@ -49,11 +50,14 @@ class SiteTask:
     Attributes:
         round: the last round with a result.
         received: the last model that the site was given.
-        result: the global model; `NO_BLOB` for a task without terms, which has none.
+        result: the global model, or that of the site's group; `NO_BLOB` for a task without terms, which has none.
         last: the site's part in the last settled round.
         is_client: whether the site has registered for a task that trains, under any of its keys.
         has_trained: whether any of its updates was aggregated.
         commitment: the data commitment of its registration for a task that trains, also under a removed key.
+        has_groups: whether the sites hold different models after that round.
+        cluster: the number of the site's `own_group`.
+        task_result: the global model of those outside all groups.
     """
 
     task: Task
@@ -64,6 +68,9 @@ class SiteTask:
     is_client: bool
     has_trained: bool
     commitment: Hash | None = None
+    has_groups: bool = False
+    cluster: int | None = None
+    task_result: BlobId = NO_BLOB
 
     @property
     def averages_last_update(self) -> bool:
@@ -80,15 +87,20 @@ def site_task(state: StateReader, task: Task, account: AccountId, former_keys: S
     own, selection = parts.get(account), selection_of(task.terms)
     outputs = () if task.terms is None else final_outputs(state, task)
     trains = profile_of(task).has_model and (selection is None or selection.trains)
+    groups, result = final_groups(state, task, {}), outputs[-1] if outputs else NO_BLOB
+    group = own_group(state, task, groups, account)
     return SiteTask(
         task,
         last_successful_round(state, task),
         received=newcomers_base(state, reached) if own is None else own.base,
-        result=outputs[-1] if outputs else NO_BLOB,
+        result=BlobId(bytes.fromhex(group["model"])) if group and outputs else result,
         last=last_part(state, task, account),
         is_client=trains and any(parts.values()),
         has_trained=trains and any(part.included for part in parts.values() if part),
         commitment=registered_commitment(state, task, (*former_keys, *parts)) if trains else None,
+        has_groups=bool(groups),
+        cluster=None if group is None else group["cluster"],
+        task_result=result,
     )
 
 
@@ -132,7 +144,7 @@ class SiteFiles:
     def basis(self) -> tuple[str, ...]:
         """Everything that the scores depend on."""
         names = ("" if one is None else one.path.name for one in (self.personal, self.local))
-        return (self.version, self.part.received.hex(), self.part.result.hex(), *names)
+        return (self.version, self.part.received.hex(), self.part.task_result.hex(), *names)
 
 
 def site_files(store: DatasetStore, part: SiteTask) -> SiteFiles:
@@ -201,7 +213,33 @@ _FINAL_SCORES = TypeAdapter(FinalScores)
 def load_scores(home: Home, files: SiteFiles) -> FinalScores | None:
     """The scores of exactly these files; None if they are missing, damaged or out of date."""
     found = last_scores(home, files)
-    return found if found is not None and found.basis == files.basis else None
+    if found is None or found.basis != files.basis:
+        return None
+    part = files.part
+    if part.result != part.task_result and any(one.id == part.task_result.hex() for one in _global_rows(found.scores)):
+        return replace(found, scores=_without_task_result(found.scores, files.default))
+    return found
+
+
+def _global_rows(scores: SiteScores) -> list[ModelMetrics]:
+    return [one for one in scores.models if one.kind == GLOBAL]
+
+
+def _without_task_result(scores: SiteScores, default: str) -> SiteScores:
+    """Up to version 0.13.0, a site in a group scored the task's result as global, and its group's model as shared."""
+    kinds = {SHARED: default}
+    models = tuple(replace(one, kind=kinds.get(one.kind, one.kind)) for one in scores.models if one.kind != GLOBAL)
+    verdict = scores.verdict if scores.verdict and scores.verdict.model != GLOBAL else None
+    return replace(
+        scores,
+        models=models,
+        best=LOCAL_ONLY if scores.best == LOCAL_ONLY else default,
+        verdict=verdict and replace(verdict, model=default),
+        is_uninformative=False,
+        global_verdict=None,
+        previous_task=None,
+        mean_check=None,
+    )
 
 
 def last_scores(home: Home, files: SiteFiles) -> FinalScores | None:

@@ -60,7 +60,7 @@ def mark_repeats_across(homes: Sequence[Home]) -> str:
 def scores_without_verdict(scores: SiteScores, default: str) -> SiteScores:
     """The site serves the task's default kind of model, because the one that memorises most would win."""
     verdict, previous = (one and _withheld(one) for one in (scores.verdict, scores.previous_verdict))
-    return replace(scores, best=default, verdict=verdict, previous_verdict=previous)
+    return replace(scores, best=default, verdict=verdict, previous_verdict=previous, previous_served_verdict=None)
 
 
 def comparison_without_verdict(comparison: Comparison) -> Comparison:

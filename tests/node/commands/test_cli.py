@@ -253,9 +253,9 @@ def test_model_is_exported_as_safetensors(learned: Path, tmp_path: Path) -> None
     assert run("model", "get", "-o", output, "--force", "--home", learned).exit_code == 0
 
 
-def test_a_round_without_a_cluster_is_not_ignored_silently(learned: Path, tmp_path: Path) -> None:
-    result = run("model", "get", "--round", "1", "-o", tmp_path / "model", "--home", learned)
-    assert (result.exit_code, "not from round 1" in result.stderr) == (0, True)
+def test_a_round_that_does_not_exist_has_no_model(learned: Path, tmp_path: Path) -> None:
+    refused = run("model", "get", "--round", "999", "-o", tmp_path / "model", "--home", learned)
+    assert "has no learning round 999" in complaint(refused, 1)
 
 
 def test_model_that_a_running_node_still_fetches_is_waited_for(

@@ -86,9 +86,9 @@ def test_the_example_in_the_docs_runs(file: Path, tmp_path: Path) -> None:
 
 def test_a_file_without_description_needs_its_architecture(home: Home) -> None:
     exported = home.root / "plain.safetensors"
-    identifier = read("model", "get", "--cluster", "0", "-o", exported, "--home", home.root)["id"]
+    identifier = read("model", "get", "--raw", "--cluster", "0", "-o", exported, "--home", home.root)["id"]
 
-    with pytest.raises(ValueError, match="--described"):
+    with pytest.raises(ValueError, match="without --raw"):
         bflnode.load_model(exported)
     model = bflnode.load_model(exported, architecture=ARCHITECTURE.id)
     assert (model.id, model.class_names) == (identifier, ("0", "1"))
@@ -126,12 +126,12 @@ async def test_a_node_gives_its_models_to_who_reaches_only_its_port(home: Home, 
         assert foreign.status_code == 403
 
         get = ("model", "get", "--rpc", asked.url, "--rpc-token-file", home.rpc_token_file, "--cluster", "0", "-o")
-        await trio.to_thread.run_sync(lambda: read(*get, tmp_path / "described", "--described"))
-        await trio.to_thread.run_sync(lambda: read(*get, tmp_path / "plain"))
+        await trio.to_thread.run_sync(lambda: read(*get, tmp_path / "described"))
+        await trio.to_thread.run_sync(lambda: read(*get, tmp_path / "plain", "--raw"))
         missing = await trio.to_thread.run_sync(lambda: run(*get, tmp_path / "missing", "--round", "99"))
         assert "99" in complaint(missing, 1)
     assert (tmp_path / "described").read_bytes() == file.read_bytes()
-    read("model", "get", "--cluster", "0", "-o", tmp_path / "here", "--home", home.root)
+    read("model", "get", "--cluster", "0", "--raw", "-o", tmp_path / "here", "--home", home.root)
     assert (tmp_path / "plain").read_bytes() == (tmp_path / "here").read_bytes()
 
 
@@ -158,5 +158,5 @@ def test_an_address_where_no_node_is_is_named() -> None:
 
 
 def test_a_recipes_file_without_metadata_gets_only_advice_that_works(tmp_path):
-    with pytest.raises(ValueError, match=r"has no metadata: .* --described --force`$"):
+    with pytest.raises(ValueError, match=r"has no metadata: .* without --raw$"):
         bflnode.load_model(serialize({"weight": np.ones(2, "f")}), recipe=tmp_path)

@@ -63,7 +63,7 @@ async def test_no_rounding_error_is_kept_and_every_command_decodes_updates(tmp_p
             assert {vote.fault for vote in settled.attestations} == {Fault.NONE}
     assert verified(homes[0]) == (True, [3])
     place, account = ("--home", homes[0].root), node.key.account.hex()
-    read("model", "get", "--client", account, "--round", 3, "-o", tmp_path / "own", *place)
+    read("model", "get", "--client", account, "--round", 3, "--raw", "-o", tmp_path / "own", *place)
     assert (tmp_path / "own").read_bytes() == serialize(DecodedModel(LAYOUT, update, base))
     assert read("model", "eval", "--prior", *place)["has_memory"]
     sent = read("model", "get", "--client", account, "--round", 3, "--compressed", "-o", tmp_path / "sent", *place)

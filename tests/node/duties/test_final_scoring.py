@@ -20,6 +20,7 @@ from bflnode.node.api.comparison_text import lead_text, score_and_baseline, verd
 from bflnode.node.api.errors import ForbiddenError, InspectionError, ParameterError
 from bflnode.node.api.pending.work import ALL_WORK
 from bflnode.node.config.home import Home
+from bflnode.node.data.model_files import content_id
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.duties import final_scoring, personalisation
 from bflnode.node.operations.local_models import own_data
@@ -163,8 +164,10 @@ def test_the_best_model_is_served_and_named_but_exported_only_by_name(home):
 
 
 def test_the_advised_exports_predict_in_a_new_process_without_the_home(home):
-    assert "`bflnode model export --task " in run("model", "get", "-o", "bare").stdout
-    assert "`bflnode model export --task " in run("task", "result", 0, "-o", "result").stdout
+    for name, command in {"shared": ("model", "get"), "result": ("task", "result", 0)}.items():
+        identifier = read(*command, "-o", name)["id"]
+        read(*command, "--raw", "-o", "bare", "--force")
+        assert bflnode.load_model(name).id == content_id(Path("bare").read_bytes()) == identifier
     with pytest.raises(ValueError, match="`bflnode model export`"):
         bflnode.load_model("bare")
     advised = re.findall("`bflnode (model export .*?)`", refusal("export", "-o", "my model", "--home", home.root))

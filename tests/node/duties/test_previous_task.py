@@ -104,7 +104,7 @@ def test_every_report_warns_and_the_advised_command_restores_an_overwritten_mode
     exported = run(*export)
     assert Path("model.safetensors").read_bytes() != good
 
-    texts = [" ".join(final_table({"north": scores("poor")}, {}, {}, "").notes)]
+    texts = [" ".join(final_table({"north": scores("poor")}, {}, "").notes)]
     with visitor(home) as browser:
         texts.append(browser.get("/tasks/2").text)
     for text in (*texts, exported.stderr, run("model").output, run(*export, "--json").stderr):
@@ -115,9 +115,25 @@ def test_every_report_warns_and_the_advised_command_restores_an_overwritten_mode
     assert Path("model.safetensors").read_bytes() == good
 
 
+def test_the_advice_to_go_back_follows_the_models_in_service(home):
+    site = scores("poor")
+    served = site["previous"]["served_verdict"]
+    losses = [
+        next(one["metrics"]["loss"] for one in found["scores"] if one["kind"] == found["served"])
+        for found in (site, scores("good"))
+    ]
+    assert [served["federated"], served["alone"]] == losses
+    assert previous_warning(site).startswith("The model in service has")
+
+    served["outcome"] = "better"
+
+    assert previous_warning(site) == ""
+    assert previous_warning(site, is_global=True).startswith("The global model has")
+
+
 def test_without_a_clear_loss_the_comparison_is_a_line_and_no_warning(home):
     site = scores("poor")
-    site["previous"]["verdict"]["outcome"] = "cannot tell"
+    site["previous"]["verdict"]["outcome"] = site["previous"]["served_verdict"]["outcome"] = "cannot tell"
     assert (previous_warning(site), "test samples: no clear difference (" in previous_text(site)) == ("", True)
     site["previous"] |= {"verdict": None, "reason": "its model is no longer on this disk"}
     assert previous_text(site) == "No comparison with task 0: its model is no longer on this disk."

@@ -247,7 +247,7 @@ def test_age_beyond_the_unbonding_time_is_pointed_out(learned: Learned) -> None:
 def test_model_file_is_told_from_others(learned: Learned, tmp_path: Path) -> None:
     check = ("proof", "check", *ANY_AGE, learned.file("model.proof"), "--genesis", learned.genesis, "--model")
     output = read(*check, learned.file("update.safetensors"))["proven"]["output"]
-    read("model", "get", "--id", output, "--home", learned.home, "-o", tmp_path / "global.safetensors")
+    read("model", "get", "--raw", "--id", output, "--home", learned.home, "-o", tmp_path / "global.safetensors")
     other = bytearray((tmp_path / "global.safetensors").read_bytes())
     other[-1] ^= 1
     (tmp_path / "other.safetensors").write_bytes(other)

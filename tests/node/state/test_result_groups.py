@@ -12,12 +12,12 @@ from bflnode.consensus.store.tables import TASKS
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.commands.proofs.proof_report import proven_facts
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state.result_groups import group_cautions, last_group_cautions, result_groups
+from bflnode.node.state.result_groups import group_cautions, group_remarks, result_groups
 from bflnode.node.studies.training_tables import group_table
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.old_tasks import archive_all, push_out
 from tests.consensus.rounds.test_selection import ACCURACY, commit, report, reveal
-from tests.node.command_line import read
+from tests.node.command_line import complaint, read, run
 from tests.node.stored_homes import home_of
 
 pytestmark = pytest.mark.slow
@@ -84,20 +84,21 @@ def test_the_result_says_which_sites_it_fits_and_each_group_has_a_proven_model(l
     with open_reader(home) as reader:
         result, remarks = reader.result("order"), reader.task("order")["remarks"]
         models = [reader.result("order", cluster=label) for label in labels]
-        with pytest.raises(InspectionError, match=r"has no cluster 2: it has cluster 0 \(a, b.* and cluster 1 \("):
-            reader.result("order", cluster=2)
+        with pytest.raises(InspectionError, match=r"has no cluster 3: it has cluster 0 \(a, b.*, and 2 selects"):
+            reader.result("order", cluster=3)
+        assert reader.result("order", cluster=2)["id"] == result["id"]
         with pytest.raises(InspectionError, match=r"has no cluster 7: it has cluster 0 \(a, b"):
             reader.model(cluster=7, task="order")
-    advice = "`bflnode task result 1 --cluster N --described -o FILE`, or in Python with `results.model(cluster=N)`"
+    advice = "`bflnode task result 1 --cluster N`, or in Python with `results.model(cluster=N)`"
     single = (
         "For a single model, continue the finished task with `clusters = 1`: `bflnode task publish --name joint-1 "
-        "--set initial=1 --set clusters=1 --set rounds=3 --set label_check=false`. Sites that were set apart then take "
-        "part again, and no single model can fit groups whose labels conflict."
+        "--set initial=1 --set clusters=1 --set rounds=3 --set label_check=false`."
     )
     assert result["cautions"] == [f"After round 3, {groups}. {fit}. Get a cluster's model with {advice}. {single}"]
-    assert result["cautions"][0] in remarks
+    assert f"After round 3, {groups}." in remarks
     assert [one["id"] for one in models] == [harness.participant(actor).base.hex() for actor in range(len(labels))]
-    assert models[-1]["cautions"] == []
+    update = "The model of cluster 1 is a single site's update: do not share it."
+    assert models[-1]["cautions"] == [update] * (labels.count(1) == 1)
 
     whole, last = proven(home, result), proven(home, models[-1])
     assert (whole["output"], whole["members"]) == (result["id"], members)
@@ -105,9 +106,37 @@ def test_the_result_says_which_sites_it_fits_and_each_group_has_a_proven_model(l
     assert (last["output"], last["cluster"], last["members"]) == (models[-1]["id"], 1, labels.count(1))
 
 
+def test_a_site_has_its_groups_model_in_every_round_unless_it_is_alone_or_never_trained(tmp_path):
+    harness = trained((0, 0, 1, 1, 2), rounds=4)
+    harness.play_round()
+    outputs = {number: [one.hex() for one in harness.settled(number).aggregation.outputs] for number in (3, 4)}
+    with open_reader(named_home(tmp_path, harness, 2)) as reader:
+        found = reader.model(task="order")
+        assert (found["site"]["result"], found["site"]["cluster"]) == (outputs[4][1], 1)
+        assert (found["origin"], reader.result("order")["own_cluster"]) == ("model of cluster 1 (c, d) of round 4", 1)
+        assert reader.model(number="3", task="order")["id"] == outputs[3][1] != outputs[4][1]
+    with open_reader(named_home(tmp_path, harness, 4)) as reader:
+        site, result = reader.model(task="order")["site"], reader.result("order")
+        assert (site["result"], site["cluster"]) == (outputs[4][-1], None)
+        assert {"own_cluster", "refusal"}.isdisjoint(result)
+    outsider, groups = named_home(tmp_path, harness, 5), "cluster 0 (a, b) and cluster 1 (c, d). Score each"
+    for command in ("model export --task 1", "model get --task 1", "model get --task 1 --round 3", "task result 1"):
+        assert groups in complaint(run(*command.split(), "-o", tmp_path / "model", "--home", outsider.root), 1)
+
+
+def test_a_site_that_has_stopped_keeps_its_group(tmp_path):
+    harness = trained((0, 0, 0, 1, 1, 1), rounds=4)
+    harness.labels = (0, 0, 0, 1, 1)
+    harness.play_round(actors=range(5))
+    with open_reader(named_home(tmp_path, harness, 5)) as reader:
+        assert reader.model(task="order")["site"]["result"] == harness.participant(4).base.hex()
+
+
 def test_a_task_with_one_cluster_has_no_groups(tmp_path):
     with open_reader(named_home(tmp_path, trained((0, 0, 0)))) as reader:
         assert (reader.result("order")["groups"], reader.result("order")["cautions"]) == ([], [])
+        first = reader.model(number="1", task="order")
+        assert (first["round"], first["id"]) == (1, reader.result("order", "1")["id"])
         with pytest.raises(InspectionError, match="all sites share one model, so leave out the cluster"):
             reader.result("order", cluster=0)
 
@@ -154,7 +183,7 @@ def test_a_site_that_no_longer_counts_towards_a_majority_is_marked(has_left, tmp
     assert (second["names"], second["absent"], second["uncounted"]) == (["d", "e", "f"], [site], [site] * has_left)
     expected = f"(d, e; no longer counted: f). {FIRST}" if has_left else f"(d, e, f). {MEAN}"
     assert f"cluster 0 (a, b, c) and cluster 1 {expected}" in result["cautions"][-1]
-    assert result["cautions"][-1] in remarks
+    assert any(map(result["cautions"][-1].startswith, remarks))
     assert notes[1:] == ["No longer counted towards a majority: f."] * has_left
 
 
@@ -165,7 +194,7 @@ def test_a_group_whose_sites_have_all_left_is_not_counted_as_one():
     for _ in range(2):
         harness.play_round(actors=range(3))
     names = {name: account_text(key.account) for name, key in zip("abcdefg", harness.keys, strict=True)}
-    [caution] = last_group_cautions(harness.tree, harness.task, names)
+    [caution] = group_remarks(harness.tree, harness.task, names)
     assert (
         "3 sites share a model: cluster 0 (a, b, c); a model remains for cluster 2 (no longer counted: d, e)" in caution
     )
@@ -213,7 +242,7 @@ def test_the_best_round_has_its_own_groups(tmp_path):
     with open_reader(named_home(tmp_path, harness)) as reader:
         (caution,) = [text for text in reader.result("order", "best")["cautions"] if "much worse" in text]
         assert "After round 3, 2 groups" in caution
-        assert "`bflnode task result 1 --best --cluster N --described -o FILE`" in caution
+        assert "`bflnode task result 1 --best --cluster N`" in caution
         assert reader.result("order", "best", 1)["id"] == best != reader.result("order", cluster=1)["id"]
     with open_reader(named_home(tmp_path, harness, 0)) as reader:
         assert reader.result("order", "best", 1)["id"] == best != reader.result("order", "best")["id"]
@@ -234,10 +263,9 @@ def test_a_site_whose_group_missed_the_best_round_gets_the_model_that_it_kept(tm
     assert (found["id"], found["round"], found["groups"][-1]["model"]) == (kept, 3, kept)
 
 
-def test_a_table_with_clusters_says_which_model_its_scores_belong_to():
+def test_a_table_with_clusters_names_them():
     harness = trained((0, 0, 1, 1), terms=TERMS)
     task = TASKS.get(harness.tree, harness.task_id)
-    assert last_group_cautions(harness.tree, task, {}) == []
-    [caution] = last_group_cautions(harness.tree, replace(task, terms=replace(task.terms, schema=b"s" * 32)), {})
+    assert group_remarks(harness.tree, task, {}) == []
+    [caution] = group_remarks(harness.tree, replace(task, terms=replace(task.terms, schema=b"s" * 32)), {})
     assert "2 groups of sites" in caution
-    assert "global model is its cluster's" in caution

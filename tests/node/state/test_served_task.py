@@ -56,9 +56,24 @@ def test_the_default_is_the_newest_trained_task_that_the_owner_stands_behind(har
         assert reader.models() == reader.models(task=own)
         assert reader.model(identifier=reader.models(task=other, number=1)[0]["id"][:12])["task"] == other
         record(home, Entry(event=Event.APPROVED, task=other, approval=Approval.MANUAL))
+        assert served() == {(own, 1)}, "the site has not trained in the other task"
+        write_choice(home, other)
         assert served() == {(other, 1)}
-        write_choice(home, own)
-        assert served() == {(own, 1)}
+
+
+@pytest.mark.parametrize(("actor", "number"), [(1, 2), (0, 1)])
+def test_a_later_task_without_the_site_does_not_replace_the_one_that_it_trained_in(tmp_path, actor, number):
+    harness = ordered(rounds=1)
+    harness.play_round()
+    publish(harness, name="again", rounds=1)
+    accept(harness)
+    harness.block(*(harness.register(site, task=harness.task_id) for site in (1, 2, 3)))
+    harness.play_round(actors=(1, 2, 3))
+    home = home_of(tmp_path, harness, actor)
+    for task in ids(harness)[1:]:
+        record(home, Entry(event=Event.APPROVED, task=task, approval=Approval.MANUAL))
+    with open_reader(home) as reader:
+        assert reader.model()["task_number"] == number
 
 
 def test_an_unusable_choice_is_an_error_and_never_another_model(harness: Harness, tmp_path: Path) -> None:

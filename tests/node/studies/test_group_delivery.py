@@ -1,7 +1,7 @@
 """Each group's model reaches a command and a program on real nodes, and passes the gate like an update."""
 
 import re
-import shutil
+from functools import partial
 from html import unescape
 from pathlib import Path
 
@@ -12,14 +12,13 @@ import trio
 
 from bflnode import load_model
 from bflnode.node.config.settings import change_settings
-from bflnode.node.privacy.datasets.used_data import UsedData
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import make_application
 from bflnode.node.studies.errors import SettingsError, StudyError
 from bflnode.studies import connect
 from tests.node.command_line import complaint, read, run
 from tests.node.duties.test_final_scoring import scored
-from tests.node.nodes import by_command, running, small_network, until_done
+from tests.node.nodes import by_command, by_program, running, small_network, until_done
 from tests.node.rpc.test_logins import LOCAL, PROXY, PUBLIC, SECRET, TOKEN
 
 pytestmark = pytest.mark.slow
@@ -35,30 +34,44 @@ async def test_each_groups_model_is_delivered_and_guarded(tmp_path, monkeypatch)
         await until_done(nodes)
         for node in nodes:
             await scored(node)
-        result = await by_command(nodes[0], "task", "result", 0, "--cluster", 1, "--described")
+        result = await by_command(nodes[0], "task", "result", 0, "--cluster", 1)
         assert result.exit_code == 0, result.output
-        await check_pages(nodes[0])
-    await trio.to_thread.run_sync(check_stopped_homes, homes, monkeypatch)
+        await check_pages(nodes[0], homes[0])
+    await trio.to_thread.run_sync(check_stopped_homes, homes)
 
 
-async def check_pages(node):
+async def check_pages(node, home):
+    """Every model that a page offers loads."""
     transport = httpx.ASGITransport(make_application(RpcMethods(node, ""), TOKEN), client=("127.0.0.1", 1))
     async with httpx.AsyncClient(transport=transport, base_url=LOCAL, headers=PROXY, follow_redirects=True) as browser:
-        assert (await browser.get("/tasks/0")).text.count("can be much worse") == 1
-        page = (await browser.get("/steward/tasks/0")).text
-        assert page.count("can be much worse") == 1
-        for kind, link in zip(("model", "proof"), re.findall(r'href="[./]*(/[^"]*cluster=1)"', page), strict=True):
-            Path(kind).write_bytes((await browser.get(unescape(link))).content)
+        pages = "".join([(await browser.get(path)).text for path in ("/tasks/0", "/steward/tasks/0")])
+        assert "can be much worse" not in pages
+        links = {unescape(link) for link in re.findall(r'href="[./]*(/[^"]*)"', pages)}
+        loaded = {}
+        for link in sorted(one for one in links if re.search(r"/model\b", one)):
+            answer = await by_program(node, partial(trio.from_thread.run, browser.get, link))
+            assert answer.status_code == 200, answer.text
+            loaded[re.sub("[0-9a-f]{64}", "0", link)] = load_model(answer.content).id
+        for kind in ("model", "proof"):
+            Path(kind).write_bytes((await browser.get(f"/steward/tasks/0/{kind}?cluster=1")).content)
         assert "must be a number" in (await browser.get("/steward/tasks/0/model?cluster=x")).text
+    served = await by_program(node, lambda: read("model", "list", "--scores", "--home", home.root))
+    result = await by_program(node, lambda: read("task", "result", 0, "-o", "own", "--home", home.root))
+    await by_command(node, "model", "export", "--which", served["served"], "-o", "served.st")
+    assert loaded == {
+        "/model?task=0": result["id"],
+        "/steward/tasks/0/model?round=": result["id"],
+        "/steward/tasks/0/model-in-service": load_model("served.st").id,
+        **{f"/steward/tasks/0/model?round=&cluster={one['cluster']}": one["model"] for one in result["groups"]},
+    }
 
 
-def check_stopped_homes(homes, monkeypatch):
+def check_stopped_homes(homes):
     place = ("--home", homes[0].root)
-    result = read("task", "result", 0, "-o", "result", *place)
+    result = read("task", "result", 0, "--cluster", 2, "-o", "result", *place)
     groups = result["groups"]
     assert sorted(name for one in groups for name in one["names"]) == [home.root.name for home in homes]
-    assert " ".join(run("task", "result", 0, "-o", "again", *place).output.split()).count("`clusters = 1`") == 1
-    assert "it has cluster 0 (node" in complaint(run("task", "result", 0, "--cluster", 2, *place), 1)
+    assert "it has cluster 0 (node" in complaint(run("task", "result", 0, "--cluster", 3, *place), 1)
     (written,) = Path().glob("*-cluster-1.safetensors")
     assert load_model(written).id == groups[1]["model"] != groups[0]["model"]
     read("proof", "check", f"{written}.proof", "--genesis", homes[0].genesis_file, "--model", written)
@@ -70,7 +83,6 @@ def check_stopped_homes(homes, monkeypatch):
 
     lines = []
     results = connect(homes[0].root, report=lines.append).training(0).wait()
-    assert any("`results.model(cluster=N)`" in line for line in lines)
     assert [row["sites"] for row in results.groups().records] == [", ".join(sorted(one["names"])) for one in groups]
     for number, group in enumerate(groups):
         saved = results.save(f"cluster{number}.st", cluster=number)
@@ -89,19 +101,18 @@ def check_stopped_homes(homes, monkeypatch):
         is_guarded = any("that comes from dataset" in note for note in plan["notes"])
         assert is_guarded == (home.root.name in minority["names"]), plan["notes"]
         own = next(one for one in groups if home.root.name in one["names"])
-        assert read("model", "list", "--scores", "--home", home.root)["has_group_model"] is not own["is_result"]
-        advised = read("model", "predict", "new.npz", "--no-prior", "--home", home.root)
-        assert advised["applied"]["id"] == own["model"]
+        is_alone = len(own["sites"]) == 1
+        expected = result["id"] if is_alone else own["model"]
+        site = read("model", "list", "--scores", "--home", home.root)
+        assert {one["id"] for one in site["scores"] if one["kind"] == "global"} == {expected}
+        assert connect(home.root, report=lines.append).training(0).wait().model().id == expected
+        chosen = ("--which", "global", "--home", home.root)
         for command in (("predict", "new.npz"), ("eval",), ("export", "-o", "out.safetensors"), ("get", "-o", "got")):
-            shown = run("model", *command, "--which", "global", "--home", home.root)
-            assert (shown.exit_code, " ".join(shown.stderr.split()).count("`clusters = 1`")) == (0, 1), shown.output
-            if "-o" in command:
-                Path(command[-1]).unlink()
-        assert "`clusters = 1`" not in run("model", "eval", "--which", "personalised", "--home", home.root).output
-
-    home = next(one for one in homes if one.root.name in minority["names"])
-    shutil.rmtree(home.own_models)  # as a withdrawal does, which needs identifiers that these images lack
-    monkeypatch.setattr(UsedData, "precedes_withdrawal", True)
-    shared = read("model", "get", "-o", "shared", "--home", home.root)
-    assert any("mean of this site's cluster only" in text for text in shared["cautions"])
-    assert read("model", "get", "--which", "global", "-o", "global", "--home", home.root)["id"] == result["id"]
+            shown = run("model", *command, *chosen)
+            said = "`clusters = 1`" if is_alone else f"this is the model of cluster {own['cluster']} ("
+            assert (shown.exit_code, " ".join(shown.stderr.split()).count(said)) == (0, 1), shown.output
+        read("task", "result", 0, "-o", "own", "--force", "--home", home.root)
+        read("proof", "check", "own.proof", "--genesis", home.genesis_file, "--model", "own")
+        assert load_model("own").id == load_model("got").id == expected
+        for file in ("out.safetensors", "got"):
+            Path(file).unlink()

@@ -12,7 +12,7 @@ from bflnode.node.commands.training.model_summary import print_summary
         ({"has_informative_own_model": False}, "check that this site's labels"),
         ({"has_informative_own_model": True}, "tell the requester that the global model does not fit"),
         ({}, "ask the requester whether the model fits"),
-        ({"has_informative_own_model": False, "has_group_model": True}, "use it"),
+        ({"has_informative_own_model": False, "cluster": None}, "use it"),
     ],
 )
 def test_a_model_at_chance_is_not_recommended(capsys, facts, step):

@@ -37,7 +37,9 @@ def trained():
     with start_testnet(sites=sites, seed=1, report=said.append) as net:
         tasks = [net.train("linear", rounds=2, learning_rate=0.05, name="risk")]
         tasks.append(net.train("linear", rounds=1, learning_rate=1e-6, rule="paa", similarity="updates", name="idle"))
-        return net, *(task.wait(300) for task in tasks), said
+        results = [task.wait(300) for task in tasks]
+        net.train("linear", rounds=1, rule="paa", similarity="updates", initial="risk", name="later").wait(300)
+        return net, *results, said
 
 
 def mean_risk(model):
@@ -104,14 +106,12 @@ def test_the_chain_has_no_counts_and_the_consent_says_where_they_show(trained):
     assert "class rates" not in net.training("idle").on_chain()[0]
 
 
-def test_a_task_of_another_strategy_starts_from_the_result_under_its_id(trained, tmp_path):
+def test_a_task_of_another_strategy_starts_from_the_result_under_its_id(trained):
     net, results, *_ = trained
-    settings = {"rule": "paa", "similarity": "updates", "initial": str(results.save(tmp_path / "start"))}
-    later = net.train("linear", rounds=1, name="later", **settings).wait(300)
-
     task = read("task", "show", "later", "--home", net.home.root)
+
     assert task["specification"]["initial_model"] == results.model().id
-    assert later.model().class_rates is None
+    assert net.training("later").wait(300).model().class_rates is None
 
 
 def test_a_built_in_model_of_floats_is_not_exported_as_one_of_bytes(trained, tmp_path):

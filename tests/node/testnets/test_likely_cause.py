@@ -147,6 +147,16 @@ def test_an_unusual_learning_rate_is_blamed_if_no_model_learns(rate, alone, word
         assert (shown, cause) == (report, "")
 
 
+def test_a_loss_too_small_to_explain_is_not_blamed_on_the_data_of_a_partitioned_dataset():
+    report = report_of({})
+    report["accuracies"]["node0"] = {"together": 0.8, "alone": 0.82}
+    warnings = ["The cause may be another site's data.", "Another warning."]
+    report["models"]["node0"] |= {"is_uninformative": True, "has_informative_own_model": True, "warnings": warnings}
+    report["models"]["node0"]["scores"] = [{"metrics": {"accuracy": 0.8}}]
+    shown, cause = _with_cause(report)
+    assert (shown["models"]["node0"]["warnings"], cause) == (warnings[1:], "")
+
+
 @pytest.mark.parametrize(("obstacle", "words"), [("few samples", "not tested"), ("", "not significantly different")])
 def test_a_difference_is_called_insignificant_only_after_a_test(obstacle, words):
     report = report_of({})

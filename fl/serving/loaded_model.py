@@ -68,8 +68,9 @@ class LoadedModel(ModelBase, nn.Module):
         schema: what a table's columns mean to it; None for a model of images.
         preprocessing: the task's intensity range and frozen encoder. With an encoder, `classifier` is only the head,
             and `input_shape` is that of an embedding.
-        class_rates: the class rates that the logits assume, with `values` and their `source`. They are applied outside
-            `classifier` and `state_dict()`. None if the model has learned the rates of its training data.
+        class_rates: the class rates that the logits assume, with `values` and their `source`. `classifier` and
+            `state_dict()` have them too, unless the head has no bias, or you replace those of a file without class
+            counts. None if the model has learned the rates of its training data.
         origin: which of a site's models this is, with its round and task; empty for a model of the chain.
         column_mapping: the mapping of the site's dataset, which `read` applies; from a home or from `model export`.
         differential_privacy: the file's statement, which starts with "yes" or "no"; empty if it has none.

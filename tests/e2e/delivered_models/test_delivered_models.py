@@ -108,7 +108,9 @@ def test_every_way_out_gives_the_reported_score(network: Network, event: str, ta
     ways, held_out = (NotebookWays, held_out_batch) if task in NOTEBOOKS else (Ways, held_out_samples)
     scores, samples = site["scores"], held_out(network.site, task)
     rates = [score["class_rates"] for score in scores if score["kind"] == "global"]
-    assert rates == (["site", "equal"] if KINDS[task].assumes_equal_rates else [None])
+    assert rates == (
+        ["site", "equal" if task == "class-means" else "pooled"] if KINDS[task].assumes_equal_rates else [None]
+    )
     if event != "early-backup":
         has_new_split = any("split again" in warning for warning in site["warnings"])
         assert (scores != network.first_scores[task]) == has_new_split, "a private task splits its dataset again"

@@ -69,6 +69,7 @@ class Entrance:
         self._open = _application(endpoints.open)
         self._anonymous = _application([*endpoints.open, *endpoints.anonymous])
         self._authenticated = _application([*endpoints.open, *endpoints.authenticated])
+        self._authenticated.add_exception_handler(404, self._not_found)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer a request. No route takes a WebSocket."""
@@ -101,9 +102,13 @@ class Entrance:
             return await self._pages.refuse_foreign(request, fault)
         return PlainTextResponse(f"{fault}\n", status_code=403)
 
+    async def _not_found(self, request: Request, _: Exception) -> Response:
+        if not is_browser(request):
+            return PlainTextResponse("Not Found", 404)
+        return await self._pages.render("missing.html", request, {"fault": "This node has no such page."}, status=404)
+
     async def _refuse(self, request: Request, *, has_wrong_token: bool) -> Response:
-        is_browser = "text/html" in request.headers.get("accept", "")
-        if not _is_rpc(request) and (is_browser or request.scope["path"].startswith(INBOX_PATH)):
+        if not _is_rpc(request) and (is_browser(request) or request.scope["path"].startswith(INBOX_PATH)):
             return await self._logins.ask_to_log_in(self._pages, request)
         cause = "the RPC token is not this node's" if has_wrong_token else "this request needs the RPC token"
         message = f"{cause}: {TOKEN_ADVICE}"
@@ -127,6 +132,11 @@ def _application(endpoints: Iterable[Endpoint]) -> Starlette:
         return Route(path, handle, methods=list(handlers))
 
     return Starlette(routes=[route(path, handlers) for path, handlers in by_path.items()])
+
+
+def is_browser(request: Request) -> bool:
+    """Whether a request asks for a page, and so gets its error as one."""
+    return "text/html" in request.headers.get("accept", "")
 
 
 def _is_rpc(request: Request) -> bool:

@@ -474,13 +474,23 @@ def _why_absent(state: StateReader, settled: SettledRound, task: Task, participa
     opened = f"when learning round {settled.slot.number} opened in block {settled.opened_height}"
     if participant is None:
         return ["The account received no client payout: it never registered for this task."]
-    if task.terms is not None and is_expelled(participant):
+    if task.terms is not None and is_expelled(participant) and not _is_later_client(state, settled, participant):
         return [
             f"The account received no client payout: it was not registered {opened}. The task has expelled it for "
             "updates that were rejected as oversized, copied or not delivered."
         ]
     history = _earlier_part(state, settled, participant.account)
     return [f"The account received no client payout: it was not registered {opened}. {history}"]
+
+
+def _is_later_client(state: StateReader, settled: SettledRound, participant: Participant) -> bool:
+    """Whether an account is a client of a round after `settled`, and so had not been expelled by then."""
+    for number in range(settled.slot.number + 1, settled.slot.number + 1 + MAX_ROUNDS_SEARCHED):
+        if (later := SETTLED.get(state, settled_key(settled.slot.task, number))) is None:
+            break
+        if any(client.account == participant.account for client in later.clients):
+            return True
+    return False
 
 
 def _earlier_part(state: StateReader, settled: SettledRound, account: AccountId) -> str:

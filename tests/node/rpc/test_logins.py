@@ -82,6 +82,9 @@ async def test_only_a_fresh_link_or_the_configured_proxy_logs_in(tmp_path, monke
             assert not await is_in(refused)
         assert (await browser().get("/steward", headers=twice)).url.path == "/login"
         assert await is_in(browser(PROXY, url=PUBLIC))
+        for path in "/nope", f"/model?identifier={'ab' * 32}":
+            page, plain = [await browser(PROXY | {"accept": kind}).get(path) for kind in ("text/html", "*/*")]
+            assert [(one.status_code, "<nav" in one.text) for one in (page, plain)] == [(404, True), (404, False)]
 
         owner, code = browser(), create_code(node.home)
         assert "north" in (await owner.get("/steward/audit/report.json")).text

@@ -22,7 +22,7 @@ from bflnode.fl.data.samples import Shard, as_float, save_shard
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.simulation.population import PopulationOptions, default_architecture, load_data, make_population
 from bflnode.node.duties.local_baseline import baseline_job
-from bflnode.node.tasks.task_file import DEFAULT_MIN_STEPS
+from bflnode.node.tasks.min_steps import MIN_STEPS
 from bflnode.node.workers.learners import learner_for
 from bflnode.node.workers.worker_protocol import TrainJob
 
@@ -35,7 +35,7 @@ def baseline_accuracy(network: Architecture, site: Shard, folder: Path, version:
     model, data = folder / f"model{version}.safetensors", folder / "site.npz"
     model.write_bytes(network.initial_weights(1))
     save_shard(data, site)
-    terms = replace(BFLN_TERMS, training_version=version, min_steps=DEFAULT_MIN_STEPS)
+    terms = replace(BFLN_TERMS, training_version=version, min_steps=MIN_STEPS)
     for number in range(ROUNDS):
         job = TrainJob(network.id, str(model), str(data), str(model), seed=number)
         job = baseline_job(job, terms, is_first=number == 0)

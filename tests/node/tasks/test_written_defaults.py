@@ -8,13 +8,14 @@ from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.fl.train.settings import OPTION_KEYS
 from bflnode.node.task_profile import site_training
+from bflnode.node.tasks.min_steps import MIN_STEPS
 from bflnode.node.tasks.publish import build_draft
-from bflnode.node.tasks.task_file import DEFAULT_MIN_STEPS, read_order, setting_schemas
+from bflnode.node.tasks.task_file import read_order, setting_schemas
 from bflnode.node.tasks.venues import EXPERIMENT, FOUNDING, PUBLISHED, TESTNET
 from tests.node.tasks.test_entry_points import experiment_run, network_file, partitioned, sites, write
 from tests.node.tasks.test_entry_points import folder as folder
 
-RESOLVED = {"local_training": "regularised", "min_steps": DEFAULT_MIN_STEPS}
+RESOLVED = {"local_training": "regularised", "min_steps": MIN_STEPS}
 """The defaults of an image task, which the schema cannot state."""
 
 FIXED = {"seed": 1, "participants": 3, "rounds": 3, "reward": 1}
@@ -65,7 +66,7 @@ def test_a_written_default_gives_the_same_task(folder, entry, venue):
     training = [key for key in keys if key.startswith("training.") or key in OPTION_KEYS]
     alone = training if entry in (partitioned, sites) else keys  # a testnet takes long to create
     expected = stored(entry, folder, {})
-    assert expected[1].min_steps == DEFAULT_MIN_STEPS
+    assert expected[1].min_steps == MIN_STEPS
     for written in (*([key] for key in alone), [key for key in keys if key not in training]):
         assert stored(entry, folder, {key: defaults[key] for key in written}) == expected, written
 

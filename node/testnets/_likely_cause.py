@@ -12,7 +12,7 @@ from bflnode.fl.data.planted_groups import GROUPS
 from bflnode.node.api.comparison_text import is_too_short
 from bflnode.node.api.site_scores import commonest_step
 from bflnode.node.formatting import listed
-from bflnode.node.tasks.min_steps import MIN_STEPS
+from bflnode.node.tasks.min_steps import MIN_STEPS, PLAIN_MIN_STEPS
 from bflnode.node.tasks.task_file import MICRO, flatten
 
 from .demo_summary import Json
@@ -157,11 +157,12 @@ def _one_model_options(report: Json) -> list[str]:
 
 
 def _has_few_steps(report: Json) -> bool:
-    """Whether --epochs gives a site of the demo, whose samples are one batch, at most half of the usual minimum."""
-    options, default = report["options"], TestnetOptions().epochs
-    most = MIN_STEPS if options["has_planted_groups"] else default
-    is_chosen = options["epochs"] != default and "min_steps" not in options["agreed"] and not options["is_live"]
-    return bool(is_chosen and 2 * options["epochs"] <= most)
+    """Whether --epochs has at least halved the training. At the demo's sites, an epoch is one step."""
+    options, default = report["options"], TestnetOptions()
+    minimum = MIN_STEPS if options["rule"] == default.rule else PLAIN_MIN_STEPS
+    usual = minimum if options["has_planted_groups"] else default.epochs
+    is_chosen = options["epochs"] != default.epochs and "min_steps" not in options["agreed"]
+    return bool(is_chosen and 2 * options["epochs"] <= usual)
 
 
 def _cause_and_step(report: Json) -> tuple[str, str] | None:

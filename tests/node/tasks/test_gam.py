@@ -1,20 +1,31 @@
-"""`architecture = "gam"` at each entry point: its defaults, its refusals, and the note on the linear default."""
+"""`architecture = "gam"` at each entry point: its defaults, its refusals, and where it is the default."""
 
+import numpy as np
 import pytest
 
 from bflnode.consensus.chain.sum_terms import Method
+from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.sums._gam.budget import MAX_ROUNDS, MIN_ROUNDS
 from bflnode.fl.sums.methods import engine_for
-from bflnode.node.config.home import HomeError
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.data.datasets import FIRST
 from bflnode.node.data.model_files import content_id, with_description
 from bflnode.node.experiments.task import expand_task
-from bflnode.node.operations.training_review import training_notes
+from bflnode.node.founding.network_file import NetworkFile, founding_task
+from bflnode.node.operations.drafting import draft_task
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import privacy_text, rounds_share
+from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import task_profile
+from bflnode.node.tasks._default_model import with_table_model
+from bflnode.node.tasks.publish import build_draft
+from bflnode.node.tasks.task_file import parse_settings
+from bflnode.node.tasks.venues import PUBLISHED
+from bflnode.node.testnets._trial_task import read_trial
 from bflnode.node.workers.sum_jobs import sum_task
 from tests.node.command_line import complaint, run
-from tests.node.tasks.test_sums import NUMERIC, SCHEMA, drafted, folder, initialised, table  # noqa: F401 (a fixture)
+from tests.node.tasks.test_sums import NUMERIC, SCHEMA, drafted, table
 
 GAM = {"architecture": "gam"}
 
@@ -81,26 +92,84 @@ def test_a_gam_model_is_evaluated_but_starts_no_training(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("settings", "is_named"),
+    ("settings", "rows", "expected"),
     [
-        ({}, True),
-        ({"rounds": 3, "schema": NUMERIC}, True),
-        ({"architecture": "linear"}, False),
-        ({"epsilon": 0}, False),
-        ({"analysis": "describe", "epsilon": 1}, False),
+        ({}, 5_000, ("gam", 10)),
+        ({}, None, ("gam", 10)),
+        ({"rounds": 12, "schema": NUMERIC, "shared_noise": True}, 5_000, ("gam", 12)),
+        ({}, 4_999, ("linear", 8)),
+        ({"architecture": "linear"}, 5_000, ("linear", 8)),
+        ({"rounds": 3}, 5_000, ("linear", 3)),
+        ({"epsilon": 0}, 5_000, ("linear", 15)),
+        ({"training.epochs": 2}, 5_000, ("linear", 15)),
+        ({"schema": SCHEMA | {"classes": {f"c{n}": [n] for n in range(21)}}}, 5_000, ("linear", 8)),
     ],
 )
-def test_a_plan_names_gam_where_it_could_replace_the_default(tmp_path, settings, is_named):
-    notes = " ".join(training_notes(drafted(tmp_path, settings)))
+def test_a_large_table_gets_gam_unless_it_is_refused(tmp_path, settings, rows, expected):
+    task = build_draft(with_table_model(parse_settings(table(settings)), PUBLISHED, rows), tmp_path).body.specification
 
-    assert ('architecture = "gam" is usually more accurate, with the same privacy guarantee' in notes) == is_named
+    assert (task.architecture.partition("/")[0], task.rounds) == expected
+
+
+def trial(place, name, rows, *flags):
+    """The folder of a trial with two sites on a table of so many rows."""
+    values = np.random.default_rng(0).normal(size=(rows, 2)).round(4)
+    file = place / f"{rows}.csv"
+    file.write_text("a,b,ill\n" + "".join(f"{a},{b},{'yes' if a > b else 'no'}\n" for a, b in values))
+    done = run("testnet", "init", "-o", place / name, "--data", file, "--outcome", "ill", "-v", 2, *flags)
+    assert done.exit_code == 0, done.output
+    return place / name
+
+
+def kind_of(specification):
+    return specification.architecture.partition("/")[0]
 
 
 @pytest.mark.slow
-def test_a_trial_names_gam_only_beside_the_default(folder, caplog):  # noqa: F811 (a fixture)
-    refusal = complaint(run("testnet", "init", "-o", folder / "images", "--architecture", "gam"), 1)
-    assert "is for tables" in refusal
-    _, task = initialised(folder, "--sites SITES --outcome ill")
+@pytest.mark.parametrize(("rows", "kind"), [(5_000, "gam"), (4_999, "linear")])
+def test_a_trial_knows_its_rows_and_its_folder_keeps_the_model(short_path, rows, kind):
+    made = trial(short_path, "net", rows)
 
-    assert task.specification.architecture.startswith("linear/")
-    assert caplog.text.count("--architecture gam is usually more accurate") == 1
+    assert kind_of(Home(made / "node0").load_genesis().tasks[0].specification) == kind
+    assert read_trial(made).settings({})["architecture"] == kind
+
+
+@pytest.mark.slow
+def test_a_requester_and_founders_estimate_the_rows(short_path):
+    made = trial(short_path, "net", 1_000)
+    stated = {key: value for key, value in read_trial(made).table.items() if key != "architecture"}
+
+    def published(participants, **changes):
+        settings = parse_settings(stated | {"reward": 1, "participants": participants} | changes)
+        return kind_of(draft_task(Home(made / "node0"), settings, made).body.specification)
+
+    def founded(rows):
+        network = NetworkFile.model_validate(stated | {"founders": ["a", "b"]})
+        return kind_of(founding_task(network, made, 2, rows=rows).body.specification)
+
+    assert (published(8), published(12), published(2, schema=SCHEMA)) == ("linear", "gam", "gam")
+    assert (founded(4_999), founded(5_000)) == ("linear", "gam")
+
+
+@pytest.mark.slow
+def test_a_trials_seed_decides_its_split_but_not_its_secrets(short_path):
+    names = {"first": (), "again": (), "other": ("--seed", 2)}
+    first, again, other = (
+        [Home(made / f"node{index}") for index in range(2)]
+        for made in (trial(short_path, name, 300, *flags) for name, flags in names.items())
+    )
+
+    def test_rows(homes):
+        return {row.tobytes() for home in homes for row in load_shard(home.shard).test.inputs}
+
+    def commitment(home):
+        store = DatasetStore.of(home)
+        return store.commitment(bytes(32), store.describe(Event.COUNT, FIRST))
+
+    assert test_rows(first) == test_rows(again) != test_rows(other)
+    assert commitment(first[0]) != commitment(again[0])
+
+
+@pytest.mark.slow
+def test_images_cannot_have_gam(short_path):
+    assert "is for tables" in complaint(run("testnet", "init", "-o", short_path / "images", "--architecture", "gam"), 1)

@@ -80,7 +80,7 @@ def test_a_classifier_has_the_defaults_of_a_built_in_network(entry, module, sett
     check_model(own.body.specification, own.body.terms, own.model)
 
 
-FEDAVG = {"step": 1000, "momentum": 0, "weighting": "SAMPLES", "clusters": 1, "min_steps": 0}
+FEDAVG = {"step": 1000, "momentum": 0, "weighting": "SAMPLES", "clusters": 1, "min_steps": 100}
 
 
 @pytest.mark.parametrize("entry", [published, founded])
@@ -183,7 +183,6 @@ def test_paa_compares_prototypes_of_any_inputs_but_not_in_the_founding_task():
         (replace(OWN_LOSS, scores=3), {"classes": ["a", "b"]}, "has 3 classes, but 2 are named"),
         (replace(CLASSIFIER, has_several_inputs=True), {"probe": "samples.npz"}, "whose input is one tensor"),
         (OWN_LOSS, {"image_shifts": "on"}, "targets would not move"),
-        (None, {"min_steps": 5}, "min_steps cannot be used with recipe"),
         (None, {"classes": ["a", "b"]}, "classes cannot be used with recipe"),
     ],
 )

@@ -6,7 +6,7 @@ import tomli_w
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.node.experiments.file import parse_experiment
-from bflnode.node.experiments.run_task import entry_options, with_table_defaults
+from bflnode.node.experiments.run_task import with_table_defaults
 from bflnode.node.task_profile import site_training, task_profile
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import nest, parse_settings
@@ -19,7 +19,7 @@ DEFAULTS = [
     ({"training.epochs": 5}, 0.01, 20),
     ({"training.epochs": 2}, 0.01, 0),
     ({"min_steps": 0}, 0.01, 0),
-    ({"rule": "paa", "similarity": "updates"}, 0.01, 0),
+    ({"rule": "paa", "similarity": "updates"}, 0.01, 20),
     ({"architecture": "mlp"}, 0.001, 0),
 ]
 
@@ -31,7 +31,7 @@ def published(folder, settings, edition=LATEST_EDITION):
 
 @pytest.mark.parametrize(
     ("settings", "rate", "steps"),
-    [*DEFAULTS, ({"secure_aggregation": True}, 0.01, 0), ({"epsilon": 2, "solver": "gradient"}, 0.3, 0)],
+    [*DEFAULTS, ({"secure_aggregation": True}, 0.01, 20), ({"epsilon": 2, "solver": "gradient"}, 0.3, 0)],
 )
 def test_a_published_task_has_the_defaults_unless_it_chooses(folder, settings, rate, steps):
     specification, terms = published(folder, settings)
@@ -51,19 +51,11 @@ def experiment_of(folder, document):
     return with_table_defaults(parse_experiment(tomli_w.dumps({"name": "a", **document}).encode(), folder))
 
 
-@pytest.mark.parametrize(("settings", "rate", "steps"), DEFAULTS)
-def test_an_experiments_task_has_the_same_defaults(tmp_path, settings, rate, steps):
+@pytest.mark.parametrize(("settings", "rate"), [case[:2] for case in DEFAULTS])
+def test_an_experiments_task_has_the_same_learning_rate(tmp_path, settings, rate):
     experiment = experiment_of(tmp_path, {"task": nest(settings)})
-    task = experiment.task_settings
 
-    assert (experiment.training.learning_rate, task.training.learning_rate, task.min_steps) == (rate, rate, steps)
-
-
-def test_an_experiments_methods_have_the_same_defaults(tmp_path):
-    experiment = experiment_of(tmp_path, {"methods": [{"name": "prior-rows"}, {"name": "local"}]})
-    found = [entry_options(experiment, entry, is_tabular=True).min_steps for entry in experiment.methods]
-
-    assert (experiment.training.learning_rate, found) == (0.01, [20, 20])
+    assert (experiment.training.learning_rate, experiment.task_settings.training.learning_rate) == (rate, rate)
 
 
 @pytest.mark.parametrize(

@@ -36,8 +36,8 @@ def test_the_demo_has_few_training_samples_but_enough_test_samples(short_path):
 @pytest.mark.parametrize("options", [{"rule": "paa"}, {"agreed": {"rule": "paa", "probe_mode": "aggregator"}}])
 def test_the_papers_strategy_gets_the_demos_data_and_enough_steps(short_path, options):
     testnet = make_testnet(short_path, demo("rule", "probe_mode", **options))
-    task = testnet.homes[0].load_genesis().tasks[0].specification
-    assert (testnet.options.has_planted_groups, task.epochs, task.learning_rate_micro) == (True, 100, 1_000)
+    task = testnet.homes[0].load_genesis().tasks[0]
+    assert (testnet.options.has_planted_groups, task.terms.min_steps) == (True, 100)
 
 
 def created(folder, *options):
@@ -48,24 +48,6 @@ def created(folder, *options):
 def training(testnet):
     task = testnet.homes[0].load_genesis().tasks[0].specification
     return task.rounds, task.epochs, task.learning_rate_micro
-
-
-@pytest.mark.parametrize(
-    ("options", "expected"),
-    [
-        ("--rule paa -v 3", (5, 100, 1_000)),
-        ("--rule paa -v 3 --epochs 5", (5, 5, 1_000)),
-        ("--set rule=paa -v 3", (5, 100, 1_000)),
-        ("--secure-aggregation -v 3", (15, 10, 10_000)),
-        ("--secure-aggregation -v 3 --rounds 5 --learning-rate 0.001", (5, 10, 1_000)),
-        ("--demo -v 3", (5, 30, 1_000)),
-        ("--demo -v 3 --epochs 5", (5, 5, 1_000)),
-        ("-v 3", (5, 5, 1_000)),
-    ],
-)
-def test_the_digits_get_enough_training_unless_the_command_states_its_own(short_path, options, expected):
-    testnet = created(short_path / "net", *options.split())
-    assert (training(testnet), testnet.options.has_planted_groups) == (expected, "--demo" in options)
 
 
 def test_a_private_task_keeps_its_own_training_defaults(short_path):

@@ -77,7 +77,7 @@ WORSE = {"verdict": {"outcome": "worse", "task_steps": 12, "baseline_steps": 101
     ("options", "site", "advised"),
     [
         ({"combination": "krum"}, {"label_warning": "Check the labels."}, "leave out --combination."),
-        ({**MASKED, "epochs": 10}, WORSE, "leave out --secure-aggregation."),
+        (MASKED, WORSE, "leave out --secure-aggregation."),
         ({"shared_permille": 1000}, WORSE, "leave out --shared."),
         ({"agreed": {"server_optimiser": "adam"}, "rule": "paa"}, WORSE, "leave out --set server_optimiser=adam."),
         ({"epochs": 10, "agreed": {"training": {"epochs": 10}}}, WORSE, "leave out --epochs."),
@@ -92,14 +92,12 @@ WORSE = {"verdict": {"outcome": "worse", "task_steps": 12, "baseline_steps": 101
     ],
 )
 def test_a_sites_poor_fit_is_blamed_on_the_stated_options(options, site, advised, together):
-    report = report_of({"has_planted_groups": True, "epochs": 30, **options}, together)
+    report = report_of({"has_planted_groups": True, **options}, together)
     report["models"]["node0"] |= site
     assert likely_cause(report).split(" Next step: ")[1] == advised
 
 
-@pytest.mark.parametrize(
-    "options", [{}, {"has_planted_groups": True, "epochs": 30}, {"has_planted_groups": True, "is_live": True}]
-)
+@pytest.mark.parametrize("options", [{}, {"has_planted_groups": True}, {"has_planted_groups": True, "is_live": True}])
 def test_default_epochs_are_not_blamed(options):
     report = report_of(options)
     report["models"]["node0"] |= WORSE

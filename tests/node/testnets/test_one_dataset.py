@@ -85,9 +85,8 @@ def test_a_spreadsheet_is_read_below_its_title_and_its_losses_are_recorded(caplo
     testnet = load_testnet(Path("net"))
     ages = np.concatenate([all_records(shard).exact[:, EXACT_TARGET] for shard in shards()])
     assert sorted(ages) == sorted(row[2] for row in visits()[1:])
-    *on_data, on_model = caplog.messages
+    on_data = caplog.messages
     assert testnet.samples["notes"] == on_data
-    assert on_model.startswith("--architecture gam is usually more accurate")
     lines = trial_summary.warning_lines(testnet.samples, testnet.options.data)
     assert len(lines) == len(on_data)
     assert {"120 rows; left out: 1 without age", "left out: patient_id identifies a person"} <= set(lines)

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.testnets.auto.choice import IMAGE_ENCODER, TREE_ROUNDS, DataFacts, choose_model
+from bflnode.node.testnets.auto.choice import IMAGE_ENCODER, TREE_ROUNDS, DataFacts, choose_model, default_table_model
 
 
 def table(columns=3, classes=2):
@@ -17,8 +17,6 @@ def table(columns=3, classes=2):
 @pytest.mark.parametrize(
     ("facts", "stated", "reason"),
     [
-        (replace(table(), rows=4999), {"epsilon": 0}, "4,999 with an outcome, and it passed over gam"),
-        (replace(table(), sites=2), {"rounds": 3}, "--rounds below 7"),
         (table(classes=21), {}, "at most 20 classes"),
         (table(400, 20), {}, "only depth 2, which has not been measured"),
         (table(), {"training": {"epochs": 3}}, "--epochs"),
@@ -40,7 +38,6 @@ def test_an_obstacle_leaves_the_default_and_is_named(facts, stated, reason):
 @pytest.mark.parametrize(
     ("facts", "stated", "reason"),
     [
-        (replace(table(), rows=4999), {}, "the data has 4,999"),
         (replace(table(), sites=2), {}, "at least 3 sites"),
         (table(), {"epsilon": 2}, "--epsilon 2 asks for differential privacy"),
         (table(), {"shared_noise": True}, "--shared-noise"),
@@ -49,11 +46,19 @@ def test_an_obstacle_leaves_the_default_and_is_named(facts, stated, reason):
         (replace(table(), faulty=1), {}, "--faulty changes model updates"),
     ],
 )
-def test_a_table_without_trees_gets_gam(facts, stated, reason):
+def test_a_large_table_without_trees_keeps_the_default_gam(facts, stated, reason):
     choice = choose_model(facts, stated)
 
-    assert choice.settings == {"architecture": "gam"}
+    assert (choice.settings, default_table_model(facts, stated)) == ({}, "gam")
     assert reason in choice.reason
+
+
+def test_a_small_table_keeps_the_linear_model():
+    facts = replace(table(), rows=4999)
+    choice = choose_model(facts, {})
+
+    assert (choice.settings, default_table_model(facts, {})) == ({}, "linear")
+    assert "the data has 4,999" in choice.reason
 
 
 def test_explicit_settings_of_trees_win():
@@ -70,7 +75,7 @@ def test_explicit_settings_of_trees_win():
         (DataFacts(sites=3, image_side=65, faulty=1), {"epsilon": 2, "solver": "gradient"}, {"encoder": IMAGE_ENCODER}),
         (DataFacts(sites=2, image_side=65), {"encoder": "mine/own"}, {}),
         (DataFacts(sites=2, text_columns=("body", "title")), {}, {"encoder": "minilm", "text": "body"}),
-        (replace(table(), rows=99, text_columns=("note",)), {}, {"architecture": "gam"}),
+        (replace(table(), rows=99, text_columns=("note",)), {}, {}),
         (replace(table(), text_columns=("note",)), {"encoder": "minilm"}, {"text": "note"}),
         (table(), {"text": "note"}, {"encoder": "minilm"}),
     ],

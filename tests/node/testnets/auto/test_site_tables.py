@@ -77,5 +77,6 @@ def test_a_folder_with_two_possible_tables_is_refused_as_such():
 def test_advice_for_a_second_trial_says_if_the_test_split_changes():
     report = report_of(Options(sites="sites", target="has failed"), "rounds", {"rounds": 20})
     report["chain"]["epsilon"] = 0
-    assert "Trials differ in their test split" in trial_advice(report).text
-    assert "test split" not in trial_advice(report | {"comparison": None}).text
+    assert "test split" not in trial_advice(report).text
+    report["options"]["address"] = "127.0.0.1"
+    assert "Trials with guests differ in their test split" in trial_advice(report).text

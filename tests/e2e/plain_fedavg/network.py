@@ -54,6 +54,7 @@ class Network:
         """Run a task, and return the `state_dict` that a new process loads from its result."""
         self._log.write_text("")
         settings |= {"rounds": ROUNDS, "epochs": EPOCHS, "learning_rate": LEARNING_RATE, "seed": SEED}
+        settings.setdefault("min_steps", 0)  # the reference trains exactly these epochs
         task = self.testnet.train(recipe=recipe, name=recipe.name, min_participants=len(SITES), **settings)
         file = task.wait(DEADLINE_S).save(recipe.with_name("model.safetensors"))
         program, loaded = Path(__file__).with_name("load_delivered.py"), recipe.with_name("loaded.npz")

@@ -34,13 +34,14 @@ def test_the_draft_for_tables_has_their_schema_and_the_defaults_for_them(tmp_pat
     schema = tmp_path / "schema.toml"
     schema.write_text(SCHEMA)
     text = draft_for_tables(schema)
-    plain = agreement(tmp_path, text).network
+    agreed = agreement(tmp_path, text)
+    plain = agreed.network
     spelt_out = agreement(tmp_path, re.sub(r"^# (?=\[|\w+ = )", "", text, flags=re.MULTILINE)).network
 
     assert plain.columns == read_schema(schema)
-    assert (plain.architecture, plain.rounds, plain.epsilon) == ("linear", 8, 2)
+    assert (plain.architecture, agreed.task.body.specification.rounds, plain.epsilon) == ("linear", 8, 2)
     assert (plain.training.epochs, plain.training.learning_rate) == (1, 0.3)
-    assert dict(spelt_out) == {**dict(plain), "admits": "north", "election": "stake"}
+    assert dict(spelt_out) == {**dict(plain), "admits": "north", "election": "stake", "rounds": 8}
 
 
 def test_photographs_of_any_size_and_with_any_names_have_a_draft(tmp_path: Path) -> None:

@@ -9,7 +9,6 @@ from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.sums._gam.budget import MAX_ROUNDS, MIN_ROUNDS
 from bflnode.fl.sums.methods import engine_for
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.data.datasets import FIRST
 from bflnode.node.data.model_files import content_id, with_description
 from bflnode.node.experiments.task import expand_task
 from bflnode.node.founding.network_file import NetworkFile, founding_task
@@ -164,7 +163,7 @@ def test_a_trials_seed_decides_its_split_but_not_its_secrets(short_path):
 
     def commitment(home):
         store = DatasetStore.of(home)
-        return store.commitment(bytes(32), store.describe(Event.COUNT, FIRST))
+        return store.commitment(bytes(32), store.describe(Event.COUNT, *store.names()))
 
     assert test_rows(first) == test_rows(again) != test_rows(other)
     assert commitment(first[0]) != commitment(again[0])

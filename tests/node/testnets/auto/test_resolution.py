@@ -111,7 +111,7 @@ def test_text_is_chosen_where_no_other_column_is_usable(monkeypatch, caplog):
     write_table("notes.csv", 60, ("id", "title", "the report", "heat"))
     options = Options(data="notes.csv", target="has failed", agreed={"architecture": "auto"})
 
-    assert resolution.with_chosen_model(options, lambda *_: None).agreed == {"architecture": "gam"}
+    assert resolution.with_chosen_model(options, lambda *_: None).agreed == {}
     assert "is not used: --text 'the report' learns from that column alone" in caplog.text
     chosen = resolution.with_chosen_model(replace(options, drafting={"exclude": ["heat"]}), lambda *_: None)
     assert (chosen.agreed, chosen.drafting) == ({"encoder": "minilm", "text": "the report"}, {})
@@ -139,6 +139,6 @@ def test_rows_without_an_outcome_and_nearly_empty_texts_do_not_count(caplog):
     Path("parts.csv").write_text("\n".join(["heat,failed,", *rows]))
     options = Options(data="parts.csv", target="failed", agreed={"architecture": "auto"})
 
-    assert resolution.with_chosen_model(options, lambda *_: None).agreed == {"architecture": "gam"}
+    assert resolution.with_chosen_model(options, lambda *_: None).agreed == {}
     assert "the data has 4,000 with an outcome. The task has differential privacy with epsilon 2" in caplog.text
     assert "--text" not in caplog.text

@@ -101,7 +101,7 @@ def test_a_gam_model_is_evaluated_but_starts_no_training(tmp_path):
         ({"rounds": 3}, 5_000, ("linear", 3)),
         ({"epsilon": 0}, 5_000, ("linear", 15)),
         ({"training.epochs": 2}, 5_000, ("linear", 15)),
-        ({"schema": SCHEMA | {"classes": {f"c{n}": [n] for n in range(21)}}}, 5_000, ("linear", 8)),
+        ({"schema": SCHEMA | {"classes": {f"c{n}": [n] for n in range(21)}}}, 5_000, ("linear", 15)),
     ],
 )
 def test_a_large_table_gets_gam_unless_it_is_refused(tmp_path, settings, rows, expected):

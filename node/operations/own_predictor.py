@@ -4,7 +4,6 @@ import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
-from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -26,7 +25,6 @@ from bflnode.fl.data.stored_samples import read_samples
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.recipes._local_tensor_file import packed_tensors
-from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_processes
 from bflnode.fl.recipes.own_model import Measured, class_counts, evaluate_model
 from bflnode.fl.recipes.state import baseline_state, is_current
@@ -76,9 +74,6 @@ from .local_models import (
 )
 from .predictor import Predictor, choose_predictor, chosen_weights, require_fit, wanted_kind
 from .waiting import ignore
-
-_shared_logs: ContextVar[list[str] | None] = ContextVar("shared_logs", default=None)
-"""Within `shared_evaluations`: the log that names the shared process, once there is one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -287,11 +282,6 @@ def open_recipe(home: Home, found: Model, *, is_baseline: bool = False, notify: 
         installation = replace(installation, state=baseline_state(installation))
     is_outdated = recipe.loop is not None and not is_current(installation)  # as after a withdrawal
     state, log = Path(installation.state), str(Path(installation.log).with_suffix(".eval.log"))
-    shared = _shared_logs.get()
-    is_shared = shared is not None and _can_share(installation, recipe.module)
-    if shared is not None and is_shared:
-        shared[:] = shared or [log]
-        installation, log = replace(installation, data_version=""), shared[0]
     state.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     # The node may be training with the same state, which an evaluation must not change.
     with tempfile.TemporaryDirectory(prefix="eval-", dir=state.parent) as copy:
@@ -300,32 +290,7 @@ def open_recipe(home: Home, found: Model, *, is_baseline: bool = False, notify: 
         try:
             yield RecipeRun(recipe_learner(replace(installation, state=copy, log=log), recipe), config, name, path)
         finally:
-            if not is_shared:
-                stop_processes(log)
-
-
-@contextmanager
-def shared_evaluations() -> Iterator[None]:
-    """Within this block, the homes of one owner use one process of a task's recipe, and the first home's log.
-
-    Each home's approval still applies. A recipe in a sandbox, or one that reads the data itself, is not shared.
-    """
-    if _shared_logs.get() is not None:
-        yield
-        return
-    logs: list[str] = []
-    token = _shared_logs.set(logs)
-    try:
-        yield
-    finally:
-        _shared_logs.reset(token)
-        for log in logs:
             stop_processes(log)
-
-
-def _can_share(installation: Installation, module: ModuleSpec | None) -> bool:
-    """A sandbox mounts one home's data, and `load_data` may keep a site's samples in a global variable."""
-    return installation.sandbox is None and module is not None and not module.loads_data
 
 
 def site_model_file(home: Home, task: str, which: str, notify: Notify) -> bytes:

@@ -50,6 +50,7 @@ from bflnode.storage.task_archives import MissingArchiveError
 
 from . import contribution, shown
 from ._curves import CurveSections
+from ._round_search import SEARCHED_ROUNDS, round_with_hash
 from .calibration import calibration_plot
 from .chart import chart, loss_chart, pooled_chart
 from .forms import USER
@@ -152,7 +153,7 @@ class Pages:
             statement_table=statement_table, sorted_sites=sorted_sites, pay_legend=legend_text
         )
         self._templates.globals.update(evidence_facts=evidence_facts, centroid_facts=centroid_facts)
-        self._templates.globals.update(is_anonymous=is_anonymous)
+        self._templates.globals.update(is_anonymous=is_anonymous, open_statuses=OPEN, scored_tasks=LISTED)
         self._templates.globals.update(exact_clients=EXACT_CLIENTS, bars_text=bars_text, loss_chart=loss_chart)
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {
             "/": self._home,
@@ -394,9 +395,11 @@ class Pages:
         registered = (await self._ask(lambda node: node.task(found["task"])))["participants"]
         client = self._account_called(request.query_params.get("client", ""))
         drawn = matrices(clusters, self._name) if clusters and len(clusters["clients"]) <= LARGEST_MAP else []
+        absent = [client for client in registered if client["account"] not in listed]
         return {
             "round": found,
-            "absent": [client for client in registered if client["account"] not in listed],
+            "absent": absent,
+            "statement": await self._statement(found["task"]) if absent else None,
             "task": found["task"],
             "clusters": clusters,
             "matrices": [(one, shown.matrix_figure(one, self._said)) for one in drawn],
@@ -473,7 +476,8 @@ class Pages:
         wanted = request.query_params.get("q", "").strip()
         found = await self._found(wanted) if wanted else "/"
         if found is None:
-            known = "a block height, an ID or ID prefix, or the name of a task or account"
+            known = "a block height, an ID or ID prefix, the name of a task or account, or a hash from the latest "
+            known += f"{SEARCHED_ROUNDS} rounds"
             fault = f"No results for {wanted[:100]!r}: enter {known}."
             return await self.render("missing.html", request, {"fault": fault}, status=404)
         return RedirectResponse(f".{found}", 303, HEADERS)
@@ -490,7 +494,7 @@ class Pages:
             return f"/accounts/{account['account']}"
         if transaction := await self._maybe(lambda node: node.tx(wanted)):
             return f"/tx/{transaction['id']}"
-        return its_page
+        return its_page or await round_with_hash(self._maybe, await self._ask(Questions.tasks), wanted)
 
 
 def redirect(request: Request, path: str) -> Response:

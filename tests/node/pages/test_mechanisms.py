@@ -12,6 +12,7 @@ from bflnode.node.queries import rounds, transactions
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.journal import Journal
 from tests.consensus.economy.contract_harness import TERMS, ordered
+from tests.consensus.harness import opened
 from tests.consensus.rounds.test_screening import FAULTY, FOUR, play
 from tests.node.stored_homes import home_of
 
@@ -142,3 +143,40 @@ def test_a_tasks_links_to_its_sections_have_targets(home, task):
         page = browser.get(f"/tasks/{task}").text
     anchors = re.findall(r'href="#(\w+)"', page)
     assert [one for one in anchors if f'id="{one}"' in page] == anchors != []
+
+
+def test_a_search_for_a_hash_of_a_round_leads_to_that_round(home):
+    with open_reader(home) as reader:
+        view, clusters = reader.round(2, "order")["view"], reader.clusters(2, "order")["clusters"]
+    hashes = view["clients"][1]["model"], view["clients"][1]["commitment"], clusters[0]["output"]
+    with visitor(home) as browser:
+        for wanted in (*(one[:12] for one in hashes), f"0x{hashes[0].upper()}"):
+            found = browser.get("/search", params={"q": wanted}, follow_redirects=False)
+            assert found.headers["location"] == f"./rounds/2?task={view['task']}"
+        assert browser.get("/search", params={"q": view["aggregate"][:12]}).status_code == 200
+        assert browser.get("/search", params={"q": "f" * 12}).status_code == 404
+
+
+def test_a_client_is_called_expelled_only_in_the_rounds_after_its_expulsion(tmp_path):
+    harness = ordered(TERMS, FOUR[:3], rounds=7)
+    harness.block(harness.register(FOUR[3], task=harness.task_id))  # after round 1 has opened
+    late = harness.account(FOUR[3])
+    for _ in range(5):
+        play(harness, [FAULTY[0] if client.account == late else FAULTY[1] for client in harness.round.clients])
+    with visitor(home_of(tmp_path / "home", harness, FOUR[3])) as browser:
+        first, last = (browser.get(f"/rounds/{number}?task=order").text for number in (1, 5))
+
+    assert ("before the client joined this task" in first, "expelled" in first) == (True, False)
+    assert ("The task had expelled this client." in last, "three consecutive" in last) == (True, False)
+
+
+def test_an_ended_task_has_neither_the_chains_queue_nor_an_estimate_of_its_pay(tmp_path):
+    harness = opened(rounds=1)
+    with visitor(home_of(tmp_path / "running", harness)) as browser:
+        assert "Packing queue" in browser.get("/tasks/0").text
+        assert "see payouts" not in browser.get("/tasks").text
+    harness.play_round()
+    with visitor(home_of(tmp_path / "ended", harness)) as browser:
+        assert "Packing queue" not in browser.get("/tasks/0").text
+        assert "see payouts" in browser.get("/tasks").text
+        assert "elects this task" not in browser.get("/").text

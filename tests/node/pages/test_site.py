@@ -51,7 +51,7 @@ def browser(home: Home) -> Iterator[TestClient]:
 
 
 @contextmanager
-def visitor(home: Home) -> Iterator[TestClient]:
+def visitor(home: Home, health: dict[str, Any] | None = None) -> Iterator[TestClient]:
     """Asks the pages of a home, where each name is a hostile one but that of its own account, alice."""
 
     def renamed(answer: Any) -> Any:
@@ -63,7 +63,7 @@ def visitor(home: Home) -> Iterator[TestClient]:
 
         async def ask(method: str, params: dict[str, Any]) -> Any:
             if method == "health":
-                return {"ready": False, "findings": [FINDING]}
+                return health or {"ready": False, "findings": [FINDING]}
             return renamed(reader.call(method, **params))
 
         names = {"alice": account_text(home.load_account())}
@@ -155,6 +155,18 @@ def test_the_task_that_pays_best_is_one_that_this_node_can_learn() -> None:
     assert ranked([over, other, cheap, few]) == {"tasks": [few, cheap, other, over], "best": few}
     assert ranked([over, other])["best"] is None
     assert ranked([])["best"] is None
+    assert ranked([newer := order("newer", "done", 1), over])["tasks"] == [newer, over]
+
+
+def test_the_overview_shows_the_latest_warning_of_each_cause_and_folds_the_others(tmp_path: Path) -> None:
+    causes = ["screened", "clock", "screened", "screened"]
+    warnings = [FINDING | {"cause": cause, "text": f"Number {number}"} for number, cause in enumerate(causes)]
+    health = {"ready": True, "findings": [], "warnings": warnings}
+    with visitor(home_of(tmp_path / "home", opened()), health) as client:
+        text = client.get("/").text
+
+    assert re.findall(r"Number (\d)", text) == ["3", "2", "0", "1"]
+    assert re.findall(r"Number (\d)", re.sub(r"<details>.*?</details>", "", text)) == ["3", "1"]
 
 
 def test_a_client_that_was_off_the_list_is_in_the_rounds_table_of_every_node(tmp_path: Path) -> None:

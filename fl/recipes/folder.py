@@ -7,10 +7,11 @@ file that the recipe writes does not change the approved folder.
 import hashlib
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
+from bflnode.fl.data.samples import printable
 from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text
 
 from .installation import RecipeError
@@ -23,6 +24,9 @@ MAX_BYTES = 256 * 2**20
 
 MAX_DEPTH = 64
 """Levels of folders; far more than code has, and far below Python's recursion limit."""
+
+MAX_NAMED_FILES = 20
+"""Files that a message lists, and that are tried one by one as the cause of another hash."""
 
 _IGNORED = re.compile(r"__pycache__|\.(git|hg|DS_Store|idea|vscode|ipynb_checkpoints|\w+_cache)|.*\.(egg-info|pyc)")
 """Files and folders that tools create, and that differ between two copies of the same code."""
@@ -69,7 +73,44 @@ def recipe_digest(folder: Path, copy_to: Path | None = None) -> str:
         folder: the recipe.
         copy_to: a new folder that receives the bytes that were hashed.
     """
+    return _digest(_contents(folder, copy_to))
+
+
+def hash_mismatch(folder: Path, expected: str) -> str:
+    """Why a folder may not have the hash that starts with `expected`, and the next step; raises `RecipeError`.
+
+    A task has only the hash of all files. So this tries the usual accidents of a copy: other line ends, and one more
+    file. Otherwise it lists each file's hash, for the owner to compare with the requester's.
+    """
+    files = dict(_contents(folder))
+    texts = {name: content.replace(b"\r\n", b"\n") for name, content in files.items() if b"\0" not in content}
+    for found, wanted, ending in (("CRLF", "LF", b"\n"), ("LF", "CRLF", b"\r\n")):
+        converted = {name: new for name, text in texts.items() if (new := text.replace(b"\n", ending)) != files[name]}
+        for changed in (converted, *({name: converted[name]} for name in list(converted)[:MAX_NAMED_FILES])):
+            if changed and _digest((files | changed).items()).startswith(expected):
+                return (
+                    f"the line ends of {_names(changed)} are {found}, and the requester's are {wanted}. Convert them, "
+                    "or copy the files again in an archive"
+                )
+    for name in list(files)[:MAX_NAMED_FILES]:
+        if _digest(one for one in files.items() if one[0] != name).startswith(expected):
+            return f"the requester's folder has no {_names([name])}. Move it out"
+    hashes = [f"{name} {hashlib.sha256(content).hexdigest()[:8]}" for name, content in files.items()]
+    return f"get the requester's exact files. To find those that differ, compare their sha256sum with {_names(hashes)}"
+
+
+def _names(names: Collection[str]) -> str:
+    return ", ".join(map(printable, list(names)[:MAX_NAMED_FILES])) + ", …" * (len(names) > MAX_NAMED_FILES)
+
+
+def _digest(files: Iterable[tuple[str, bytes]]) -> str:
     digest = hashlib.sha256(b"bflnode recipe\0")
+    for name, content in files:
+        digest.update(os.fsencode(name) + b"\0" + hashlib.sha256(content).digest())
+    return digest.hexdigest()
+
+
+def _contents(folder: Path, copy_to: Path | None = None) -> Iterator[tuple[str, bytes]]:
     for name in recipe_files(folder):
         try:
             content = (folder / name).read_bytes()
@@ -80,8 +121,7 @@ def recipe_digest(folder: Path, copy_to: Path | None = None) -> str:
             raise RecipeError(
                 f"cannot copy {folder / name}: {error.strerror}: check permissions and free space"
             ) from error
-        digest.update(os.fsencode(name) + b"\0" + hashlib.sha256(content).digest())
-    return digest.hexdigest()
+        yield name, content
 
 
 def recipe_name(folder: Path) -> str:

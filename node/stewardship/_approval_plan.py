@@ -13,7 +13,7 @@ from bflnode.fl.data.manifest import RECIPE_PREFIX, EncoderSpec
 from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.encoders.checkpoint import EncoderError
 from bflnode.fl.encoders.store import REPOSITORY, installed_checkpoint
-from bflnode.fl.recipes.folder import recipe_digest, recipe_name
+from bflnode.fl.recipes.folder import hash_mismatch, recipe_digest, recipe_name
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.recipes.process import interpreter
 from bflnode.fl.recipes.settings import declared_settings, resolve_settings, settings_summary
@@ -217,7 +217,7 @@ def _require_hash(task: TaskView, folder: Path) -> str:
     digest, expected = recipe_digest(folder), task.specification.architecture.removeprefix(RECIPE_PREFIX)
     if not digest.startswith(expected):
         raise RecipeError(
-            f"{folder} has the hash {digest[:12]}, not the task's {expected[:12]}: get the requester's exact files"
+            f"{folder} has the hash {digest[:12]}, not the task's {expected[:12]}: {hash_mismatch(folder, expected)}"
         )
     return digest
 

@@ -6,7 +6,7 @@ import os
 import pytest
 
 from bflnode.fl.recipes import RecipeError
-from bflnode.fl.recipes.folder import MAX_BYTES, MAX_DEPTH, recipe_digest, recipe_name
+from bflnode.fl.recipes.folder import MAX_BYTES, MAX_DEPTH, hash_mismatch, recipe_digest, recipe_name
 from tests.fl.recipes.tiny import write_files
 
 
@@ -15,6 +15,26 @@ def test_hash_is_over_sorted_names_and_contents(tmp_path):
     a, b = (hashlib.sha256(content).digest() for content in (b"a", b"b"))
     expected = hashlib.sha256(b"bflnode recipe\0lib/.hidden\0" + a + b"recipe.py\0" + b)
     assert recipe_digest(tmp_path) == expected.hexdigest()
+
+
+@pytest.mark.parametrize(
+    ("changes", "cause"),
+    [
+        ({"recipe.py": b"a\r\n"}, "the line ends of recipe.py are CRLF, and the requester's are LF"),
+        ({"run.bat": b"b\n"}, "the line ends of run.bat are LF, and the requester's are CRLF"),
+        ({"notes.txt": b""}, "the requester's folder has no notes.txt"),
+        ({"recipe.py": b"b"}, "compare their sha256sum with recipe.py 3e23e816, run.bat "),
+    ],
+)
+def test_another_hash_is_traced_to_its_files(tmp_path, changes, cause):
+    def write(files):
+        for name, content in files.items():
+            (tmp_path / name).write_bytes(content)
+
+    write({"recipe.py": b"a\n", "run.bat": b"b\r\n"})
+    expected = recipe_digest(tmp_path)[:32]
+    write(changes)
+    assert cause in hash_mismatch(tmp_path, expected)
 
 
 def test_files_outside_the_hash_are_not_copied(tmp_path):

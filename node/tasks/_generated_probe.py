@@ -1,0 +1,37 @@
+"""The probe set of a task on images that compares prototypes and names no samples."""
+
+import numpy as np
+
+from bflnode.fl.data.generated_images import generated_images
+from bflnode.fl.data.samples import Inputs, Labels
+from bflnode.fl.models.architectures import MAX_SIDE, UnknownArchitecture, architecture
+from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
+
+from .task_file import TaskSettings
+
+GENERATED_PROBE_NOTE = "The probe set consists of generated images. To publish real samples instead, set probe."
+
+PROBES = 4
+"""The set has this many times the samples of one round's probe, so that rounds differ."""
+
+
+def probe_shape(settings: TaskSettings) -> tuple[int, int, int] | None:
+    """The shape of a task's inputs, if they are known to be pixels from 0 to 1."""
+    if settings.encoder or settings.columns is not None:
+        return None
+    if (module := settings._module) is not None:
+        shape = () if module.loads_data else module.input_shape
+    else:
+        try:
+            shape = architecture(settings.architecture).input_shape
+        except UnknownArchitecture:
+            return None
+    return shape if len(shape) == 3 and min(shape[1:]) > 1 and max(shape) <= MAX_SIDE else None
+
+
+def generated_probe(settings: TaskSettings) -> tuple[Inputs, Labels] | None:
+    """Inputs and labels, all of the first class; None if the task names a probe set or has no `probe_shape`."""
+    if settings.probe or (shape := probe_shape(settings)) is None:
+        return None
+    count = min(PROBES * settings.psi, MAX_SAMPLE_FILES_BYTES // 4 // (int(np.prod(shape)) + 8))
+    return generated_images(shape, count, settings.seed), np.zeros(count, np.int64)

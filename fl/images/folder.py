@@ -3,6 +3,7 @@
 `image_listing` finds the images and their labels, and `image_reader` decodes them.
 """
 
+import math
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -12,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.manifest import ANY_VERSION
-from bflnode.fl.data.samples import DatasetError, printable
+from bflnode.fl.data.samples import DatasetError, Shard, printable
 from bflnode.fl.models.architectures import MAX_SIDE
 from bflnode.fl.support.progress import Progress, silent
 
@@ -121,6 +122,37 @@ def load_images(
             pixels[place] = rows[name]
         names = list(map(str, paths))
         return names, pixels[: len(names)], reader.notes(names)
+
+
+def resized_images(path: Path, shard: Shard, input_shape: tuple[int, int, int]) -> Shard:
+    """A dataset with each image decoded again from its file in `path`, in another shape.
+
+    Files are found by their content, so the samples keep their order, labels, persons and split, and other files are
+    left out. Scaling the stored pixels instead would give a model other inputs than it gets from files in prediction.
+
+    Raises:
+        DatasetError: a file is missing or modified, or the pixels do not fit into memory.
+    """
+    parts = (shard.train, shard.test)
+    digests = np.concatenate([part.record_digests() for part in parts]).tolist()
+    if len(digests) * math.prod(input_shape) > MAX_DATA_SIZE:
+        raise DatasetError(f"{path} has over {MAX_DATA_SIZE} bytes of pixels at this size: use fewer images")
+    missing: dict[int, list[int]] = {}
+    for row, digest in enumerate(digests):
+        missing.setdefault(digest, []).append(row)
+    with _within_memory(path):
+        pixels, stated = np.empty((len(digests), *input_shape), np.uint8), shard.preprocessing
+        reader = ImageReader(list_unlabelled(path), input_shape, stated.intensity, version=stated.version)
+        for image in reader.images():
+            assert image.pixels is not None, "no image is skipped"
+            if rows := missing.pop(reader.record_digest(image.path), None):
+                pixels[rows] = image.pixels
+    if missing:
+        raise DatasetError(
+            f"{len(missing)} of the imported images {'are' if len(missing) > 1 else 'is'} gone from {path}, or modified"
+        )
+    train, test = np.split(pixels, [len(shard.train)])
+    return replace(shard, train=replace(shard.train, inputs=train), test=replace(shard.test, inputs=test))
 
 
 @contextmanager

@@ -103,6 +103,7 @@ class Summary:
         needs_own_model: whether the samples are trees of tensors, which have no `input_shape`.
         has_classes: False for such samples if their targets are not classes.
         label_names: the names of a Hugging Face `ClassLabel`, by which a recipe's process renumbers the labels.
+        has_digests: whether each sample has the hash of its original record, as imported image files do.
     """
 
     input_shape: tuple[int, int, int]
@@ -119,6 +120,7 @@ class Summary:
     needs_own_model: bool = False
     has_classes: bool = True
     label_names: tuple[str, ...] = ()
+    has_digests: bool = field(default=False, compare=False)
 
     @property
     def is_table(self) -> bool:
@@ -170,7 +172,8 @@ class Summary:
         """Why a task can't be learnt with this data; empty where it can.
 
         Strangers order models, so for a contract the classes must be those that it names, or else as many as it has.
-        Any dataset fits a recipe with `load_data`, which only the owner's approval restricts.
+        This judges a file as it is: `DatasetStore.misfit` knows which datasets can be prepared for a task, and compares
+        class names also for a recipe with `load_data`.
 
         Args:
             specification: the task's model.
@@ -366,6 +369,7 @@ def summary_of(shard: Shard) -> Summary:
         needs_own_model=shard.train.trees is not None,
         has_classes=shard.train.form is None or shard.train.form.has_classes,
         label_names=shard.train.form.class_label_names if shard.train.form else (),
+        has_digests=shard.train.digests is not None,
     )
 
 

@@ -27,7 +27,7 @@ from bflnode.fl.data.manifest import ID_DIGITS, RECIPE_PREFIX, recipe_architectu
 from bflnode.fl.data.recipe_settings import Values
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.declaration import logged_alerts
-from bflnode.fl.recipes.folder import is_flower, recipe_digest, recipe_name
+from bflnode.fl.recipes.folder import hash_mismatch, is_flower, recipe_digest, recipe_name
 from bflnode.fl.recipes.installation import Installation, RecipeConfig, RecipeError, Sandbox
 from bflnode.fl.recipes.learner import build_model, count_samples, stop_processes, trial
 from bflnode.fl.recipes.own_model import class_counts
@@ -180,7 +180,9 @@ class RecipeStore:
                 code = Path(staging) / "code"
                 digest = recipe_digest(folder, code)
                 if not digest.startswith(expected):
-                    raise RecipeError(f"{folder} has the hash {digest}, not {expected}: get the task's exact files")
+                    raise RecipeError(
+                        f"{folder} has the hash {digest}, not {expected}: {hash_mismatch(code, expected)}"
+                    )
                 declared_settings(folder)  # a faulty declaration would fail every task
                 earlier = _with_sandbox(self._earlier(recipe_name(folder), digest), sandbox, readable)
                 python, node_config = python or earlier.python, {**earlier.node_config, **(node_config or {})}
@@ -324,9 +326,9 @@ class RecipeStore:
             raise _not_approved(architecture_id, option, f" for the folder that replaced dataset {dataset}")
         return count
 
-    def class_counts(self, installation: Installation, dataset: str) -> tuple[int, ...]:
-        """Run an approved recipe's `load_data`, and count the training samples of each class."""
-        data = recipe_input(self.dataset_file(dataset))
+    def class_counts(self, installation: Installation, dataset: Path) -> tuple[int, ...]:
+        """Run an approved recipe's `load_data` on a task's file, and count the training samples of each class."""
+        data = recipe_input(dataset)
         return self._run_once(installation, lambda: class_counts(installation, data, RecipeConfig(device="cpu")))
 
     def check_base_model(self, installation: Installation) -> None:

@@ -351,7 +351,7 @@ class FinalScorer:
     def _job(self, files: SiteFiles, best: BlobId, fitted: Path) -> SiteScoreJob:
         """The job without the task's manifest and recipe. Reads files."""
         task, profile = files.part.task, profile_of(files.part.task)
-        data = self._store.view(files.dataset, task.terms)
+        data = self._store.for_task(files.dataset, task.specification, task.terms)
         if profile.needs_code_approval:
             data = recipe_input(data)
         elif misfit := summary(data).misfit(task.specification, task.terms, is_named=True):

@@ -254,7 +254,7 @@ class Personaliser(Work):
             check_withdrawals(self._store, pending.entry)
             if self._has_lost_data(task, pending):
                 raise DatasetError(f"dataset {pending.dataset} has changed since training")
-            return self._store.view(pending.dataset, task.terms)
+            return self._store.for_task(pending.dataset, specification, task.terms)
 
         data = await trio.to_thread.run_sync(training_data)
         try:

@@ -200,7 +200,7 @@ class Scorer:
         specification, binding = task.specification, self._gate.ledger.binding(task.id.hex())
         store, path = self._gate.store, self._tools.shard
         if binding and binding.dataset:
-            path = store.view(binding.dataset, task.terms)
+            path = store.for_task(binding.dataset, specification, task.terms)
         if misfit := summary(path).misfit(specification, task.terms):
             raise DatasetError(f"{path} {misfit}")
         profile = task_profile(specification, task.terms)

@@ -71,6 +71,7 @@ from .local_models import (
     local_model,
     own_data,
     stored_path,
+    task_records,
 )
 from .predictor import Predictor, choose_predictor, chosen_weights, require_fit, wanted_kind
 from .waiting import ignore
@@ -277,7 +278,8 @@ def open_recipe(home: Home, found: Model, *, is_baseline: bool = False, notify: 
         loader_workers=training.loader_workers,
         rounds=settings["rounds"],
     )
-    path = recipe_input(file) if name and (file := dataset_file(home, name)).is_file() else None
+    has_data = name and dataset_file(home, name).is_file()
+    path = recipe_input(DatasetStore.of(home).for_task(name, *task_records(task))) if has_data else None
     if recipe.loop is not None and is_baseline:
         installation = replace(installation, state=baseline_state(installation))
     is_outdated = recipe.loop is not None and not is_current(installation)  # as after a withdrawal

@@ -71,6 +71,7 @@ def _load_options(home: Home, source: Source, task: Learnt | None, encoder: str,
     if task is not None:
         table = table_of_task(home, task.schema, source.table)
         return replace(options, class_names=task.class_names or None, table=table)
+    options = replace(options, is_for_new_model=True)  # each task reads the images again in its own size
     if encoder:
         options = replace(options, preprocessing=Preprocessing(encoder=resolve_encoder(encoder)))
     if replaced is None:

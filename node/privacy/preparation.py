@@ -2,7 +2,8 @@
 
 import shlex
 
-from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.models.task_model import TaskModel
@@ -17,12 +18,17 @@ from .guarantee import is_of_table
 
 def manifest_model(home: Home, task: TaskView) -> TaskModel | None:
     """The model of a task with a manifest; None for other tasks, and if the manifest is missing or invalid."""
-    blob = manifest_id(task.terms)
+    return stored_model(home, task.specification, task.terms)
+
+
+def stored_model(home: Home, specification: TaskSpecification, terms: Terms | None) -> TaskModel | None:
+    """As `manifest_model`, for a task's two records."""
+    blob = manifest_id(terms)
     if blob == NO_BLOB:
         return None
     try:
         blobs = BlobStore(home.blobs, is_shared=True)
-        return model_of(task.specification, task.terms, blobs.get) if blobs.size(blob) <= MAX_MANIFEST_BYTES else None
+        return model_of(specification, terms, blobs.get) if blobs.size(blob) <= MAX_MANIFEST_BYTES else None
     except (StorageError, UnknownArchitecture):
         return None
 

@@ -161,6 +161,8 @@ def recipe_check(
     from bflnode.fl.support.devices import current_device_setting
     from bflnode.node.config.settings import load_configuration
     from bflnode.node.data.recipes import RecipeStore
+    from bflnode.node.operations.datasets import preparation_of
+    from bflnode.node.tasks.recipe_task import stated_module
 
     require_named_home(home)
     if click.get_current_context().get_parameter_source("device") is click.core.ParameterSource.DEFAULT:
@@ -175,7 +177,10 @@ def recipe_check(
         _trial_data(home, source, is_sandboxed=plain.sandbox is not None, is_default=is_default) as data,
     ):
         installation = replace(plain, settings=json.dumps(recipe_settings or {}))
-        report = check_recipe(installation, data, RecipeConfig(**settings), lambda step: click.echo(step, err=True))
+        config = RecipeConfig(**settings)
+        prepare = preparation_of(home, data) if home.configuration_file.is_file() else None
+        prepared = prepare(stated_module(installation, config)) if prepare else data
+        report = check_recipe(installation, prepared, config, lambda step: click.echo(step, err=True))
         if verbose:
             show_output(Path(installation.log).read_text(errors="replace"))
     lines = [

@@ -22,15 +22,22 @@ from bflnode.node.formatting import short
 from bflnode.node.operations._own_dataset import DRAFT_ID, draft_context
 from bflnode.node.operations.quote import Plan
 from bflnode.node.privacy.disclosure._task_consents import CODE
+from bflnode.node.privacy.owner.enrolment import prepare_dataset
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state.unconfirmed import IsAttempt
 from bflnode.node.stewardship._approval_plan import ApprovalPlan, ApprovalRequest, plan_approval
 from bflnode.node.stewardship.approvals import dataset_findings
+from bflnode.node.studies.draft_data import draft_data
 from bflnode.node.tasks.publish import Draft
 
 _CONSENT_OPTIONS = ("exact", "allow", "allow_differencing", "share_metrics")
 _ACTION = "nothing is published, because this site cannot approve the task"
+
+
+def recipe_samples(home: Home, recipe: Path, dataset: str) -> Path | None:
+    """The samples on which a draft tries its recipe and records the model's inputs; None without a dataset."""
+    return draft_data(home, dataset, str(recipe), home.drafts, is_chosen=True) if dataset else None
 
 
 def plan_own_approval(
@@ -46,6 +53,7 @@ def plan_own_approval(
     )
     try:
         plan = plan_approval(gate, context, task, request)
+        prepare_dataset(gate, task, plan.prepared.entry.dataset)
     except (PolicyError, DatasetError, RecipeError) as error:
         return _for_draft(f"{_ACTION}: {error}")
     if plan.has(CODE) and plan.request.code is None:

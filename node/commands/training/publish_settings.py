@@ -1,7 +1,5 @@
 """The settings of `task publish`: an optional task file, `--set` and `--name`, and the defaults of studies."""
 
-import json
-import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -10,7 +8,6 @@ import click
 from pydantic import ValidationError
 
 from bflnode.fl.data.samples import DatasetError
-from bflnode.node.commands.console.output import printable
 from bflnode.node.commands.console.recipe_settings import parse_assignment
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home, HomeError, expanded
@@ -21,7 +18,7 @@ from bflnode.node.operations.task_defaults import COLUMN_KEYS, DEFAULT_REWARD, w
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.studies.repeats.call import Call
 from bflnode.node.studies.repeats.identity import request_identity, with_contents
-from bflnode.node.tasks.initial_model import default_model
+from bflnode.node.studies.training_request import with_dataset_inputs
 from bflnode.node.tasks.publish import with_absolute_paths
 from bflnode.node.tasks.schema_file import with_inline_schema
 from bflnode.node.tasks.task_file import Order, merge_settings, nest, value_faults
@@ -43,7 +40,8 @@ def publish_call(table: Mapping[str, Any], folder: Path, options: Mapping[str, A
     given = merge_settings(table, nest(assigned))
     kept = {key: value for key, value in table.items() if key not in assigned}
     others = {key: options[key] for key in ("python", "recipe_data", "node_config") if options[key]}
-    if options["dataset"] and given.keys() & COLUMN_KEYS and not given.keys() & _INPUT_KEYS:
+    takes_inputs = given.keys() & COLUMN_KEYS or not given.keys() & {"architecture", "initial"}
+    if options["dataset"] and takes_inputs and not given.keys() & _INPUT_KEYS:
         others["data"] = options["dataset"]  # otherwise it only concerns --approve
     contents = {**with_contents(kept, folder), **with_contents(assigned, Path()), **others}
     return Call(given, identity=request_identity(contents))
@@ -57,11 +55,12 @@ def publish_settings(
     dataset: str = "",
     *,
     content: Mapping[str, Any] | None = None,
+    is_approving: bool = False,
 ) -> Order:
     """The task's settings.
 
-    `dataset` is the registered table whose dictionary is the default. `content` is the `file_table`, if it is known,
-    or the settings of an earlier task.
+    `dataset` gives the defaults: a table its dictionary, and images their size and classes. `content` is the
+    `file_table`, if it is known, or the settings of an earlier task.
 
     Raises:
         click.UsageError: an option is invalid.
@@ -78,30 +77,43 @@ def publish_settings(
     names_task = "initial" in assigned and not expanded(assigned["initial"]).is_file()
     if names_task and not table.keys() & {"architecture", "columns", *_INPUT_KEYS}:
         table = merge_settings(continued_settings(home.require(), assigned["initial"]), table)
+    table = _with_image_inputs(home, table, dataset, is_approving=is_approving)
     if file is None and not table.keys() & {"architecture", *_INPUT_KEYS}:
-        options = "--set outcome=COLUMN, analysis=KIND or architecture=ID, such as convnet/3x28x28/10 for images"
-        raise click.UsageError(f"say what to compute: {_image_options(home, dataset, table) or options}.")
+        raise click.UsageError(
+            "say what to compute: --set outcome=COLUMN or analysis=KIND, or for images --data NAME or --set "
+            "architecture=ID, such as convnet/3x28x28/10."
+        )
     try:
         return Order.model_validate(table)
     except ValidationError as error:
         raise TomlFileError(": ".join(filter(None, (str(file or "--set"), *first_fault(error))))) from error
 
 
-def _image_options(home: Home, dataset: str, table: Mapping[str, Any]) -> str:
-    """The options of a task on the named dataset, or on the only one; empty unless that holds plain images."""
+def publishers_dataset(home: Home, dataset: str, task_name: str) -> str:
+    """The named dataset, or the one with the task's name, or the only one; empty if there is none of these."""
+    names = DatasetStore.of(home).names()
+    return dataset or (task_name if task_name in names else names[0] if len(names) == 1 else "")
+
+
+def _with_image_inputs(home: Home, table: dict[str, Any], dataset: str, *, is_approving: bool) -> dict[str, Any]:
+    """The settings with the architecture, image size and classes that they leave open, from the publisher's images."""
+    if table.keys() & {"columns", "analysis", *_INPUT_KEYS} or not isinstance(table.get("classes", []), list | tuple):
+        return table
     try:
-        store = DatasetStore.of(home)
-        names = [name for name in store.names() if dataset in ("", name)]
-        known = summary(store.path(names[0])) if len(names) == 1 else None
-    except (HomeError, DatasetError):
-        return ""
-    if known is None or known.is_table or known.preprocessing or min(known.input_shape[1:]) < 2:
-        return ""
-    fitting = f"cnn/{'x'.join(map(str, known.input_shape))}/{len(known.class_names)}"
-    options = f"--set architecture={default_model(fitting, is_private=bool(table.get('epsilon')))}"
-    if "classes" not in table:
-        options += f" --set {shlex.quote(f'classes={json.dumps(known.class_names, ensure_ascii=False)}')}"
-    return printable(f"for the images of dataset {names[0]}, add `{options}`")
+        name = publishers_dataset(home, dataset, str(table.get("name")))
+        known = summary(path := DatasetStore.of(home).path(name)) if name else None
+    except (HomeError, DatasetError):  # the review reports it
+        return table
+    if known is None or any(known.schema) or known.preprocessing or min(known.input_shape[1:]) < 2:
+        return table
+    has_samples, model = table.keys() & {"probe", "validation"}, str(table.get("architecture", ""))
+    if "/" not in model:
+        is_open = known.has_classes and not (model and has_samples)
+        return with_dataset_inputs(home, table, path) if is_open else table
+    is_own = (is_approving or dataset) and known.has_digests and model.endswith(f"/{len(known.class_names)}")
+    return (
+        {"classes": list(known.class_names), **table} if is_own and not (has_samples or "initial" in table) else table
+    )
 
 
 def _assigned(home: Home, assignments: Sequence[str], name: str | None) -> dict[str, Any]:

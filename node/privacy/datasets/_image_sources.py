@@ -1,4 +1,4 @@
-"""The folder or archive from which a dataset's images were imported, so that they can be read again for an encoder.
+"""The folder or archive from which a dataset's images were imported, so that they can be read again for a task.
 
 A dataset holds only scaled pixels or one encoder's embeddings. The record has no file names, which can identify people.
 """
@@ -8,11 +8,13 @@ import os
 import zlib
 from collections import Counter
 from pathlib import Path
+from typing import Protocol
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
-from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.images.file_tree import list_files
+from bflnode.fl.images.folder import resized_images
 from bflnode.fl.images.formats import full_suffix
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.images.listing import TABLE_SUFFIXES
@@ -25,7 +27,20 @@ from bflnode.node.state.privacy_ledger import _WITHDRAWAL_NOTE, Entry, Event
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
-from .store import DatasetStore
+from .withdrawal_checks import Datasets
+
+_failures: dict[str, tuple[object, str]] = {}
+"""By dataset file, the state of its source at the last failed reading, and the cause. A node asks every few seconds."""
+
+
+class _Store(Datasets, Protocol):
+    """The part of `DatasetStore` that this module uses; the store imports it."""
+
+    def owns(self, name: str) -> bool:
+        """Whether a dataset's file is the home's own."""
+
+    def folders(self) -> dict[str, Path]:
+        """The folder datasets by name."""
 
 
 class ImageSource(BaseModel):
@@ -67,7 +82,7 @@ class ImageSource(BaseModel):
         return _tables_hash(self.path, self.labels) != self.tables
 
 
-def remember_source(store: DatasetStore, name: str, source: Source) -> None:
+def remember_source(store: _Store, name: str, source: Source) -> None:
     """Record the source of a dataset that has just been stored, if it consists of image files."""
     kind, path = source.data or ("", None)
     if kind != IMAGES or path is None or name in store.folders():
@@ -91,32 +106,56 @@ def remember_source(store: DatasetStore, name: str, source: Source) -> None:
         write_durably(file, record.model_dump_json().encode(), mode=KEY_MODE)
 
 
-def image_sources(store: DatasetStore) -> dict[str, ImageSource]:
+def image_sources(store: _Store) -> dict[str, ImageSource]:
     """The sources of the stored datasets, by name. A dataset with an outdated or damaged record has none."""
-    found = {}
-    for name in filter(store.owns, store.names()):
+    return {name: record for name in store.names() if (record := image_source(store, name))}
+
+
+def image_source(store: _Store, name: str) -> ImageSource | None:
+    """The source of one dataset, as in `image_sources`."""
+    try:
+        record = ImageSource.model_validate_json(_record_file(store, name).read_bytes())
+    except (OSError, ValidationError):
+        return None
+    is_current = [entry.time_ms for entry in _since_import(store, name)[:1]] == [record.added_ms]
+    return record if is_current and store.owns(name) else None
+
+
+def read_again(store: _Store, name: str, shard: Shard, input_shape: tuple[int, int, int]) -> Shard:
+    """A dataset's records in another image size, from its source. Raises `DatasetError` with the next step."""
+    record, key = image_source(store, name), str(store.path(name))
+    if record is None:
+        raise DatasetError(f"dataset {name} was replaced meanwhile: try again")
+    if not record.path.exists():
+        cause = f"they are no longer at {record.path}"
+    else:
+        state = store.version(name), input_shape, _stamps(record.path)
+        failed, cause = _failures.get(key, (None, ""))
         try:
-            record = ImageSource.model_validate_json(_record_file(store, name).read_bytes())
-        except (OSError, ValidationError):
-            continue
-        if [entry.time_ms for entry in _since_import(store, name)[:1]] == [record.added_ms]:
-            found[name] = record
-    return found
+            if failed != state:
+                return resized_images(record.path, shard, input_shape)
+        except DatasetError as error:
+            cause = str(error)
+            _failures[key] = state, cause
+    raise DatasetError(
+        f"the images of dataset {name} must be read again in the task's size, but {cause}: put them back, or repeat "
+        f"`bflnode data add {name} FOLDER` with --force and its other options"
+    )
 
 
-def has_lost_people(store: DatasetStore, name: str) -> bool:
+def has_lost_people(store: _Store, name: str) -> bool:
     """Whether a withdrawal has removed records from a dataset since its import."""
     return len(_since_import(store, name)) > 1
 
 
-def _since_import(store: DatasetStore, name: str) -> list[Entry]:
+def _since_import(store: _Store, name: str) -> list[Entry]:
     """The ledger entry of a dataset's last import, and those of the withdrawals after it."""
     added = [one for one in store.ledger.entries("") if (one.event, one.dataset) == (Event.ADDED, name)]
     imports = [index for index, one in enumerate(added) if one.note != _WITHDRAWAL_NOTE]
     return added[imports[-1] :] if imports else []
 
 
-def _record_file(store: DatasetStore, name: str) -> Path:
+def _record_file(store: _Store, name: str) -> Path:
     return store.home.data_sets.with_name("sources") / f"{name}.json"
 
 

@@ -7,11 +7,11 @@ from math import prod
 
 from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.data.samples import stored_form
-from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.preparation import manifest_model
 
 from .store import DatasetStore
+from .task_form import task_form
 
 
 def shape_warning(store: DatasetStore, task: TaskView, name: str) -> str:
@@ -45,7 +45,8 @@ def _differing_shapes(store: DatasetStore, task: TaskView, name: str) -> tuple[M
     if not (task.profile.trains_module and task.profile.takes_imported_data) or name not in store.names():
         return None
     model = manifest_model(store.home, task)
-    module, data = None if model is None else model.manifest.module, summary(store.path(name))
+    module = None if model is None else model.manifest.module
+    data = store.prepared_summary(name, task_form(store.home, task.specification, task.terms))
     if module is None or not module.input_shape or data.folder or data.is_table or data.needs_own_model:
         return None
     padded = (1,) * (len(data.input_shape) - len(module.input_shape)) + module.input_shape

@@ -1,8 +1,9 @@
-"""The views of registered tables: whether a task's schema can be derived, and the cache of derived files.
+"""The cache of the files that tasks compute on, and whether a task's schema can be derived from a registered table.
 
-    data/views/NAME/VERSION-SCHEMA.npz
+    data/views/NAME/VERSION-FORM.npz
 
-A view is a cache. It is derived again when it is missing, and all views of a table are deleted when it changes.
+FORM identifies a table's schema, or the class numbers and the size of images. A view is derived again when it is
+missing, and all views of a dataset are deleted when it changes.
 """
 
 import os
@@ -14,11 +15,10 @@ from pathlib import Path
 
 from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.consensus.codec.types import BlobId
-from bflnode.fl.data.samples import Shard, load_shard
+from bflnode.fl.data.samples import Shard
 from bflnode.fl.tables.schemas.columns import SchemaError
 from bflnode.fl.tables.schemas.schema import MAX_BYTES, Schema
 from bflnode.fl.tables.views.derivation import Derivation, NotDerivableError, derivation
-from bflnode.fl.tables.views.rows import view_of
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import MAX_REMEMBERED, NEEDS_SCHEMA, SUFFIX
 from bflnode.node.keys.private_files import locked_folder, make_private_folder
@@ -26,7 +26,7 @@ from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError, disk_errors
 
 MAX_VIEWS = 16
-"""Cached views per table; the least recently used one goes first."""
+"""Cached views per dataset; the least recently used one goes first."""
 
 MAX_CACHE_BYTES = 4 * 2**30
 """Size of a table's cached views: three views of a million rows and 100 columns."""
@@ -70,12 +70,12 @@ class ViewCache:
         with disk_errors(self.folder, "locking the views"):
             return locked_folder(self.folder)
 
-    def path(self, name: str, version: str, schema: BlobId) -> Path:
+    def path(self, name: str, version: str, form: bytes) -> Path:
         """Where a view is or will be."""
-        return self.folder / name / f"{version[:32]}-{schema.hex()[:32]}{SUFFIX}"
+        return self.folder / name / f"{version[:32]}-{form.hex()[:32]}{SUFFIX}"
 
     def files(self, name: str) -> list[Path]:
-        """A table's cached views."""
+        """A dataset's cached views."""
         return sorted((self.folder / name).glob(f"*{SUFFIX}"))
 
     def use(self, path: Path) -> bool:
@@ -88,11 +88,11 @@ class ViewCache:
             return path.exists()
         return True
 
-    def derive(self, path: Path, table: Path, derived: Derivation, write: Callable[[Path, Shard], None]) -> None:
-        """Derive a view into `path` with `write`, and evict others to stay within the limits; needs `locked`."""
-        with disk_errors(path, "deriving a view of a table"):
+    def derive(self, path: Path, make: Callable[[], Shard], write: Callable[[Path, Shard], None]) -> None:
+        """Make a view and `write` it to `path`, and evict others to stay within the limits; needs `locked`."""
+        with disk_errors(path, "deriving a view of a dataset"):
             make_private_folder(path.parent)
-            write(path, view_of(load_shard(table), derived, path.parent))
+            write(path, make())
             self.use(path)
             version, size_bytes = path.name.partition("-")[0], 0
             newest = sorted(self.files(path.parent.name), key=lambda one: (one != path, -one.stat().st_atime_ns))
@@ -103,10 +103,10 @@ class ViewCache:
                     one.unlink()
 
     def clear(self, name: str) -> None:
-        """Delete a table's views, and anything that an interrupted derivation has left."""
+        """Delete a dataset's views, and anything that an interrupted derivation has left."""
         if not self.folder.exists():
             return
-        with self.locked(), disk_errors(self.folder, "removing the views of a table"):
+        with self.locked(), disk_errors(self.folder, "removing the views of a dataset"):
             for path in (self.folder / name).glob("*"):
                 path.unlink()
             with suppress(FileNotFoundError):

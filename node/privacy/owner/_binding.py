@@ -67,7 +67,8 @@ def choose_dataset(
     2. The dataset that the task is bound to.
     3. The dataset that was chosen when this home published the task, or that the owner named for an earlier repetition.
     4. A fitting dataset with the task's name.
-    5. The first fitting dataset that may be used, in the order of `DatasetStore.by_preference`.
+    5. The first fitting dataset that may be used, in the order of `DatasetStore.by_preference`. One that has the
+       task's classes and image size already excludes those that would be prepared.
 
     `found` are the `candidates` under the owner's consents; by default under none, as for automatic approval.
     """
@@ -80,6 +81,7 @@ def choose_dataset(
     if known := advance_choice(store.home, task.key) or _series_choice(gate, context, task):
         return _fixed(known)
     found = candidates(gate, context, task) if found is None else found
+    found = _preferring_exact(store, task, found)
     usable, namesake = tuple(name for name in found if not found[name]), task.specification.name
     if namesake in found:
         name, reason, refusal = namesake, TASK_NAME, found[namesake]
@@ -152,6 +154,14 @@ def fits(store: DatasetStore, task: TaskView, name: str, *, is_named: bool = Fal
         return not store.misfit(name, task.specification, task.terms, is_named=is_named)
     except DatasetError:
         return False
+
+
+def _preferring_exact(store: DatasetStore, task: TaskView, found: Mapping[str, str]) -> Mapping[str, str]:
+    """An import for the task is the owner's choice. For a recipe, that holds only once the code is approved for it."""
+    exact = {name for name in found if not store.needs_preparation(name, task.specification, task.terms)}
+    if not any(task.profile.defines_inputs or not found[name] for name in exact):
+        return found
+    return {name: refusal for name, refusal in found.items() if name in exact or name == task.specification.name}
 
 
 def _fixed(facts: ChoiceFacts) -> DatasetChoice:

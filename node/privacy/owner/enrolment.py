@@ -157,11 +157,18 @@ def approve(
         not _has_reviewed_data(gate, entry, reviewed) or set(entry.overrides) - set(reviewed.overrides)
     ):
         raise PolicyError("the dataset or its analyses have changed meanwhile: review the task again")
+    prepare_dataset(gate, task, name)
     if (
         task.takes_part and not task.profile.needs_exact_consent
     ):  # which has no reservation, and resumes once it has the consent
         _resume(gate, context, task, name, Approval.MANUAL, named)
     gate.release(context, task, replace(entry, event=Event.APPROVED, note=note))
+
+
+def prepare_dataset(gate: Gate, task: TaskView, name: str) -> None:
+    """Give a dataset a task's class numbers and image size now, so that a failure comes before any commitment."""
+    if gate.store.needs_preparation(name, task.specification, task.terms):
+        gate.store.for_task(name, task.specification, task.terms)
 
 
 def _has_reviewed_data(gate: Gate, entry: Entry, reviewed: Entry) -> bool:
@@ -221,6 +228,7 @@ def register(
     `approve`.
     """
     gate.check(context, task, replace(approval_entry(gate, context, task, name), approval=approval))
+    prepare_dataset(gate, task, name)
     classes, profile = task.specification.classes, task.profile
     if task.is_private and profile.publishes_count:
         count = _registered_count(gate, task, name) or gate.release_count(context, task, name)
@@ -249,15 +257,16 @@ def _recipe_histogram(gate: Gate, task: TaskView, name: str) -> tuple[int, ...]:
         check_base_model(gate, task, name)
     if has_unbuilt_model(gate, task):
         require_built(gate, task, name)
-    stored = summary(gate.task_data(Event.COUNT, task, name).path) if task.profile.takes_imported_data else None
+    data = gate.task_data(Event.COUNT, task, name).path
+    stored = summary(data) if task.profile.takes_imported_data else None
     if not task.profile.publishes_class_counts:
         if stored is not None and stored.label_names and not stored.has_classes:  # the model may skip unlabelled rows
-            samples = sum(recipes.class_counts(_installation(gate, task, name), name))
+            samples = sum(recipes.class_counts(_installation(gate, task, name), data))
         return uniform_histogram(samples, specification.classes)
     if stored is not None and not stored.label_names:
         counts = stored.histogram
     else:
-        counts = recipes.class_counts(_installation(gate, task, name), name)
+        counts = recipes.class_counts(_installation(gate, task, name), data)
     if any(counts[specification.classes :]):
         raise DatasetError(f"dataset {name} has more classes than the task's {specification.classes}")
     return _levelled((counts + (0,) * specification.classes)[: specification.classes])

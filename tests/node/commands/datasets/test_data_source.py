@@ -1,7 +1,6 @@
 """The kinds of source that `data add` and `init` take, and their options."""
 
 import gzip
-import re
 
 import numpy as np
 import pytest
@@ -38,13 +37,12 @@ def test_a_patients_images_stay_one_unit_when_they_are_read_again(tmp_path, has_
     assert len(set(shard.train.units) ^ set(shard.test.units)) == 80
 
 
-def test_images_of_mixed_sizes_are_imported_before_their_task_as_the_error_advises(tmp_path):
+def test_images_of_mixed_sizes_are_imported_before_their_task(tmp_path):
     files = {f"{'ab'[number % 2]}/{number}.png": picture(number, size=(12, 8)) for number in range(20)}
     site, photos = Site(tmp_path), write_tree(tmp_path / "photos", {**files, "b/odd.png": picture(99, size=(9, 9))})
-    message = " ".join(complaint(run("data", "add", "photos", photos, "--home", site.home.root), 1).split())
-    advice = re.search(r"--input-shape \w+", message)[0].split()
 
-    assert site.command("data", "add", "photos", photos, *advice)["input_shape"] == [3, 8, 12]
+    assert site.command("data", "add", "photos", photos)["input_shape"] == [3, 64, 64]
+    site.command("data", "add", "photos", photos, "--input-shape", "3x8x12", "--force")
     task = Learnt("later", architecture("mlp/3x8x12/2"), ("a", "b"), preprocessing=Preprocessing(version=2))
     assert fitting_task(load_shard(site.gate.store.path("photos")), [task], "photos") == "later"
     again = site.command("data", "add", "photos", photos, "--input-shape", "1x4x4", "--force")

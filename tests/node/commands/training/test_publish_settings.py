@@ -69,15 +69,24 @@ def test_invalid_options_are_refused(options, message):
     assert message in complaint(run("task", "publish", *options.split(), "--home", "none"), 2)
 
 
-def test_an_image_task_without_an_architecture_is_told_the_options_for_its_dataset(tmp_path):
-    home = home_of(tmp_path, ordered(), REQUESTER)
-    images = LabelledData(np.zeros((4, 3, 28, 28), np.uint8), np.arange(4) % 2, ("red cell", "white"))
+@pytest.mark.parametrize(
+    ("options", "model", "classes"),
+    [
+        ([], "convnet/3x28x28/2", ("red cell", "white")),
+        (["architecture=mlp"], "mlp/3x28x28/2", ("red cell", "white")),
+        (['classes=["white", "blast", "red cell"]'], "convnet/3x28x28/3", ("white", "blast", "red cell")),
+        (["architecture=cnn/3x64x64/2"], "cnn/3x64x64/2", ("red cell", "white")),
+        (["architecture=cnn/3x64x64/5"], "cnn/3x64x64/5", ()),
+    ],
+)
+def test_an_image_task_takes_what_it_leaves_open_from_the_dataset(tmp_path, options, model, classes):
+    home, digests = home_of(tmp_path, ordered(), REQUESTER), np.arange(4, dtype=np.uint64)
+    images = LabelledData(np.zeros((4, 3, 28, 28), np.uint8), np.arange(4) % 2, ("red cell", "white"), digests=digests)
     save_shard(home.shard, Shard(images, images))
 
-    advice = complaint(run("task", "publish", "--name", "a", "--dry-run", "--home", home.root), 2).split("`")[1]
-    settings = publish_settings(home, None, shlex.split(advice)[1::2], "a")
+    settings = publish_settings(home, None, options, "a", is_approving=True)
 
-    assert (settings.architecture, tuple(settings.classes)) == ("convnet/3x28x28/2", images.class_names)
+    assert (settings.architecture, tuple(settings.classes)) == (model, classes)
 
 
 @pytest.mark.slow

@@ -27,7 +27,7 @@ EXTRA_BYTES = 2**25
 
 UNCHECKED = (
     "has no metadata, so its classes, schema and encoder cannot be checked against this task: make sure that they "
-    "match, or write the file again with `bflnode model get --described` on the network that trained it"
+    "match, or write the file again with `bflnode model get` on the network that trained it"
 )
 
 _REMEDY = (

@@ -55,7 +55,7 @@ aggregators; four attempts and two registrations are far below this."""
 HISTORY_BLOCKS = 120
 """Enough for several tasks to end, and too few for any to be archived."""
 
-SHORT_SEEDS = (0, 8, 78)
+SHORT_SEEDS = (0, 7, 78)
 FEATURES = (
     *(f"action {name}" for name in ("REPLACE_KEY", "REMOVE_MEMBER", "OFFER_VOTE", "OFFER_STAKE")),
     *(f"transaction {name}" for name in ("UPGRADE", "SKETCHED_AGGREGATE", "CHECKED_REVEAL", "TASK_JUDGE")),
@@ -419,8 +419,10 @@ def checked_history(seed: int) -> Harness:
         for identifier in dict.fromkeys(task.id for task in (*earlier, *open_tasks(tree))):
             task = TASKS.get(tree, identifier)
             check_task(harness, task)
-            if task.repeats:
+            if task.repeats and current_edition(tree) < 13:
                 assert task.terms == founding_terms
+            elif task.repeats and task.id not in terms:
+                assert training_version(task.terms) == 4
             elif task.id not in terms:
                 assert training_version(task.terms) == {8: 2, 9: 3, 10: 3, 11: 3, 12: 3, 13: 4}.get(edition, 1)
             assert terms.setdefault(task.id, task.terms) == task.terms

@@ -155,7 +155,7 @@ class PriorRows(TrainingOptions, Method):
         return self._site_round(local).predictor(local.classifier(tensors))
 
     def general_model(self, local: Local) -> nn.Module:
-        """What was received: no prior, since nobody knows that of everybody's data."""
+        """What was received, which assumes equal class rates. An experiment adds the pooled ones."""
         return local.classifier()
 
     def _site_round(self, local: Local) -> SiteRound:

@@ -16,6 +16,7 @@ from bflnode.node.experiments.chain import VirtualChain
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.run import Workers, run_experiment
 from bflnode.node.experiments.store import make_folder
+from bflnode.node.tasks import assembly
 from bflnode.storage.chain_store import ChainStore
 from bflnode.studies import start_testnet
 from tests.fork_server import forking
@@ -92,7 +93,13 @@ def network(folder, request):
     """Each selected task's settled rounds on real nodes, and each site's seed."""
     selected = [item.callspec.params["name"] for item in request.session.items if item.path == request.path]
     config = {"training": {"control": False}}
-    with forking(), start_testnet(sites=folder / "sites", seed=0, config=config, directory=folder / "net") as net:
+    with (
+        forking(),
+        start_testnet(sites=folder / "sites", seed=0, config=config, directory=folder / "net") as net,
+        pytest.MonkeyPatch.context() as patch,
+    ):
+        # An experiment's files have no class counts, whose noise is secret. They change the ids, but no weight.
+        patch.setattr(assembly, "file_table", lambda model, has_counts: model.table)
         for name in selected:
             net.train(**task_settings(folder, name), wait_for_all=True).wait(600)
     with ChainStore.open(net.home.chain) as store:

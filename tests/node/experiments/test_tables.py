@@ -253,6 +253,17 @@ def test_clustering_compares_the_updates_of_a_linear_model_and_refuses_its_proto
         accuracies(begun(tmp_path / "refused", SITES.replace('"fedavg"', f'"{name}", similarity = "prototypes"')))
 
 
+def test_the_default_methods_global_model_is_scored_with_the_pooled_class_rates(tmp_path):
+    """The columns say nothing about the outcome, so equal rates would predict each class half of the time."""
+    folder, rows = begun(tmp_path, SITES.replace("fedavg", "prior-rows")), pd.read_csv(tmp_path / "rows.csv")
+    rows["size"] = np.where(rows.index % 20 < 2, "large", "small")
+    rows.to_csv(tmp_path / "rows.csv", index=False)
+
+    accuracies(folder)
+
+    assert pd.read_csv(folder.path / "rounds.csv")["global"].iloc[-1] > 0.75
+
+
 def test_a_mistyped_site_is_named(tmp_path):
     folder = begun(tmp_path, SITES)
     with (tmp_path / "rows.csv").open("a") as file:

@@ -277,7 +277,7 @@ class Controls:
         require_present(self._store, binding.dataset)
         if load_withdrawals(self._store.home).forbids(self._store.recipe_version(binding.dataset)):
             raise DatasetError(f"dataset {binding.dataset} has people who were withdrawn")
-        return self._store.view(binding.dataset, task.terms)
+        return self._store.for_task(binding.dataset, task.specification, task.terms)
 
     async def _measure(self, trained: Trained) -> None:
         tools, slot = self._tools, trained.slot

@@ -84,7 +84,7 @@ def test_an_encoder_task_with_1000_classes_is_drafted_without_the_encoder():
     task = drafted(**TEXT, classes=names)
 
     fields = attrgetter("architecture", "rule", "similarity", "learning_rate_micro")(task.body.specification)
-    assert fields == ("linear/1x1x384/1000", Rule.PRIOR_ROWS, Similarity.UPDATES, 10_000)
+    assert fields == ("linear/1x1x384/1000", Rule.PRIOR_ROWS, Similarity.UPDATES, 2_000)
     assert (task.model.manifest.class_names, task.body.terms.class_names) == (names, ())
     assert (task.body.terms.epsilon_milli, task.files[-1]) == (0, task.manifest)
 

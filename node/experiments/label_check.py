@@ -11,7 +11,7 @@ from bflnode.consensus.rounds.label_check import label_report
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.scoring.label_check import finding_text
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.data.joint_model import report_for
+from bflnode.node.data.joint_model import JointSource, report_for
 from bflnode.node.workers.scoring_jobs import joint_tensors
 
 from .chain import VirtualChain
@@ -58,6 +58,15 @@ class LabelChecks:
         source = self._chain.joint_source(job.owners[0])
         if source is None or job.owners[0] in self._malicious or self._has_confirmed(job.owners[0]):
             return job
+        joint, known = self._joint(source)
+        duty = self._chain.training(job.owners[0])
+        bases = () if duty is None else (duty.base, *(duty.other_bases if job.other_bases else ()))
+        clusters = ((index, source.in_cluster(base)) for index, base in enumerate(bases))
+        second = tuple((index, *self._joint(peers)) for index, peers in clusters if peers)
+        return replace(job, joint=joint, known_classes=known, cluster_joints=second)
+
+    def _joint(self, source: JointSource) -> tuple[bytes, tuple[int, ...]]:
+        """The canonical tensors of a joint model, and the classes that it knows."""
         joint = source.model(lambda blob: str(self._folder.model_path(blob.hex())))
         try:
             tensors = joint_tensors(joint, self._model)
@@ -65,7 +74,7 @@ class LabelChecks:
             raise ExperimentError(
                 f"a model of the last round cannot be read ({error}): {self._folder.remedy}"
             ) from error
-        return replace(job, joint=serialize(dict(tensors)), known_classes=joint.known_classes)
+        return serialize(dict(tensors)), joint.known_classes
 
     def _has_confirmed(self, client: int) -> bool:
         """Earlier reports are read from the chain, so that a resumed run knows them."""

@@ -95,7 +95,7 @@ def test_agreement_and_genesis(tmp_path: Path, text: str, pinned: str) -> None:
     [
         ("", "85d30c09a867420e"),
         ("--clusters 2", "78f6c6852affc718"),
-        ("--rule paa --probe-mode aggregator --weighting samples --psi 8 --seed 4 --epochs 5", "e2955b38be153c0e"),
+        ("--rule paa --probe-mode aggregator --weighting samples --psi 8 --seed 4 --epochs 5", "4bbbaf20a72d00ef"),
         ("--combination krum --hostile 0.3 --momentum 0 --learning-rate 0.02", "d211e354c25aca6a"),
         ("--pay shapley --consensus race --similarity prototypes --min-clients 1", "7808dce41027411b"),
     ],

@@ -42,6 +42,10 @@ class LabelCheck:
         """Whether the labels look wrong."""
         return bool(self.confused) or self.is_shuffled
 
+    def after(self, second: "LabelCheck") -> "LabelCheck":
+        """The result once another model has checked the same labels. To clear them, it must beat chance."""
+        return self if second.fails or second.auc is None or second.auc <= 0.5 else second
+
 
 def checked_classes(counts: Sequence[int], known: Collection[int]) -> list[int]:
     """The largest classes that are `known` to others, given each class's number of samples; none if too few."""

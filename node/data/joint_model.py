@@ -6,9 +6,16 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from bflnode.consensus.chain.screen_records import CONFUSED, NO_REPORT, ScreenedUpdate
-from bflnode.consensus.chain.specification import PERMILLE, Combination, TaskSpecification, Weighting
+from bflnode.consensus.chain.specification import PERMILLE, STRATEGY_RULES, Combination, TaskSpecification, Weighting
 from bflnode.consensus.chain.task import SettledClient, SettledRound, held_classes
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, has_group_models, optimiser_of
+from bflnode.consensus.chain.terms import (
+    FOURTH_TRAINING_VERSION,
+    NO_BLOB,
+    Terms,
+    has_group_models,
+    optimiser_of,
+    training_version,
+)
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.groups.bases import majority_cluster
 from bflnode.consensus.rounds.screening import verdicts_of
@@ -45,12 +52,28 @@ class _Totals:
 
 @dataclass(frozen=True)
 class JointSource:
-    """A settled round as one site sees it."""
+    """A settled round as one site sees it. With `cluster`, that cluster's output takes the place of the last one."""
 
     specification: TaskSpecification
     terms: Terms | None
     settled: SettledRound
     account: AccountId
+    cluster: int | None = None
+
+    def in_cluster(self, base: BlobId) -> "JointSource | None":
+        """The source for a second check under PAA: the other members of the cluster whose model the site trains from.
+
+        The global model mixes the clusters, so it can confuse the correct labels of a minority with other inputs. None
+        if the task has no second check, or the cluster no other member.
+        """
+        aggregation, is_mixed = self.settled.aggregation, STRATEGY_RULES[self.specification.rule].mixes_global_model
+        if training_version(self.terms) < FOURTH_TRAINING_VERSION or is_mixed or aggregation is None:
+            return None
+        clusters = aggregation.outputs[: len(aggregation.centroids)]
+        if len(clusters) < 2 or base not in clusters:
+            return None
+        source = replace(self, cluster=clusters.index(base))
+        return source if source.is_usable else None
 
     def seen_by(self, account: AccountId) -> "JointSource":
         """The same round as another site sees it. Both share the sums over all sites."""
@@ -80,8 +103,8 @@ class JointSource:
         included, aggregation = self.settled.included, self.settled.aggregation
         if aggregation is None or aggregation.keeps_result:
             return ()
-        if aggregation.result_clusters:
-            return tuple(at for at in included if self.settled.clients[at].cluster in aggregation.result_clusters)
+        if clusters := aggregation.result_clusters if self.cluster is None else (self.cluster,):
+            return tuple(at for at in included if self.settled.clients[at].cluster in clusters)
         majority = majority_cluster(aggregation.labels) if has_group_models(self.terms) else None
         return (
             included
@@ -121,7 +144,7 @@ class JointSource:
                 class_weights[one] -= self._weight(own)
                 if self._totals.holders[one] == 1:
                     del class_weights[one]
-        common = path_of(self.settled.aggregation.outputs[-1])
+        common = path_of(self.settled.aggregation.outputs[-1 if self.cluster is None else self.cluster])
         return JointModel(common, tuple(sorted(class_weights)), self._contribution(path_of, class_weights))
 
     def _contribution(self, path_of: Callable[[BlobId], str], class_weights: Counter[int]) -> OwnContribution | None:

@@ -149,6 +149,8 @@ class LabelChecking(Work):
         if found.auc is None:
             _log.info("learning round %d: too few samples of shared classes for the label check", duty.slot.number)
             return
+        if found.fails and (peers := source.in_cluster(duty.base)) and (joint := await self._fetch(duty, peers)):
+            found = found.after(await self._tools.trainer.run(await label_job(self._tools, duty, model, joint, plan)))
         await look_at_data(specification, partial(self._tell_operator, duty, model, plan, version, found))
         if self._is_report_wanted(duty.slot):
             report = report_for(found)  # a pass is recorded too: the missing report discloses it

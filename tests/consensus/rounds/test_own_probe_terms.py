@@ -7,7 +7,7 @@ import pytest
 from bflnode.consensus.chain.genesis import GenesisError, validate_genesis
 from bflnode.consensus.chain.specification import ProbeMode
 from bflnode.consensus.chain.task import Phase
-from bflnode.consensus.chain.terms import BFLN_TERMS, THIRD_TRAINING_VERSION, Election, Screen, contract_faults
+from bflnode.consensus.chain.terms import BFLN_TERMS, FOURTH_TRAINING_VERSION, Election, Screen, contract_faults
 from bflnode.consensus.rounds.aggregators import packing_queue
 from bflnode.consensus.store.tables import all_tasks
 from tests.consensus.harness import Harness, opened
@@ -25,7 +25,7 @@ def test_the_task_gets_the_terms_in_force_and_repeats():
     harness = own_probe(rounds=1, repeats=True, proposes_blocks=True)
     harness.play_round()
     stored = [(task.terms.training_version, task.terms.screen) for task in all_tasks(harness.tree)]
-    assert stored == [(THIRD_TRAINING_VERSION, Screen.OFF)] * 2
+    assert stored == [(FOURTH_TRAINING_VERSION, Screen.OFF)] * 2
     assert harness.replayed().root == harness.tree.root
 
 

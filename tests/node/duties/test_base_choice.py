@@ -106,6 +106,37 @@ async def test_a_late_site_and_one_with_new_data_train_from_their_group_s_model(
 
 
 @pytest.mark.slow
+async def test_under_paa_a_late_site_trains_its_own_model_from_that_of_a_cluster_of_one(tmp_path, monkeypatch):
+    """The late site does not validate, and the model that suits it is one site's update, which only parties get."""
+    homes, recipe = small_network(tmp_path, validators=1, clients=3).homes, write_recipe(tmp_path / "own", IMAGES)
+    reveal, held = ClientWork.reveal, {2}
+
+    async def reveal_later(self, duty):
+        await eventually(lambda: duty.slot.number not in held)
+        return await reveal(self, duty)
+
+    monkeypatch.setattr(ClientWork, "reveal", reveal_later)
+    method = 'participants = 3\nrecipe = "own"\nrule = "paa"\nsimilarity = "updates"\nlabel_check = false\n'
+    (tmp_path / "task.toml").write_text(TASK.replace("rounds = 6", "rounds = 3") + method)
+    async with running(homes) as nodes:
+        await until_done(nodes)
+        await succeed(nodes[0], "task", "publish", tmp_path / "task.toml", "--yes")
+        await eventually(lambda: all(len(all_tasks(node.chain.tree)) == 2 for node in nodes))
+        for number, convention in enumerate((0, 0, 2, 2)):
+            if number == 3:
+                await eventually(lambda: (one := learning_round(nodes[0])) and one.slot.number == 2 and one.phase > 1)
+            await add_images(nodes[number], tmp_path / f"images{number}", convention)
+            RecipeStore(homes[number]).add(recipe, ["images"])
+        await eventually(lambda: all_tasks(nodes[0].chain.tree)[1].clients == 4)
+        held.clear()
+        await until_done(nodes)
+        first, _, single, late = (client_of(settled_rounds(nodes[0], 1)[2], node.key.account) for node in nodes)
+        consent = kept_on_chain(all_tasks(nodes[3].chain.tree)[1])
+    assert late.base == single.base != first.base
+    assert "group-choices" in [item["name"] for item in consent["items"]]
+
+
+@pytest.mark.slow
 async def test_a_private_task_gets_no_choice_whatever_its_other_terms_ask_for(tmp_path, monkeypatch):
     homes = small_network(tmp_path, validators=1, agreed={"epsilon": 2, "wait_for_all": True}).homes
     async with opened(homes) as [node]:

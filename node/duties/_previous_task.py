@@ -96,7 +96,7 @@ def _prepared(part: SiteTask, files: SiteFiles, used: UsedData, store: DatasetSt
     try:
         if is_built_in and store.misfit(files.dataset, earlier.specification, earlier.terms, is_named=True):
             return PreviousTask(earlier.number, obstacle=f"dataset {files.dataset} does not have its inputs")
-        data = store.view(files.dataset, earlier.terms)
+        data = store.for_task(files.dataset, earlier.specification, earlier.terms)
     except DatasetError:
         return PreviousTask(earlier.number, obstacle=f"dataset {files.dataset} does not have its inputs")
     rates = SITE if profile.has_classes and profile.omits_class_rates else None

@@ -31,7 +31,6 @@ from bflnode.node.api.wait_types import Kind, PendingWork, download_text
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.data._site_inputs import site_warning
-from bflnode.node.data.datasets import summary
 from bflnode.node.data.model_files import task_model_of
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -246,14 +245,9 @@ def _fixed_dataset(home: Home, found: Model) -> str:
 def own_data(home: Home, found: Model) -> Path:
     """The `_fixed_dataset` of a model's task; without one, a dataset that fits, or the first. The file may be missing.
 
-    Of a registered table, this is the task's view if it can be derived.
+    This is the task's view of the dataset, if it needs one and that can be derived.
     """
     name = _fixed_dataset(home, found)
-    try:
-        if name and not summary(dataset_file(home, name)).is_table:
-            return dataset_file(home, name)
-    except DatasetError:
-        return dataset_file(home, name)
     with open_reader(home) as reader:
         task = reader.task(reference=found["task"])
     try:
@@ -301,4 +295,4 @@ def task_dataset(home: Home, task: Task, name: str = "") -> Path:
     (specification, terms), store = task_records(task), DatasetStore.of(home.require())
     if name and (misfit := store.misfit(name, specification, terms, is_named=True)):
         raise DatasetError(f"{store.path(name)} {misfit}")
-    return store.view(name or store.fitting(specification, terms), terms)
+    return store.for_task(name or store.fitting(specification, terms), specification, terms)

@@ -145,6 +145,8 @@ class SiteModels(TypedDict):
     """The id of the global model, which is its group's at a site in a group; empty if the task has none."""
     cluster: NotRequired[int | None]
     """Present if the sites have formed groups: the number of this site's; None if it is in none, or alone."""
+    is_foreign: NotRequired[bool]
+    """Present if the task has a trained model, and this site has neither published it nor trained in it."""
     has_group_model: NotRequired[bool]
     """The site's shared model is not its global model, as when it is alone in its cluster."""
     default: str

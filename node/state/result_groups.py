@@ -19,7 +19,7 @@ from bflnode.node.task_profile import profile_of
 
 from ._group_names import names_text, split_names
 from .results import has_cluster_models, received_model
-from .served_task import has_trained, last_successful_round
+from .served_task import has_stopped_training, has_trained, last_successful_round
 
 MAX_NAMED_SITES = 6
 """A sentence names at most this many sites of one group, and counts the others."""
@@ -82,10 +82,11 @@ def group_origin(group: Group) -> str:
 def choice_refusal(task: Task, groups: Sequence[Group], number: int = 0) -> str:
     """Why a site outside these groups has to choose among them, and how; `number` names an earlier round."""
     chosen = f"--task {task.number}{f' --round {number}' * bool(number)} --cluster N"
+    wait = "" if has_stopped_training(task) else "; or wait until this site has trained in the task"
     return (
         f"the sites of task {task.number} have a model per group, and this site is in none of them: "
         f"{clusters_text(shared_groups(groups) or groups)}. Score each on your data with "
-        f"`bflnode model eval {chosen}`, and write the best with `bflnode model get {chosen} -o FILE`"
+        f"`bflnode model eval {chosen}`, and write the best with `bflnode model get {chosen} -o FILE`{wait}"
     )
 
 

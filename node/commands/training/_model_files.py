@@ -6,9 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import CommandError, command_errors, rpc_token_file
-from bflnode.node.commands.console.output import paragraph
 
 from ._model_code import announce_code, carrying_code
 from .chosen_model import path_of
@@ -20,7 +18,7 @@ if TYPE_CHECKING:
     from bflnode.node.config.home import Home
     from bflnode.node.operations.predictor import Predictor
 
-SHARED_EXPORT = "bflnode model get --described -o FILE"
+SHARED_EXPORT = "bflnode model get -o FILE"
 
 
 def copy_model(found: "learning_types.Model", output: Path) -> None:
@@ -36,16 +34,6 @@ def export_model(home: "Home", found: "learning_types.Model", output: Path, *, i
     """Like `copy_model`, with the classes, schema, preprocessing and an own model's code in the file's metadata."""
     content = stored_file(found, file_description(home, found))
     write_described(home, output, content, includes_code=includes_code, is_private=False)
-
-
-def mention_export(found: "learning_types.Model") -> None:
-    """After a file without metadata, name the command whose file `bflnode.load_model` reads."""
-    paragraph(
-        with_home(
-            f"The file has only weights. `bflnode model export --task {found['task'][:12]}` writes the model in "
-            "service, with its classes and preprocessing. With --described, this file gets them."
-        )
-    )
 
 
 def warn_of_local_tensors(home: "Home", found: "learning_types.Model") -> None:

@@ -1,6 +1,7 @@
 """Only the owner changes which task's model a node serves."""
 
 import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -14,11 +15,11 @@ from bflnode.node.queries.references import find_task
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event, Ledger
 from bflnode.node.state.served_task import last_successful_round, served_task, write_choice
 from tests.consensus.economy.contract_harness import REQUESTER, accept, cancel, network, ordered, publish
-from tests.consensus.harness import Harness
+from tests.consensus.harness import Harness, make_keys
 from tests.consensus.rounds import test_sum_bounds as bounds
 from tests.consensus.rounds import test_sums as sums
 from tests.node.command_line import complaint, read, run
-from tests.node.stored_homes import home_of
+from tests.node.stored_homes import home_of, home_with, learning_home
 
 
 @pytest.fixture(scope="module")
@@ -74,6 +75,19 @@ def test_a_later_task_without_the_site_does_not_replace_the_one_that_it_trained_
         record(home, Entry(event=Event.APPROVED, task=task, approval=Approval.MANUAL))
     with open_reader(home) as reader:
         assert reader.model()["task_number"] == number
+
+
+@pytest.mark.slow
+def test_a_plain_export_refuses_the_model_of_a_task_without_the_site(tmp_path):
+    site = learning_home(tmp_path / "site", rounds=1)
+    shutil.copytree(site.root / "data", tmp_path / "guest" / "data")
+    home = home_with(tmp_path / "guest", site.load_genesis(), make_keys(1, "guest")[0])
+    place = ("-o", tmp_path / "model", "--home", home.root)
+
+    refusal = complaint(run("model", "export", *place), 1)
+
+    assert "has not trained in task 0" in refusal
+    read(*re.search(r"`bflnode (model export --task \d+)", refusal)[1].split(), *place)
 
 
 def test_an_unusable_choice_is_an_error_and_never_another_model(harness: Harness, tmp_path: Path) -> None:

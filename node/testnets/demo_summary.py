@@ -50,6 +50,7 @@ def setup_text(report: Json, samples: int) -> str:
     if not report["chain"]["adapts_clusters"]:
         clusters = f"{options['clusters']} cluster" + "s" * (options["clusters"] != 1)
     tasks = f"{options['tasks']} tasks of " * (options["tasks"] > 1)
+    epochs = f" of {options['epochs']} epochs" * (options["epochs"] != DEFAULTS.training.epochs)  # the default grows
     screen = flatten(options["agreed"]).get("screen")
     strategy = options["rule"] + f" (BFLN's method; the default is {DEFAULTS.rule})" * (options["rule"] == "paa")
     if report["chain"].get("strategy"):  # the options do not describe it, as with secure aggregation
@@ -58,7 +59,7 @@ def setup_text(report: Json, samples: int) -> str:
         strategy += f" with {options['combination']}"
     return (
         f"{len(groups)} nodes learn handwritten digits from {samples} samples each. {constructed} "
-        f"Strategy {strategy}, {clusters}, {tasks}{options['rounds']} rounds of {options['epochs']} epochs, "
+        f"Strategy {strategy}, {clusters}, {tasks}{options['rounds']} rounds{epochs}, "
         f"learning rate {options['learning_rate_micro'] / MICRO:g}, {f'screen {screen}, ' if screen else ''}"
         f"seed {options['seed']}."
     )

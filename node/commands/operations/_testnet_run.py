@@ -66,9 +66,8 @@ def run(keep: Path | None, as_json: bool, is_full: bool = False, **values: Any) 
     """Create a testnet, run its task, verify it and report.
 
     Without options about data, model, training or size, this is the demo: five nodes with 30 handwritten digits each.
-    One group of nodes sees the digits upright, and the other rotated. They train for 30 epochs per round, or 100 with
-    --rule paa, the BFLN paper's method. --demo keeps these groups with other sizes and options; -v N alone partitions
-    all digits with label skew instead.
+    One group of nodes sees the digits upright, and the other rotated. --rule paa selects the BFLN paper's method.
+    --demo keeps these groups with other sizes and options; -v N alone partitions all digits with label skew instead.
 
     With --data, the nodes found a network on random parts of your dataset; images train for 10 rounds. The report
     names any trial to run next, and ends with the command that exports the model.

@@ -22,7 +22,7 @@ from bflnode.node.api.named_metrics import (
     stage_metrics,
     stage_values,
 )
-from bflnode.node.api.site_model_text import model_name, shown_step
+from bflnode.node.api.site_model_text import baseline_text, model_name, shown_step
 from bflnode.node.api.site_model_types import SHARED, Verdict
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.comparison import print_comparison, print_rounds
@@ -114,6 +114,13 @@ def journal(
     emit(entries, as_json, lambda _: render())
     for task, choice in () if as_json else choices.items():
         paragraph(f"task {titles[task]}: {choice_text(choice)}")
+    if (
+        latest is not None
+        and "site" in latest
+        and latest["task"] not in verdicts
+        and (text := baseline_text(latest["site"]))
+    ):
+        paragraph(text)
     if served is not None:
         site = served.get("site")
         kind = site["served"] if site and (site["status"] != "none" or serves_last_model(served)) else SHARED

@@ -77,7 +77,7 @@ class Delivery:
         missed_updates: sites' rounds that were not aggregated, for example because the machine was busy.
         inputs: all of the split's samples as the model takes them, (samples, channels, height, width) float32.
         result_outputs: of the result's file as it is.
-        pooled_rates_outputs: of that file with the class rates of all training samples, if it assumes equal ones.
+        pooled_rates_outputs: of that file with the exact class rates of all training samples, if it states rates.
         updates: by round and site.
     """
 

@@ -50,7 +50,7 @@ def print_final_scores(site: SiteModels) -> None:
         kinds = [score["kind"] for score in site["scores"]]
         for score in site["scores"]:
             rates = f", {score['class_rates']} rates" if kinds.count(score["kind"]) > 1 else ""
-            click.echo(f"{score['kind'] + rates + ':':<21}{score['command']}")
+            click.echo(f"{score['kind'] + rates + ':':<21} {score['command']}")
         click.echo()
     _print_outcome(site)
     for text in (*site["cautions"], *site["warnings"]):

@@ -35,7 +35,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.dp.accounting import cost_at, delta_of
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.arithmetic import mean
-from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.fl.tensors.weights import CLASS_COUNTS, parse, serialize
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.clock import now_ms
 from bflnode.node.duties import validator as limits
@@ -68,7 +68,8 @@ class Bench:
         )
         self.slot = Slot(task.id, 1, 0)
         self.architecture = architecture(self.specification.architecture)
-        self.weights = [self.architecture.initial_weights(seed) for seed in range(3)]
+        drawn = (parse(self.architecture.initial_weights(seed), self.architecture.table) for seed in range(3))
+        self.weights = [serialize(tensors | {CLASS_COUNTS: np.ones(10, np.int64)}) for tensors in drawn]
         self.models = tuple(
             self.offer(index, node.blobs.put(model), samples=index + 1) for index, model in enumerate(self.weights)
         )
@@ -451,7 +452,8 @@ async def test_momentum_fades_with_the_number_of_the_learning_round(tmp_path: Pa
             await at.work._tools.trainer.run(replace(job, training=SiteTraining(has_prior=True), ahead=ahead))
             revealed = at.node.journal.entry(slot).model
             assert revealed is not None
-            assert again.read_bytes() == at.node.blobs.path(BlobId(bytes.fromhex(revealed))).read_bytes()
+            sent = at.node.blobs.get(BlobId(bytes.fromhex(revealed)))
+            assert again.read_bytes() == serialize(parse(sent, at.architecture.table))
 
 
 async def test_a_commitment_whose_model_is_lost_cannot_be_revealed_and_says_so(tmp_path: Path) -> None:

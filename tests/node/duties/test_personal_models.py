@@ -60,7 +60,7 @@ def replayed(node, method):
     for settled in settled_rounds(node):
         own = client_of(settled, node.key.account)
         update = simulated(node, method, settled.slot, own.base, kept)
-        assert serialize(update.sent) == node.blobs.get(own.revealed.model)
+        assert serialize(update.sent) == serialize(parse(node.blobs.get(own.revealed.model), MLP.table))
         kept = update.kept
     return update
 

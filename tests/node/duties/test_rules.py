@@ -13,6 +13,7 @@ from bflnode.consensus.chain.transaction import AggregateBody, Attest, Fault
 from bflnode.consensus.rounds.duties import Aggregate
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.fl.data.samples import load_shard
+from bflnode.fl.tensors.weights import stored_counts
 from bflnode.fl.train.interpolation import INTERPOLATION, MEMORY, share_of_training
 from bflnode.node.audit.verify import Verification, verify_chain
 from bflnode.node.duties.client import training_job
@@ -169,6 +170,7 @@ async def _assert_trained_ahead(node: Node, scratch: Path) -> None:
         specification, again = all_tasks(node.chain.tree)[0].specification, scratch / "again"
         base, sent = (node.blobs.path(blob) for blob in (own.base, own.revealed.model))
         job = training_job(specification, tools, base=base, output=again, slot=settled.slot)
+        job = replace(job, class_counts=stored_counts(sent.read_bytes()))
         share = share_of_training(INTERPOLATION, settled.slot.number)
         repeated = await tools.trainer.run(
             replace(job, training=replace(job.training, has_prior=True), share=share, **before)

@@ -11,6 +11,10 @@ import pytest
 
 from bflnode.client import connect
 from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.node.config.home import Home
+from bflnode.node.state.results import final_outputs
+from bflnode.node.state.stored_chain import open_store
 from tests.node.command_line import read
 from tests.waiting import eventually
 
@@ -57,11 +61,13 @@ def wait_for_end(folder):
 
 
 def outcome(home):
-    """Each round's updates, verdicts and cluster models, the Shapley pay, and the ids of the site's three final models.
+    """Each round's updates, verdicts and cluster models, the Shapley pay, the results, and the site's own two models.
 
-    Which of them it serves is the site's own choice, by the test of the software that scores them.
+    Which model it serves, and which result it scores as its global model, depends on the software at the site.
     """
-    found = {}
+    with open_store(Home(home)) as store:
+        state = store.load_state()
+    found = {(task.specification.name, "results"): final_outputs(state, task) for task in all_tasks(state)}
     for task, rounds in RUNNING_ROUNDS.items():
         options = ("--task", task, "--home", home)
         for number in range(1, rounds + 1):
@@ -72,7 +78,7 @@ def outcome(home):
             for client in shown["clients"]:
                 found[task, number, client["account"]] = (client["model"], client["exclusion"], client["screening"])
         scores = read("model", "list", "--scores", *options)
-        found[task, "models"] = [(one["kind"], one["id"]) for one in scores["scores"]]
+        found[task, "models"] = [(one["kind"], one["id"]) for one in scores["scores"] if one["kind"] != "global"]
         participants = read("task", "show", task, "--home", home)["participants"]
         found[task, "bases"] = [(one["base"], one.get("included"), one["is_leaving"]) for one in participants]
         if task == "valued":

@@ -84,4 +84,4 @@ def test_the_dry_run_warns_until_its_advice_is_followed(tmp_path):
     noisy = forecast(home, tmp_path, {"schema": schema, **SPLINES, "epsilon": 0.1})
     epsilon = float(re.search(r"set epsilon = (\d+)", noisy)[1])
     assert forecast(home, tmp_path, {"schema": schema, **SPLINES, "epsilon": epsilon}) == ""
-    assert forecast(home, tmp_path, {}).startswith("No local dataset fits")
+    assert forecast(home, tmp_path, {"architecture": "linear"}).startswith("No local dataset fits")

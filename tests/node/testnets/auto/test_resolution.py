@@ -54,14 +54,15 @@ def test_without_auto_the_sites_keep_their_privacy_and_are_told_of_trees(caplog)
         write_table(f"sites/{rows}.csv", rows, ("id", "heat"))
     task = task_of(created("net", "--sites", "sites", "--outcome", "has failed"))
 
-    assert (task.specification.architecture, task.terms.epsilon_milli) == ("linear/1x1x1/2", 2000)
+    assert (task.specification.architecture, task.terms.epsilon_milli) == ("gam/1x1x1/2", 2000)
     assert "--architecture auto would choose boosted trees, because the data has 5,103 rows" in caplog.text
+    assert "This trial fits the additive model gam." in caplog.text
     assert caplog.text.count("left out: id") == 1
 
 
 def test_faulty_nodes_rule_out_trees_in_the_hint_and_in_the_choice(caplog):
     options = (*write_table("parts.csv", 5000), "--faulty", 1)
-    assert task_of(created("default", *options)).specification.architecture.startswith("linear/")
+    assert task_of(created("default", *options)).specification.architecture.startswith("gam/")
     assert "would choose boosted trees" not in caplog.text
 
     task = task_of(created("net", *options, *AUTO, "--solver", "gradient"))

@@ -442,6 +442,8 @@ def _command(score: ModelMetrics, files: SiteFiles, can_predict: bool) -> str:
         return f"task result {task.number} --best -o FILE"
     if score.kind == GLOBAL and score.class_rates not in (None, SITE):
         return f"task result {task.number} -o FILE"
+    if score.kind == SHARED and score.id == files.part.task_result.hex() != files.part.received.hex():
+        return f"model get -o FILE --task {task.number} --id {score.id[:12]}"
     option = f" --which {score.kind}"
     if not profile.can_apply_model:
         return f"model get -o FILE --task {task.number}{'' if score.kind == SHARED else option}"

@@ -217,7 +217,7 @@ def load_scores(home: Home, files: SiteFiles) -> FinalScores | None:
         return None
     part = files.part
     if part.result != part.task_result and any(one.id == part.task_result.hex() for one in _global_rows(found.scores)):
-        return replace(found, scores=_without_task_result(found.scores, files.default))
+        return replace(found, scores=_with_todays_kinds(found.scores, files.default))
     return found
 
 
@@ -225,10 +225,10 @@ def _global_rows(scores: SiteScores) -> list[ModelMetrics]:
     return [one for one in scores.models if one.kind == GLOBAL]
 
 
-def _without_task_result(scores: SiteScores, default: str) -> SiteScores:
+def _with_todays_kinds(scores: SiteScores, default: str) -> SiteScores:
     """Up to version 0.13.0, a site in a group scored the task's result as global, and its group's model as shared."""
-    kinds = {SHARED: default}
-    models = tuple(replace(one, kind=kinds.get(one.kind, one.kind)) for one in scores.models if one.kind != GLOBAL)
+    kinds = {GLOBAL: SHARED, SHARED: default}
+    models = tuple(replace(one, kind=kinds.get(one.kind, one.kind)) for one in scores.models)
     verdict = scores.verdict if scores.verdict and scores.verdict.model != GLOBAL else None
     return replace(
         scores,

@@ -246,7 +246,7 @@ def test_chain_with_its_models_is_verified_at_all_levels(learned: Path) -> None:
 
 def test_model_is_exported_as_safetensors(learned: Path, tmp_path: Path) -> None:
     output = tmp_path / "model.safetensors"
-    found = read("model", "get", "--cluster", "0", "--round", "2", "-o", output, "--home", learned)
+    found = read("model", "get", "--raw", "--cluster", "0", "--round", "2", "-o", output, "--home", learned)
     assert found["output"] == str(output)
     assert set(parse(output.read_bytes(), ARCHITECTURE.table)) == {spec.name for spec in ARCHITECTURE.table.tensors}
     assert "give --force" in complaint(run("model", "get", "-o", output, "--home", learned), 1)

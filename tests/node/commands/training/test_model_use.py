@@ -56,7 +56,7 @@ def test_every_prediction_names_its_model(home: Home, tmp_path: Path) -> None:
     np.savez(tmp_path / "new.npz", inputs=np.zeros((1, *ARCHITECTURE.input_shape), np.float32))
     predict = ("model", "predict", tmp_path / "new.npz", "--home", home.root)
     model = read(*predict, "-o", tmp_path / "out.json")
-    name = f'task "{model["task_name"]}" ({model["task"][:12]}), round 1, model {model["id"]}'
+    name = f'task "{model["task_name"]}" ({model["task"][:12]}), round 1, model {model["id"]}, cluster 0'
     assert run(*predict).stderr == run(*predict, "-o", tmp_path / "out.csv").stderr == f"using {name}\n"
     header, row = csv.reader((tmp_path / "out.csv").read_text("utf-8-sig").splitlines())
     assert (header[-2:], row[-1]) == (["what speaks for it", "predicted by"], name)

@@ -82,6 +82,8 @@ def final_table(sites: Mapping[str, SiteModels], last: Mapping[str, JournalEntry
     for name, site in sites.items():
         for score in sorted(site["scores"], key=lambda one: _column_and_call(one)[0] != GLOBAL):
             column, call = _column_and_call(score)
+            if call == "model()" and len(sites) > 1 and site.get("cluster") is not None:
+                call = "model(cluster=N)"
             calls[column] = f"{column}: {call}{_RATE_TEXTS.get(score['class_rates'], '')}"
             figures[name][column] = score["metrics"].get(metric)
     records, rows = [], []

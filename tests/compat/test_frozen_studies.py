@@ -60,6 +60,12 @@ def assert_same_values(before: Any, now: Any, tolerance: float = 1e-9) -> None:
     }
     found = dict(leaves(now))
     assert expected
+    for path, cluster in found.items():  # at a site in a group, the global model is now that group's
+        if cluster is not None and (site := re.fullmatch("(.*/site|.*--scores[^/]*)/cluster", path)):
+            changed = "/(result|has_group_model|default|best|served|global_verdict/.*|verdict/model|scores/.*/kind)"
+            command = re.escape(site[1].removesuffix("/site"))
+            pattern = f"{command}/.*" if "--which global" in path else re.escape(site[1]) + changed
+            expected = {key: value for key, value in expected.items() if not re.fullmatch(pattern, key)}
     pairs = {path: (value, found.get(path, "absent")) for path, value in expected.items()}
     assert {path: pair for path, pair in pairs.items() if pair[1] != pytest.approx(pair[0], abs=tolerance)} == {}
 

@@ -248,7 +248,7 @@ def trial(name: str, scratch: Path, *options: str, program: Path | None = None) 
 def real_nodes(table: Table, seed: int, program: Path | None) -> Iterator[Row]:
     """Nodes choose their test rows by a secret key, so each run in one process also holds out other rows."""
     scratch, file = table.scratch, table.scratch / "result.safetensors"
-    yield trial("linear", scratch, program=program)
+    yield trial("linear", scratch, "--architecture", "linear", program=program)
     cost = trial(GAM, scratch, "--architecture", GAM)
     export = ["model", "export", "--home", str(scratch / GAM / "site0"), "--which", "global", "-o", str(file)]
     nodes.run_command(export, scratch / "export.log")

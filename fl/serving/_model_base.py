@@ -121,7 +121,7 @@ class ModelBase:
         if self._gam is not None and self.schema is not None:
             return column_importances(self._gam, self.schema)
         if self._trees is None or self.schema is None:
-            raise ValueError("feature importance needs a trees model or a gam model, written with `--described`")
+            raise ValueError("feature importance needs a trees model or a gam model, written without --raw")
         return {one.column: one.gain for one in importances(self._trees, [one.name for one in self.schema.columns])}
 
     @property

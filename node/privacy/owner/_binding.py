@@ -158,6 +158,8 @@ def fits(store: DatasetStore, task: TaskView, name: str, *, is_named: bool = Fal
 
 def _preferring_exact(store: DatasetStore, task: TaskView, found: Mapping[str, str]) -> Mapping[str, str]:
     """An import for the task is the owner's choice. For a recipe, that holds only once the code is approved for it."""
+    if not task.profile.takes_imported_data:  # any dataset without class names fits, and says nothing by that
+        return found
     exact = {name for name in found if not store.needs_preparation(name, task.specification, task.terms)}
     if not any(task.profile.defines_inputs or not found[name] for name in exact):
         return found

@@ -13,7 +13,7 @@ from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.data.splitting import all_records
 from bflnode.fl.images.folder import load_images
-from bflnode.fl.tensors.weights import TensorSpec
+from bflnode.fl.tensors.weights import DType, TensorSpec
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -47,8 +47,8 @@ def built_in(shape="3x20x20", classes=CLASSES, **terms):
 
 
 def own_model(store, training_version=FOURTH_TRAINING_VERSION, **module):
-    described = ModuleSpec(head=("weight",), classes=3, input_shape=(3, 20, 20), **{"class_names": CLASSES, **module})
-    recipe = RecipeSpec(digest="ab" * 32, name="own", tensors=(TensorSpec("weight", (3, 2)),), module=described)
+    described = ModuleSpec(head=("w",), classes=3, input_shape=(3, 20, 20), **{"class_names": CLASSES, **module})
+    recipe = RecipeSpec(digest="ab" * 32, name="own", tensors=(TensorSpec("w", DType.F32, (3,)),), module=described)
     kind = RecipeTraining.MODULE if described.loads_data else RecipeTraining.MODULE_ON_IMPORTS
     manifest = BlobStore(store.home.blobs).put(TaskManifest(recipe=recipe).to_bytes())
     options = {"manifest": manifest, "recipe_training": kind, "training_version": training_version}

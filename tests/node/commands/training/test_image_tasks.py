@@ -77,7 +77,7 @@ async def test_sites_with_unequal_classes_and_sizes_train_without_a_refusal(tmp_
             options = f"--set recipe={name} --set training.learning_rate=0.03 --allow code"
             await do(nodes[0], f"{publish} --name {name} {options}")
             for node in nodes[1:]:
-                await do(node, f"task approve {name} --recipe {name} --yes")
+                await do(node, f"task approve {name} --recipe {name} --data photos --yes")
         await until_done(nodes)
         assert [len(task.participants) for task in all_tasks(nodes[0].chain.tree)[1:]] == [3] * 3
         for name in ("built-in", "network"):

@@ -48,7 +48,7 @@ def built_in(shape="3x20x20", classes=CLASSES, **terms):
 
 def own_model(store, training_version=FOURTH_TRAINING_VERSION, **module):
     described = ModuleSpec(head=("w",), classes=3, input_shape=(3, 20, 20), **{"class_names": CLASSES, **module})
-    recipe = RecipeSpec(digest="ab" * 32, name="own", tensors=(TensorSpec("w", DType.F32, (3,)),), module=described)
+    recipe = RecipeSpec(digest="ab" * 32, name="own", tensors=(TensorSpec("w", DType.F32, (3, 2)),), module=described)
     kind = RecipeTraining.MODULE if described.loads_data else RecipeTraining.MODULE_ON_IMPORTS
     manifest = BlobStore(store.home.blobs).put(TaskManifest(recipe=recipe).to_bytes())
     options = {"manifest": manifest, "recipe_training": kind, "training_version": training_version}

@@ -26,7 +26,7 @@ from bflnode.node.data.task_models import model_of
 from bflnode.node.duties._input_records import note_inputs
 from bflnode.node.operations.drafting import draft_task
 from bflnode.node.operations.review import has_settings_of
-from bflnode.node.studies.errors import SettingsError
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.studies.training_request import training_settings
 from bflnode.node.tasks._input_records import record_notes
 from bflnode.node.tasks.builder import OrderError
@@ -184,14 +184,14 @@ def test_task_whose_plain_manifest_hides_a_demand_is_invalid(images):
             model_of(specification, terms, lambda _: replace(manifest, **hidden).to_bytes())  # noqa: B023
 
 
-def test_named_dataset_does_not_fit_its_own_classes_in_another_order(images):
+def test_named_dataset_is_renumbered_for_its_own_classes_in_another_order(images):
     draft = built_in_draft(home := found_home(images))
     specification, terms, known = draft.body.specification, draft.body.terms, summary(home.shard)
     assert "has the classes a, b" in known.misfit(specification, replace(terms, class_names=("b", "a")), is_named=True)
     assert known.misfit(specification, replace(terms, class_names=("x", "y")), is_named=True) == ""
-    with pytest.raises(SettingsError, match="in the order a, b: give `classes` in that order"):
-        training_settings(home, "linear", "", {"classes": ["b", "a"]})
-    assert training_settings(home, "linear", "", {"classes": ["a", "b"]})[0]["classes"] == ["a", "b"]
+    assert training_settings(home, "linear", "", {"classes": ["b", "a"]})[0]["classes"] == ["b", "a"]
+    renumbered = DatasetStore(home).for_task("shard", specification, replace(terms, class_names=("b", "a")))
+    assert summary(renumbered).histogram == known.histogram[::-1]
 
 
 def test_task_that_names_a_datasets_numbered_classes_has_its_record(images):

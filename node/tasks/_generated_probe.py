@@ -1,10 +1,17 @@
 """The probe set of a task on images that compares prototypes and names no samples."""
 
+from math import prod
+
 import numpy as np
 
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.data.generated_images import generated_images
 from bflnode.fl.data.samples import Inputs, Labels
 from bflnode.fl.models.architectures import MAX_SIDE, UnknownArchitecture, architecture
+from bflnode.fl.models.task_model import TaskModel
+from bflnode.fl.recipes.module_samples import pack_samples
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 
 from .task_file import TaskSettings
@@ -26,12 +33,30 @@ def probe_shape(settings: TaskSettings) -> tuple[int, int, int] | None:
             shape = architecture(settings.architecture).input_shape
         except UnknownArchitecture:
             return None
-    return shape if len(shape) == 3 and min(shape[1:]) > 1 and max(shape) <= MAX_SIDE else None
+    return _image_shape(shape)
 
 
 def generated_probe(settings: TaskSettings) -> tuple[Inputs, Labels] | None:
     """Inputs and labels, all of the first class; None if the task names a probe set or has no `probe_shape`."""
     if settings.probe or (shape := probe_shape(settings)) is None:
         return None
-    count = min(PROBES * settings.psi, MAX_SAMPLE_FILES_BYTES // 4 // (int(np.prod(shape)) + 8))
-    return generated_images(shape, count, settings.seed), np.zeros(count, np.int64)
+    return _samples(shape, settings.psi)
+
+
+def has_generated_probe(specification: TaskSpecification, model: TaskModel) -> bool:
+    """Whether a published task's probe set is the generated one, which a copy of the task gets again."""
+    module = model.manifest.module
+    shape = _image_shape(module.input_shape if module else model.network.input_shape)
+    if shape is None:
+        return False
+    content = (pack_samples if module else serialize_samples)(*_samples(shape, specification.psi))
+    return manifest_of([content]).id == specification.probe_set
+
+
+def _image_shape(shape: tuple[int, ...]) -> tuple[int, int, int] | None:
+    return shape if len(shape) == 3 and min(shape[1:]) > 1 and max(shape) <= MAX_SIDE else None
+
+
+def _samples(shape: tuple[int, int, int], psi: int) -> tuple[Inputs, Labels]:
+    count = min(PROBES * psi, MAX_SAMPLE_FILES_BYTES // 4 // (prod(shape) + 8))
+    return generated_images(shape, count, seed=0), np.zeros(count, np.int64)

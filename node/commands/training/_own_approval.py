@@ -37,7 +37,10 @@ _ACTION = "nothing is published, because this site cannot approve the task"
 
 def recipe_samples(home: Home, recipe: Path, dataset: str) -> Path | None:
     """The samples on which a draft tries its recipe and records the model's inputs; None without a dataset."""
-    return draft_data(home, dataset, str(recipe), home.drafts, is_chosen=True) if dataset else None
+    try:
+        return draft_data(home, dataset, str(recipe), home.drafts, is_chosen=True) if dataset else None
+    except DatasetError as error:
+        raise CommandError(f"{_ACTION}: {error}") from error
 
 
 def plan_own_approval(

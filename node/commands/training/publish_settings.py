@@ -16,6 +16,7 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.operations.drafting import continued_settings
 from bflnode.node.operations.task_defaults import COLUMN_KEYS, DEFAULT_REWARD, with_default_schema
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.studies.errors import SettingsError
 from bflnode.node.studies.repeats.call import Call
 from bflnode.node.studies.repeats.identity import request_identity, with_contents
 from bflnode.node.studies.training_request import with_dataset_inputs
@@ -109,7 +110,10 @@ def _with_image_inputs(home: Home, table: dict[str, Any], dataset: str, *, is_ap
     has_samples, model = table.keys() & {"probe", "validation"}, str(table.get("architecture", ""))
     if "/" not in model:
         is_open = known.has_classes and not (model and has_samples)
-        return with_dataset_inputs(home, table, path) if is_open else table
+        try:
+            return with_dataset_inputs(home, table, path) if is_open else table
+        except SettingsError as error:
+            raise click.UsageError(f"{model} takes tables, and dataset {name} has images: leave it out.") from error
     is_own = (is_approving or dataset) and known.has_digests and model.endswith(f"/{len(known.class_names)}")
     return (
         {"classes": list(known.class_names), **table} if is_own and not (has_samples or "initial" in table) else table

@@ -173,7 +173,7 @@ def test_a_published_model_is_a_start_for_private_learning_from_images(folder: P
         (f"{VALUED}[split]\nvalue = 70\n", "split: its parts add up to 105 percent: make it 100"),
         (f"{SMALLEST}valued = 3\n", 'valued is for pay = "shapley"'),
         (f'{VALUED}centres = ["3fa9"]\n', "centres.0: "),
-        (f'{SMALLEST}rule = "paa"\n', "name a file or folder in probe"),
+        (f'{SMALLEST.replace("1x6x5", "1x1x30")}rule = "paa"\n', "name a file or folder in probe"),
         (VALUED.replace("pets.npz", "none.npz"), r"none\.npz does not exist"),
         (VALUED.replace('"cnn"', '"cnn/1x8x8/3"'), "the samples are (1, 6, 5) with 3 classes"),
         (f'{SMALLEST}initial = "pets.npz"\n', "is not a model of mlp/1x6x5/3"),

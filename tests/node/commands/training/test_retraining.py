@@ -59,6 +59,7 @@ KINDS = {
     | {"shared": 0.6, "momentum": 0.1, "election": "race", "compression": "int8", "screen": "strict"}
     | {"times.registration": 30, "times.approval": 50, "times.training": 40, "wait_for_all": True},
     "plain": {**IMAGES, "local_training": "plain", "label_check": False, "intensity": [0, 1], "classes": ["a", "é"]},
+    "generated probe": {**IMAGES, "rule": "paa", "psi": 2},
     "robust": {**IMAGES, "rule": "paa", "similarity": "updates", "combination": "trimmed-mean", "hostile": 0.34},
     "optimiser": {**IMAGES, "server_optimiser": "yogi", "eta": 0.0316, "tau": 1e-9},
     "selection": {**IMAGES, "select": "loss", "patience": 4, "min_test_samples": 3},

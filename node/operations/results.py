@@ -6,6 +6,7 @@ from pathlib import Path
 
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.learning_types import Model, Result
+from bflnode.node.api.selection_types import BEST
 from bflnode.node.api.wait_types import progress_text
 from bflnode.node.config._testnet_homes import repair_advice
 from bflnode.node.config.home import Home
@@ -51,7 +52,7 @@ def fetch_site_result(
         found = reader.result(task=reference, number=number)
         if refusal := found.get("refusal"):
             raise OperationError(refusal)
-        cluster = found.get("own_cluster")
+        cluster = None if number == BEST else found.get("own_cluster")  # the best model is the site's already
     found = fetch_result(reader, reference, number, notify, cluster)
     announce_group(found, notify)
     return found

@@ -232,7 +232,7 @@ class StewardViews:
             proof = self._reader.proof(kind="analysis", reference=state or "", task=task["id"])
             return f"{_stem(task)}.proof", bytes.fromhex(proof["proof"])
         found, name = self._result(task, number, cluster)
-        proven_round = number if number and not cluster and "group" not in found else str(found["round"])
+        proven_round = number if number == BEST and not cluster else str(found["round"])
         proof = self._reader.proof(kind="result", reference=found["id"], number=proven_round, task=task["id"])
         return f"{name}.proof", bytes.fromhex(proof["proof"])
 
@@ -243,7 +243,7 @@ class StewardViews:
         found = self._reader.result(task["id"], number, int(cluster) if cluster else None)
         if may_refuse and "refusal" in found:
             raise InspectionError(found["refusal"])
-        if not cluster and "own_cluster" in found:
+        if not cluster and number != BEST and "own_cluster" in found:
             return self._result(task, number, str(found["own_cluster"]))
         suffix = f"-cluster-{cluster}" if cluster else ""
         return found, f"{_stem(task)}-round-{found['round']}{suffix}.safetensors"

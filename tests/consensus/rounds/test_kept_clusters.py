@@ -122,8 +122,8 @@ def with_newcomer(sites, kinds):
 def test_a_newcomer_may_start_from_any_cluster_s_model_but_only_once(method, kinds):
     sites = clustered(kinds, method, 13)
     harness, duty = sites.harness, with_newcomer(sites, kinds)
-    assert (duty.base, duty.other_bases, duty.is_newcomer) == (sites.base(0), (chosen := sites.base(4),), True)
-    harness.block(sites.choice(5, chosen))
+    assert (duty.base, duty.other_bases, duty.is_newcomer) == (sites.base(0), (sites.base(4),), True)
+    harness.block(sites.choice(5, chosen := sites.base(4)))
     sites.play(kinds + "b")
     assert harness.settled(3).clients[5].base == chosen
     assert (sites.duty(5).base, sites.duty(5).other_bases) == (sites.base(4), ())

@@ -44,6 +44,7 @@ from bflnode.node.operations.task_defaults import DEFAULT_REWARD
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state._disagreement import comparison_obstacle
 from bflnode.node.task_profile import TaskProfile, task_profile
+from bflnode.node.tasks._generated_probe import has_generated_probe
 from bflnode.node.tasks.assembly import assemble, resolve_settings
 from bflnode.node.tasks.builder import OrderError, Spelling, TaskInputs
 from bflnode.node.tasks.evaluation import model_settings
@@ -187,7 +188,8 @@ class EarlierTask:
         """A stand-in for each file that the task had and that the user must name again."""
         used = {
             "validation": self.terms.pay is Pay.SHAPLEY,
-            "probe": self.specification.probe_set != NO_BLOB,
+            "probe": self.specification.probe_set != NO_BLOB
+            and not has_generated_probe(self.specification, self._model),
             "evaluate": self._evaluates,
         }
         is_unvalued = assigned.get("pay", "shapley") != "shapley"

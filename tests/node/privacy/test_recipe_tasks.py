@@ -159,7 +159,7 @@ def test_a_founder_and_a_newcomer_with_manual_approval_need_only_approve_the_rec
 
     for home in homes:
         assert "bflnode recipe add" in run("task", "pending", "--home", home.root).stdout
-        assert "is not approved" in complaint(run("task", "approve", "first", "--home", home.root), 1)
+        assert "--recipe FOLDER" in complaint(run("task", "approve", "first", "--home", home.root), 1)
         RecipeStore(home).add(code, ["shard"], samples=42, sandbox=False)
         assert read("task", "pending", "--home", home.root) == []
 

@@ -2,8 +2,6 @@
 
 from math import prod
 
-import numpy as np
-
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.aggregate.prototypes import serialize_samples
@@ -59,4 +57,5 @@ def _image_shape(shape: tuple[int, ...]) -> tuple[int, int, int] | None:
 
 def _samples(shape: tuple[int, int, int], psi: int) -> tuple[Inputs, Labels]:
     count = min(PROBES * psi, MAX_SAMPLE_FILES_BYTES // 4 // (prod(shape) + 8))
-    return generated_images(shape, count, seed=0), np.zeros(count, np.int64)
+    images = generated_images(shape, count)
+    return images.inputs, images.labels

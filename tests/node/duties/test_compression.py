@@ -25,6 +25,7 @@ from tests.node.nodes import client_of, going, opened, running, settled_rounds, 
 INT8 = {"compression": "int8"}
 MODEL = task_model("mlp/1x8x8/10")
 LAYOUT = compressed_format(MODEL)
+NO_COUNTS = bytes(8 * MODEL.classes)
 
 
 def verified(home):
@@ -58,13 +59,13 @@ async def test_no_rounding_error_is_kept_and_every_command_decodes_updates(tmp_p
         for settled, (tensors, _) in zip(settled_rounds(node), trained, strict=True):
             own = client_of(settled, node.key.account)
             base = parse(node.blobs.get(own.base), MODEL.table)
-            update = encoded(LAYOUT, tensors, base)
-            assert node.blobs.get(own.revealed.model) == update
+            update = node.blobs.get(own.revealed.model)
+            assert update[: -len(NO_COUNTS)] == encoded(LAYOUT, tensors, base)
             assert {vote.fault for vote in settled.attestations} == {Fault.NONE}
     assert verified(homes[0]) == (True, [3])
     place, account = ("--home", homes[0].root), node.key.account.hex()
     read("model", "get", "--client", account, "--round", 3, "--raw", "-o", tmp_path / "own", *place)
-    assert (tmp_path / "own").read_bytes() == serialize(DecodedModel(LAYOUT, update, base))
+    assert (tmp_path / "own").read_bytes() == serialize(DecodedModel(LAYOUT, update[: -len(NO_COUNTS)], base))
     assert read("model", "eval", "--prior", *place)["has_memory"]
     sent = read("model", "get", "--client", account, "--round", 3, "--compressed", "-o", tmp_path / "sent", *place)
     assert (sent["id"], (tmp_path / "sent").read_bytes()) == (own.revealed.model.hex(), update)
@@ -116,7 +117,7 @@ async def test_a_model_that_the_gate_refuses_leaves_no_update(tmp_path, monkeypa
 class FreeRider(Cheat):
     async def train(self, duty, last):
         base = parse(self._tools.blobs.get(duty.base), MODEL.table)
-        return await self.commit_to(duty, self._tools.blobs.put(encoded(LAYOUT, base, base)))
+        return await self.commit_to(duty, self._tools.blobs.put(encoded(LAYOUT, base, base) + NO_COUNTS))
 
 
 async def test_an_update_that_changes_nothing_is_not_paid(tmp_path):

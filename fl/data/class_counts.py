@@ -9,7 +9,8 @@ from hashlib import shake_256
 
 import numpy as np
 
-from bflnode.fl.tensors.weights import Sliceable, stored_counts
+from bflnode.fl.tensors.compression import is_compressed
+from bflnode.fl.tensors.weights import CLASS_COUNTS, DType, Sliceable, Tensors, stored_counts
 
 from .class_rates import POOLED, ClassRates
 
@@ -31,6 +32,18 @@ def noisy_counts(counts: Sequence[int], secret: bytes) -> tuple[int, ...]:
     words = np.frombuffer(shake_256(secret + exact.tobytes()).digest(16 * len(exact)), "<u8").reshape(2, -1)
     up, down = np.floor(-NOISE_SCALE * np.log(((words >> np.uint64(11)) + 0.5) * 2.0**-53)).astype(np.int64)
     return tuple((exact + up - down).tolist())
+
+
+def counts_tensor(counts: Sequence[int]) -> Tensors:
+    """Class counts as the part of a file that holds them."""
+    return {CLASS_COUNTS: np.array(counts, DType.I64.numpy)}
+
+
+def claimed_counts(update: bytes | memoryview, classes: int) -> tuple[int, ...]:
+    """The counts of a checked update, compressed or not; zeros for a base model without any that stands for one."""
+    if is_compressed(update):
+        return tuple(np.frombuffer(update[-classes * DType.I64.numpy.itemsize :], DType.I64.numpy).tolist())
+    return counts if len(counts := stored_counts(update)) == classes else (0,) * classes
 
 
 def scaled_counts(claimed: Sequence[int], holds: Sequence[bool], samples: int) -> tuple[int, ...]:

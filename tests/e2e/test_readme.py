@@ -17,7 +17,7 @@ from tests.screens import assert_fits, on_terminal
 
 JOIN = "bflnode start --join testnet"
 PAID = "until grep -q 'local-only.*guest1' first-terminal; do sleep 0.5; done; cat first-terminal"
-TRIAL = "bflnode testnet run --data patients.csv --outcome diagnosis --architecture gam"
+TRIAL = "bflnode testnet run --data patients.csv --outcome diagnosis"
 EXPORT = "bflnode model export --home patients-trial/node0 -o patients.safetensors --which global"
 SHORTER = "sed -i 's/^rounds = .*/rounds = 2/; s/^seeds = .*/seeds = [1, 2]/' examples/experiments/own-rules/*.toml"
 SCORING = """import torch

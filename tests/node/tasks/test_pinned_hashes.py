@@ -1,6 +1,6 @@
-"""Settings give the bytes that they gave in version 0.12.0, at every entry point. That release computed these hashes.
+"""The bytes that settings give in edition 13, at every entry point. A changed default changes these hashes.
 
-Founders with different versions must derive one genesis, and a repeated request must find its task.
+Founders with different versions of one edition must derive one genesis, and a repeated request must find its task.
 """
 
 from dataclasses import replace
@@ -55,13 +55,13 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Home:
 @pytest.mark.parametrize(
     ("text", "pinned"),
     [
-        (IMAGES, "f0ef7b25057df317"),
+        (IMAGES, "e8b0035554feef30"),
         (f"{IMAGES}epsilon = 1\nparticipants = 30\n[times]\ntraining = 9", "befd1964a01c9aee"),
-        (f"{IMAGES}clusters = 3\nshared = 0.5", "b7b5509ae7b52bd3"),
-        (f'{IMAGES}pay = "shapley"\nvalidation = "digits"', "d618ed313d6ca421"),
-        ('architecture = "mlp/3x200x200/4"', "6372610cebb7f6e3"),
-        (SCHEMA, "dd8d6e9684c4398f"),
-        (f"epsilon = 0\n{SCHEMA}", "fb92761b01b1971b"),
+        (f"{IMAGES}clusters = 3\nshared = 0.5", "51da82e7fc85ac33"),
+        (f'{IMAGES}pay = "shapley"\nvalidation = "digits"', "ff1a11d4394d164f"),
+        ('architecture = "mlp/3x200x200/4"', "ab90c944b12fcc7b"),
+        (SCHEMA, "f0592e1ff5ae18fd"),
+        (f"epsilon = 0\n{SCHEMA}", "0a8b1b3667c69028"),
         (f'architecture = "gam"\n{SCHEMA}', "f0592e1ff5ae18fd"),
         (f'architecture = "trees"\n{SCHEMA}', "9b3f24991c6fde3c"),
         (f'analysis = "logistic"\n{SCHEMA}', "617dba40931bd3ac"),
@@ -78,10 +78,10 @@ def test_task_file(home: Home, tmp_path: Path, text: str, pinned: str) -> None:
 @pytest.mark.parametrize(
     ("text", "pinned"),
     [
-        (NETWORK, "91b42bb5573de834"),
-        (TABLES, "81924d732fcf2180"),
-        (f'analysis = "describe"\n{TABLES}', "e86bfa0b84016388"),
-        (f'{NETWORK}epsilon = 3\nelection = "race"', "e08cd3a1ee8ab291"),
+        (NETWORK, "93e291f3461dc147"),
+        (TABLES, "df95615bba8c9953"),
+        (f'analysis = "describe"\n{TABLES}', "9566314fb11aec78"),
+        (f'{NETWORK}epsilon = 3\nelection = "race"', "e2e472ad52d8f7ed"),
     ],
 )
 def test_agreement_and_genesis(tmp_path: Path, text: str, pinned: str) -> None:
@@ -93,11 +93,11 @@ def test_agreement_and_genesis(tmp_path: Path, text: str, pinned: str) -> None:
 @pytest.mark.parametrize(
     ("flags", "pinned"),
     [
-        ("", "85d30c09a867420e"),
-        ("--clusters 2", "78f6c6852affc718"),
+        ("", "b8586d3974c86153"),
+        ("--clusters 2", "8e857cea6e4d3f8e"),
         ("--rule paa --probe-mode aggregator --weighting samples --psi 8 --seed 4 --epochs 5", "4bbbaf20a72d00ef"),
-        ("--combination krum --hostile 0.3 --momentum 0 --learning-rate 0.02", "d211e354c25aca6a"),
-        ("--pay shapley --consensus race --similarity prototypes --min-clients 1", "7808dce41027411b"),
+        ("--combination krum --hostile 0.3 --momentum 0 --learning-rate 0.02", "b4a2d70a208abc71"),
+        ("--pay shapley --consensus race --similarity prototypes --min-clients 1", "bfd634d199910470"),
     ],
 )
 def test_testnet_task(tmp_path: Path, flags: str, pinned: str) -> None:
@@ -108,10 +108,10 @@ def test_testnet_task(tmp_path: Path, flags: str, pinned: str) -> None:
 @pytest.mark.parametrize(
     ("text", "pinned"),
     [
-        ('methods = [{name = "paa"}]\narchitecture = "linear/1x8x8/10"', "a8edaba441e7ce80"),
-        ('methods = [{name = "prior-rows"}]', "46e1a8b3da993255"),
-        ('methods = [{name = "prior-rows"}]\nrobust.name = "median"\nchain.rho = 3\nsample = 2', "f53dd1e57ae745e7"),
-        ("task.rounds = 2", "123da449d0156bff"),
+        ('methods = [{name = "paa"}]\narchitecture = "linear/1x8x8/10"', "d51d5c929218821a"),
+        ('methods = [{name = "prior-rows"}]', "f892a341a0e49d59"),
+        ('methods = [{name = "prior-rows"}]\nrobust.name = "median"\nchain.rho = 3\nsample = 2', "877e0e5563735fcd"),
+        ("task.rounds = 2", "b52b01dc0b0021f3"),
     ],
 )
 def test_experiment_head_before_training(tmp_path: Path, text: str, pinned: str) -> None:

@@ -99,7 +99,7 @@ def prepare(record: InputRecord | None, inputs: Any, consumer: Consumer, *, prep
         sources = _sources(inputs, record.transform, record.shape, consumer)
         return TransformedImages(record.transform, sources, shape, consumer.warn, consumer.progress)
     if record is not None and _has_plain_pixels(record):
-        return _as_samples(record, _opened(inputs), consumer)
+        return _as_samples(record, _opened(inputs if record.shape or consumer.shape else given), consumer)
     return _opened(inputs)
 
 

@@ -121,4 +121,4 @@ def _served(part: SiteTask, store: DatasetStore, blobs: BlobStore, *, is_built_i
         return []
     memory = None if files.personal is None else Memory(str(files.personal.path), share=1.0)
     model = Candidate(PREVIOUS, part.round, str(blobs.path(part.received)), memory, profile.personalisation)
-    return [replace(model, is_personalised=True, smooths_rates=profile.smooths_rates)]
+    return [replace(model, is_personalised=profile.personalisation.uses_dataset, smooths_rates=profile.smooths_rates)]

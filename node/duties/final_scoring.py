@@ -395,7 +395,7 @@ class FinalScorer:
         if files.default == GLOBAL:
             return candidates
         own = replace(plain(files.default, part.received, part.round), smooths_rates=profile.smooths_rates)
-        own = replace(own, is_personalised=adapted is not Personalisation.NONE, class_rates=None)
+        own = replace(own, is_personalised=adapted.uses_dataset, class_rates=None)
         if (personal := files.personal) is not None:
             personal.check()
             own = replace(own, round=personal.round, memory=Memory(str(personal.path), share=1.0))

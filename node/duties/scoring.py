@@ -220,7 +220,7 @@ class Scorer:
             str(path),
             is_newton=profile.personalisation is Personalisation.NEWTON_STEPS,
             is_fitted=epsilon_asked(task.terms) > 0,
-            is_personalised=profile.personalisation is not Personalisation.NONE,
+            is_personalised=profile.personalisation.uses_dataset,
             has_baseline=self._background is not None,
             memory=memory,
             test_set_path=str(test_set) if has_test_set else None,

@@ -73,7 +73,7 @@ from .local_models import (
     stored_path,
     task_records,
 )
-from .predictor import Predictor, choose_predictor, chosen_weights, require_fit, wanted_kind
+from .predictor import Predictor, choose_predictor, chosen_weights, last_model_options, require_fit, wanted_kind
 from .waiting import ignore
 
 
@@ -200,6 +200,7 @@ def open_predictor(
         return
     kind, model = wanted_kind(found, prior, memory, notify, which), task_model_of(found)
     with open_recipe(home, found, is_baseline=kind == LOCAL_ONLY, notify=notify) as run:
+        prior, memory = last_model_options(found, kind, prior, memory)
         is_adapted = found["has_prior"] or kind == LOCAL_ONLY
         is_personal = (is_adapted and run.path is not None) if prior is None else prior
         has_prior = is_personal and spec.classes > 0

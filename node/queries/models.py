@@ -448,7 +448,8 @@ def _command(score: ModelMetrics, files: SiteFiles, can_predict: bool) -> str:
     if not profile.can_apply_model:
         return f"model get -o FILE --task {task.number}{'' if score.kind == SHARED else option}"
     if score.kind == SHARED:
-        option = " --no-prior" if profile.personalisation is Personalisation.NONE else " --prior"
+        is_unadapted = profile.personalisation is Personalisation.NONE or profile.keeps_last_update
+        option = " --no-prior" if is_unadapted else " --prior"
     if not can_predict:
         rates = " --class-rates site" if (score.kind, score.class_rates) == (GLOBAL, SITE) else ""
         return f"model get -o FILE --task {task.number}{option.removesuffix(' --no-prior')}{rates}"

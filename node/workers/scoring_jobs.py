@@ -303,7 +303,8 @@ def _test_outputs(
         with combined_model(job.model_path, job.memory, task_model(job.architecture_id)) as combined:
             own = bytes(combined)
     if not model.network.trees:
-        tuned = model.function(own, shard.train)(inputs) if job.is_personalised else None
+        train = shard.train if job.is_personalised else None
+        tuned = model.function(own, train)(inputs) if job.is_personalised or job.memory else None
         return model.function(weights)(inputs), tuned
     on_train, on_test = _tree_outputs(job.shard_path, version, job.architecture_id)
     shared = on_test(parse(weights, model.network.table), inputs)

@@ -114,7 +114,7 @@ def test_the_demo_finds_the_groups_beats_a_trained_baseline_and_catches_a_faulty
     assert model.exists()
     assert list(report["models"]) == ["node0", "node1", "node2", "node3", "node4"]
     scores = report["models"]["node0"]["scores"]
-    assert [one["kind"] for one in scores] == ["global", "local-only"]
+    assert [one["kind"] for one in scores] == ["global", "personalised", "local-only"]
     assert all(one["command"] in text for one in scores)
     assert " ".join(percent(one["metrics"]["accuracy"]) for one in scores) in " ".join(text.split())
     assert json.loads(run_program("queue", "--home", home, "--json"))["queue"]

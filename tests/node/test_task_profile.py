@@ -6,7 +6,7 @@ import pytest
 
 from bflnode.consensus.chain.specification import Rule, Similarity
 from bflnode.consensus.chain.sum_terms import Method
-from bflnode.consensus.chain.terms import Compression, LocalTraining, Pay
+from bflnode.consensus.chain.terms import Compression, LocalTraining, Pay, RecipeTraining
 from bflnode.node.task_profile import task_profile
 from tests.consensus.economy.contract_harness import ORDER, TERMS
 from tests.consensus.rounds.test_sums import terms as sum_terms
@@ -166,3 +166,22 @@ def test_a_kind_differs_from_plain_gradient_training_in_these_consequences(kind)
     specification, terms, differences = KINDS[kind]
 
     assert asdict(task_profile(specification, terms)) == GRADIENT | differences
+
+
+@pytest.mark.parametrize(
+    ("specification", "terms", "expected"),
+    [
+        (PLAIN, PAID, "last-model"),
+        (PLAIN, sum_terms(Method.MEAN, 0), "last-model"),
+        (RECIPE, replace(PAID, recipe_training=RecipeTraining.MODULE), "last-model"),
+        (RECIPE, PAID, "none"),
+        (PLAIN, sum_terms(Method.MEAN, 2_000), "fine-tuning"),
+        (replace(PLAIN, rule=Rule.PRIOR_ROWS), PAID, "label-prior"),
+        (replace(PLAIN, architecture="linear/1x1x4/2"), replace(PAID, schema=bytes([1]) * 32), "newton-steps"),
+    ],
+)
+def test_from_version_4_a_site_without_another_personalisation_keeps_its_last_model(specification, terms, expected):
+    old, new = (task_profile(specification, replace(terms, training_version=version)) for version in (3, 4))
+
+    assert (old.personalisation, new.personalisation) == (expected.replace("last-model", "none"), expected)
+    assert new.keeps_personal_model == new.keeps_last_update == (expected == "last-model")

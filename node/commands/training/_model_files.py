@@ -40,8 +40,8 @@ def warn_of_local_tensors(home: "Home", found: "learning_types.Model") -> None:
     from bflnode.node.data._site_additions import has_local_tensors
     from bflnode.node.task_profile import Personalisation
 
-    is_loop = found["personalisation"] == Personalisation.LAST_MODEL
-    if is_loop and has_local_tensors(home, found["architecture"], found["task"]):
+    is_last = found["personalisation"] == Personalisation.LAST_MODEL
+    if is_last and not found["defines_inputs"] and has_local_tensors(home, found["architecture"], found["task"]):
         warn(
             "This site scores and predicts with its own personal layers or BatchNorm statistics. A shared model's "
             "file lacks them, and gives other results: `bflnode model export --which personalised` includes them."

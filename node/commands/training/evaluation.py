@@ -122,6 +122,7 @@ def model_eval(
     """
     from bflnode.fl.tables.loading import MisfitError
     from bflnode.node.data.model_files import own_module
+    from bflnode.node.operations.predictor import keeps_last_update
 
     if data == "global" and prior:
         raise CommandError("a local label prior does not apply to the common test set: leave out --prior")
@@ -142,7 +143,7 @@ def model_eval(
             "--memory, as well as --class-rates"
         )
     if prior is False and memory is None and not has_other_data:  # the released meaning of the flag
-        memory = memory_of(found, is_wanted=None) is not None
+        memory = memory_of(found, is_wanted=None) is not None and not keeps_last_update(found)
     prior = False if data == "global" and not which else prior
     make_predictor = partial(site_predictor, home, found, prior, memory, which)
     if class_rates:

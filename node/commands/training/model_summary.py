@@ -109,7 +109,7 @@ def _unscored_step(found: "Model", restart: str) -> str:
 
 
 def serves_last_model(found: "Model") -> bool:
-    """Whether the site serves the model that its own loop trained last, which needs no final scores."""
+    """Whether the site serves the model that it trained last, which needs no final scores."""
     if (site := found.get("site")) is None or site["served"] != PERSONALISED:
         return False
     from bflnode.node.task_profile import Personalisation

@@ -134,9 +134,9 @@ class SiteFiles:
     def default(self) -> str:
         """The kind of model that the site predicts with unless another scores higher."""
         profile = profile_of(self.part.task)
-        if profile.personalisation is Personalisation.NONE:
-            return GLOBAL if self.part.received == self.part.result else SHARED
         is_missing = profile.keeps_personal_model and self.personal is None
+        if profile.personalisation is Personalisation.NONE or (is_missing and profile.keeps_last_update):
+            return GLOBAL if self.part.received == self.part.result else SHARED
         is_deleted = self.part.averages_last_update and self.has_withdrawn_update
         return SHARED if is_missing or is_deleted else PERSONALISED
 

@@ -77,6 +77,7 @@ KINDS = {
     "text": Kind(TEXTS + STEPS, "tickets", assumes_equal_rates=True),
     "class-means": Kind(f'{TEXTS}epsilon = 4\nsolver = "class-means"', "tickets", assumes_equal_rates=True),
     "module": own("module", "points", SELECT, consent="--share-metrics", assumes_equal_rates=True),
+    "module-mean": own("module", "points", "secure_aggregation = true"),
     "batch-norm": own("batch-norm", "incomes", assumes_equal_rates=True),
     "own-loss": own("own-loss", "incomes", is_numeric=True),
     "own-loop": own("own-loop", "points"),

@@ -3,11 +3,17 @@
 import numpy as np
 import pytest
 
+import bflnode
 from bflnode.consensus.chain.transaction import Fault
+from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.tensors.weights import parse
-from tests.node.command_line import read
+from bflnode.node.privacy.held import own_model_path
+from bflnode.node.privacy.outputs.stored_models import stored_models
+from bflnode.node.state.journal import Journal
+from bflnode.storage.blob_store import BlobStore
+from tests.node.command_line import read, run
 from tests.node.duties.test_compression import verified
 from tests.node.nodes import running, settled_rounds, small_network, until_done
 
@@ -49,8 +55,34 @@ async def test_momentum_carries_over_from_round_to_round(tmp_path):
 @pytest.mark.parametrize("other", [{"secure_aggregation": True}, {"compression": "int8", "combination": "median"}])
 @pytest.mark.slow
 async def test_adam_works_with(tmp_path, other):
-    _, rounds, files = await run_task(tmp_path, server_optimiser="adam", eta=0.003, tau=1e-9, **other)
+    home, rounds, files = await run_task(tmp_path, server_optimiser="adam", eta=0.003, tau=1e-9, **other)
     first = rounds[0]
     base, output = (parse(files[blob], MODEL.table) for blob in (first.clients[0].base, first.aggregation.outputs[-1]))
     step = 0.003 * (1 - 0.99**2) ** 0.5 / (1 - 0.9**2)  # whatever the size of the first update
     assert max(np.abs(output[name] - base[name]).max() for name in base) == pytest.approx(step, rel=1e-3)
+    check_personalised_model(home, tmp_path, is_masked="secure_aggregation" in other)
+
+
+def check_personalised_model(home, folder, *, is_masked):
+    """It is the last trained model, with no label prior, compression or mask, and never among the peers' files."""
+    (stored,), place = stored_models(home, "personalised")[-1:], ("--home", home.root)
+    post = Journal(home.rounds).entries()[-1].post
+    own, shared = (read("model", "eval", *option, *place) for option in (("--which", "personalised"), ("--no-prior",)))
+    assert own["applied"] == {"kind": "personalised", "id": stored.id, "round": 3, "class_rates": None}
+    assert own["loss"] == pytest.approx(post.loss, rel=1e-5)
+    assert shared["applied"]["id"] == shared["id"] != stored.id
+    assert not BlobStore(home.blobs, is_shared=True).has(bytes.fromhex(stored.id))
+    if is_masked:
+        assert stored.path.read_bytes() == own_model_path(home, bytes.fromhex(stored.task)).read_bytes()
+
+    result = read("model", "export", "--which", "global", "-o", folder / "global", *place)
+    assert result["applied"]["id"] == shared["id"]
+    output = run("model", "export", "--which", "personalised", "-o", folder / "own", *place).stdout
+    assert "personalised: do not share it" in output
+    model, test = bflnode.load_model(folder / "own"), load_shard(home.shard).test
+    assert np.mean(model.predict(test.inputs) == test.labels) == pytest.approx(post.accuracy)
+
+    for one in stored_models(home, "personalised"):
+        one.path.unlink()
+    assert read("model", "eval", *place)["applied"] == {**shared["applied"], "kind": "global"}
+    assert "no personalised model" in run("model", "eval", "--which", "personalised", *place).stderr

@@ -219,7 +219,7 @@ class TrainingResults:
             best: take the global model of the round that `select` chose, instead of the last.
             which: the site's "global", "personalised" or "local-only" model, or the "best" of them on its test data.
             class_rates: for a global model, as in `bflnode.load_model`, or "site" or "pooled". By default, those of
-                the training data of `site`, or else the model's pooled rates.
+                the training data of `site`, or else those of all sites.
             recipe: the folder of an own model's code, if this home has not approved it, or only for a sandbox.
             cluster: a number from the table `groups()`: take that group's model in place of the global one.
         """
@@ -276,7 +276,7 @@ class TrainingResults:
         last = dict(trained or entries)
         with translated():
             if sites := final_scores(self._sites, self._task["id"]):
-                table = final_table(sites, last, metric)
+                table = final_table(sites, self._delivery.pooled_scores, last, metric)
                 return replace(table, notes=[*table.notes, *self._delivery._local_tensor_notes()])
             reasons = unscored_reasons(self._sites, self._task["id"])
         if reasons and not any(map(scores_of, last.values())):

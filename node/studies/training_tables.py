@@ -33,8 +33,8 @@ from .errors import StudyError
 _STAGES = {"received": "received", "post": "personalised", "control": "local_only"}
 """The column for each stage of a journal entry."""
 
-_GLOBAL_SITE = "global_site"
-"""The column of the global model with each site's class rates. A printed table has its mean in the notes."""
+_GLOBAL_VARIANTS = ("global_site", "global_equal")
+"""The columns of the global model with other class rates. A printed table has their means in its notes."""
 
 _RATE_TEXTS: Mapping[str | None, str] = {
     POOLED: ", with the class rates of all sites",
@@ -66,11 +66,14 @@ def metric_table(entries: Sequence[tuple[str, JournalEntry]], metric: str) -> Re
     return replace(plain_table(f"Test {metric} on each site's own data", "metrics", records), rows=rows)
 
 
-def final_table(sites: Mapping[str, SiteModels], last: Mapping[str, JournalEntry], metric: str) -> ResultTable:
+def final_table(
+    sites: Mapping[str, SiteModels], pooled: Mapping[str, ModelScore], last: Mapping[str, JournalEntry], metric: str
+) -> ResultTable:
     """A row for each site, a column for each model that `model()` can return, and notes with those calls.
 
     Args:
         sites: the final scores.
+        pooled: each site's score of `model()`, where the final scores lack it because the result has no class counts.
         last: each site's last journal entry. The records have its figures too.
         metric: as for `metric_table`.
     """
@@ -80,8 +83,10 @@ def final_table(sites: Mapping[str, SiteModels], last: Mapping[str, JournalEntry
     calls: dict[str, str] = {}
     figures: dict[str, dict[str, float | None]] = {name: {} for name in (*last, *sites)}
     for name, site in sites.items():
-        for score in sorted(site["scores"], key=lambda one: _column_and_call(one)[0] != GLOBAL):
-            column, call = _column_and_call(score)
+        scores = [*filter(None, [pooled.get(name)]), *site["scores"]]
+        is_site_default = not any(one["kind"] == GLOBAL and one["class_rates"] in (POOLED, None) for one in scores)
+        named = [(*_column_and_call(score, is_site_default=is_site_default), score) for score in scores]
+        for column, call, score in sorted(named, key=lambda one: one[0] != GLOBAL):
             if call == "model()" and len(sites) > 1 and site.get("cluster") is not None:
                 call = "model(cluster=N)"
             calls[column] = f"{column}: {call}{_RATE_TEXTS.get(score['class_rates'], '')}"
@@ -94,7 +99,7 @@ def final_table(sites: Mapping[str, SiteModels], last: Mapping[str, JournalEntry
         records.append({"site": name, "round": number, **dict.fromkeys(calls), **earlier, **own, "served": served})
         rows.append([name, str(number), *(format_metric(metric, own.get(column)) for column in calls), served or "-"])
     headings = ["site", "round", *calls, "served"]
-    hidden = [_GLOBAL_SITE] if _GLOBAL_SITE in calls and GLOBAL in calls else []
+    hidden = [column for column in _GLOBAL_VARIANTS if column in calls and GLOBAL in calls]
     for column in hidden:
         values = [value for own in figures.values() if (value := own.get(column)) is not None]
         calls[column] += f": mean {format_metric(metric, fmean(values) if values else None)}, by site in `records`"
@@ -149,7 +154,7 @@ def _means_text(sites: Mapping[str, SiteModels], metric: str) -> str:
     return f"; test {metric}: " + ", ".join(f"{label} {format_metric(metric, mean)}" for label, mean in means.items())
 
 
-def _column_and_call(score: ModelScore) -> tuple[str, str]:
+def _column_and_call(score: ModelScore, *, is_site_default: bool) -> tuple[str, str]:
     """The column `global` is always that of `model()`."""
     kind, rates = score["kind"], score["class_rates"]
     if kind == BEST_ROUND:
@@ -159,8 +164,10 @@ def _column_and_call(score: ModelScore) -> tuple[str, str]:
         return "local_only", f'model(SITE, which="{kind}")'
     if kind != GLOBAL:
         return kind, "model(SITE)"
-    if rates == SITE:
-        return _GLOBAL_SITE, f'model(SITE, which="{GLOBAL}")'
+    if rates == EQUAL:
+        return "global_equal", 'model(class_rates="equal"), save(FILE) or model().classifier'
+    if rates == SITE and not is_site_default:
+        return "global_site", f'model(SITE, which="{GLOBAL}")'
     return kind, "model()"
 
 

@@ -196,7 +196,7 @@ def test_the_column_global_has_the_score_of_the_model_also_without_class_rates(f
     )
     evaluated = read("model", "eval", "--task", "tuned", "--class-rates", "equal", "--home", home)
     # The stored score may come from another processor, whose float32 sums round differently.
-    assert evaluated["loss"] == pytest.approx(row["global"], rel=1e-5)
+    assert evaluated["loss"] == pytest.approx(row["global_equal"], rel=1e-5)
 
 
 def test_this_versions_calls_are_logged_and_outlast_new_defaults(frozen, short_path, monkeypatch):

@@ -104,7 +104,7 @@ def test_every_report_warns_and_the_advised_command_restores_an_overwritten_mode
     exported = run(*export)
     assert Path("model.safetensors").read_bytes() != good
 
-    texts = [" ".join(final_table({"north": scores("poor")}, {}, "").notes)]
+    texts = [" ".join(final_table({"north": scores("poor")}, {}, {}, "").notes)]
     with visitor(home) as browser:
         texts.append(browser.get("/tasks/2").text)
     for text in (*texts, exported.stderr, run("model").output, run(*export, "--json").stderr):

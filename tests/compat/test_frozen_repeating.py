@@ -75,5 +75,5 @@ def test_up_upgrades_the_chain_once_and_the_series_continues_with_todays_terms(e
     assert [task["settled"] for task in found["reexecution"]][: TASKS + 1] == [ROUNDS, ROUNDS, 1, ROUNDS]
     assert found["reexecution"][TASKS]["reexecuted"] == ROUNDS
     terms = read("task", "show", TASKS, *home)["terms"]
-    assert (terms["training_version"], terms["bounds_updates"], terms["has_stable_groups"]) == (3, True, True)
+    assert (terms["training_version"], terms["bounds_updates"], terms["has_stable_groups"]) == (4, True, True)
     assert [cluster["size"] for cluster in read("clusters", "--task", TASKS, *home)["clusters"]] == [2, 2]

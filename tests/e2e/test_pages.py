@@ -39,11 +39,11 @@ FAINT = """() => {
       .map(part => part <= 0.04045 ? part / 12.92 : ((part + 0.055) / 1.055) ** 2.4);
     return 0.2126 * red + 0.7152 * green + 0.0722 * blue;
   };
-  const ground = light(getComputedStyle(document.body).backgroundColor);
   const words = [...document.querySelectorAll("header a, main :not(svg *), footer")]
     .filter(part => [...part.childNodes].some(node => node.nodeType === Node.TEXT_NODE && node.data.trim()));
   return words.filter(part => {
     const ink = light(getComputedStyle(part).color);
+    const ground = light(getComputedStyle(part.matches(".button") ? part : document.body).backgroundColor);
     return (Math.max(ink, ground) + 0.05) / (Math.min(ink, ground) + 0.05) < 4.5;
   }).map(part => part.outerHTML);
 }"""

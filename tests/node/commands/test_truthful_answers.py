@@ -1,6 +1,7 @@
 """Commands say which block they show, how old their answer may be, and what a step does to the network."""
 
 import json
+import re
 
 import pytest
 
@@ -28,7 +29,7 @@ IDLE = {"training": {"enabled": False}}
 def chain(tmp_path_factory):
     """A stopped home, and the height of each block whose id alone begins with four decimal digits."""
     harness = Harness()
-    for _ in range(120):
+    while len(harness.blocks) < 120 or not any(re.match(r"0[5-9]\d\d", one.header.id.hex()) for one in harness.blocks):
         harness.block()
     prefixes = [block.header.id.hex()[:4] for block in harness.blocks]
     heights = {one: height for height, one in enumerate(prefixes, 1) if one.isdigit() and prefixes.count(one) == 1}
@@ -45,7 +46,7 @@ def test_an_id_prefix_without_letters_finds_its_block(chain):
 
 def test_an_integer_is_always_a_height(chain):
     home, heights = chain
-    with connect(home) as node, pytest.raises(InspectionError, match="the chain has blocks 1 to 120"):
+    with connect(home) as node, pytest.raises(InspectionError, match="the chain has blocks 1 to "):
         node.block(int(max(heights)))
 
 

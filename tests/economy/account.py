@@ -11,6 +11,7 @@ from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.rounds.duties import Duty, Train, last_part
 from bflnode.consensus.store.tables import TASKS
+from bflnode.fl.data.class_counts import counts_tensor
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.weights import Tensor, Tensors, parse, serialize
 from bflnode.fl.train.momentum import looked_ahead, share_of_last_round
@@ -65,7 +66,8 @@ class Account:
 
     async def commit(self, duty: Train, model: dict[str, Tensor] | BlobId) -> Body:
         """Commit to a model as if it had been trained here."""
-        blob = self.tools.blobs.put(serialize(model)) if isinstance(model, dict) else model
+        counts = counts_tensor((0,) * duty.specification.classes)
+        blob = self.tools.blobs.put(serialize(model | counts)) if isinstance(model, dict) else model
         self.tools.journal.update(duty.slot, base=duty.base.hex(), model=blob.hex())
         self.has_cheated.add((duty.slot.task, duty.slot.number))
         return await self.honestly(duty)

@@ -24,6 +24,7 @@ ALLOWED = {
     "workers/round_schemes.py": "chooses the scheme of a round",
     "workers/sum_jobs.py": "the jobs of each method on sums",
     "tasks/sums.py": "resolves the settings into a method",
+    "tasks/min_steps.py": "the minimum of steps for each kind of model",
     "tasks/notes.py": "the warnings for each kind",
     "testnets/models.py": "the option --recipe, and its approval at each node",
 }

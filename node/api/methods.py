@@ -257,9 +257,13 @@ class Questions(Protocol):
         """Up to 128 evenly spaced journal entries that span a task."""
         return self.call("learning_curve", task=task)
 
-    def pending_work(self, task: int | str = "", start_baseline: bool = False) -> PendingWork:
-        """A task's unfinished work at a running node, for its owner. `start_baseline` starts a deferred baseline."""
-        return self.call("pending_work", task=task, start_baseline=start_baseline)
+    def pending_work(self, task: int | str = "", start_baseline: bool = False, score_now: bool = False) -> PendingWork:
+        """A task's unfinished work at a running node, for its owner.
+
+        `start_baseline` starts a deferred baseline. `score_now` scores the federated models before the baseline ends.
+        """
+        early = {"score_now": True} if score_now else {}
+        return self.call("pending_work", task=task, start_baseline=start_baseline, **early)
 
     # Rewards
 

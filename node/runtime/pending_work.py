@@ -43,6 +43,11 @@ class PendingWorkList:
         if self.baselines is not None:
             self.baselines.request(task.id)
 
+    def score_now(self, task: Task) -> None:
+        """Let a task's final scores go before its baseline, for a caller that needs only a federated model."""
+        if self.baselines is not None:
+            self.baselines.release_scores(task.id)
+
     def is_working(self, task: Task) -> bool:
         """Whether a model of the task is being made, or any task is being scored: tasks take turns at that."""
         trains_baseline = self.baselines is not None and self.baselines.may_train(task.id)

@@ -15,6 +15,15 @@ def missing_text(task: Task, label: Labels, own: str = "") -> str:
     return ", ".join(sorted(map(label, awaited)))
 
 
+def awaited_text(task: Task, label: Labels, own: str = "") -> str:
+    """`missing_text`, with the number that the task needs if that is not all. `own` counts as registered."""
+    awaited = task["attendance"]["awaited"]
+    needed: int = task["specification"]["clients_start"] - task["clients"] - (own in awaited)
+    if needed <= 0:
+        return ""
+    return f"any {needed} of " * (needed < len(awaited) - (own in awaited)) + missing_text(task, label, own)
+
+
 def sooner_text(task: Task) -> str:
     """How the requester starts a task without its missing sites; empty if the timer is short, or all are needed."""
     specification = task["specification"]

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from bflnode.node.api._dataset_choice import choice_text
-from bflnode.node.commands.console._waiting_text import missing_text, rejection_text
+from bflnode.node.commands.console._waiting_text import awaited_text, rejection_text
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import labels_of
 from bflnode.node.commands.console.options import (
@@ -284,8 +284,7 @@ def _report_approval(
         offer = f"task {short(task.key)} {answer['name']!r}" if when == ENDED else offer_text(home, answer)
         when = approved.next_step(when) if reader.is_running else f"the node is stopped: {home.how_to_start}"
         is_waiting = found["attendance"]["start"] and not is_requester
-        is_short = is_waiting and found["clients"] + 1 < found["specification"]["clients_start"]
-        missing = missing_text(found, labels_of(reader), account["account"]) if is_short else ""
+        missing = awaited_text(found, labels_of(reader), account["account"]) if is_waiting else ""
     risks = list(map(risk_json, plan.risks))
     lines: list[tuple[str, object]] = [("approved", offer), *_choice_facts(answer)]
     if not is_shown:

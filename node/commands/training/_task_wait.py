@@ -2,14 +2,16 @@
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
 
-from bflnode.node.api.errors import UnreachableError
+from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.api.learning_types import ENDED
 from bflnode.node.api.selection_types import NO_REPORTS
-from bflnode.node.commands.console._waiting_text import missing_text
+from bflnode.node.api.site_model_types import GLOBAL, PERSONALISED
+from bflnode.node.commands.console._waiting_text import awaited_text
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import Labels, labels_of
 from bflnode.node.commands.console.options import CommandError, reading
@@ -60,7 +62,7 @@ def wait_for_end(
             click.echo(with_home(f"? So far the task has {NO_REPORTS}. {remedy}."), err=True)
         text = found["status_reason"] or f"learning round {found['round']} of {found['rounds']}"
         if found["status"] == "registration" and not found["status_reason"]:
-            missing = f" ({names})" if (names := missing_text(found, label or Labels({}))) else ""
+            missing = f" ({names})" if (names := awaited_text(found, label or Labels({}))) else ""
             text = f"waiting for sites to register{missing}: see `bflnode task show {found['number']}`"
         if text != said:
             said = text
@@ -69,10 +71,11 @@ def wait_for_end(
         time.sleep(POLL_S)
 
 
-def wait_for_model(home: "Home", reference: str) -> str:
+def wait_for_model(home: "Home", reference: str, which: str = "") -> str:
     """Wait until a task has ended and the site has scored its models; returns the reference for the export.
 
-    Without a reference, this is the newest training task that the owner has published or approved.
+    Without a reference, this is the newest training task that the owner has published or approved. A federated
+    model in `which` does not depend on the local-only baseline, and is scored without it.
     """
     from bflnode.node.api._private_findings import private_finding_texts
     from bflnode.node.api.pending.work import BASELINE, FINAL_SCORES, PERSONALISATION
@@ -86,6 +89,9 @@ def wait_for_model(home: "Home", reference: str) -> str:
         else:
             wait_through_restarts(home, task)
             kinds: list[Kind] = [PERSONALISATION, BASELINE, FINAL_SCORES]  # the export warns of a useless model
+            if which in (GLOBAL, PERSONALISED):
+                kinds.remove(BASELINE)
+                _request_scores(home, task)
             for kind in kinds:
                 wait_at_home(home, task, kind, notify, FIRST_LINE_S)
     with reading(home) as reader:
@@ -101,6 +107,15 @@ def wait_for_model(home: "Home", reference: str) -> str:
             )
         # Only a request without a task is told of a newer model.
         return "" if not reference and reader.model()["task"] == task else task
+
+
+def _request_scores(home: "Home", task: str) -> None:
+    """A node that misses this request scores the federated models within a minute anyway."""
+    from bflnode.node.queries.reader import open_reader
+
+    with suppress(RpcError, UnreachableError), open_reader(home) as reader:
+        if reader.is_running:
+            reader.pending_work(task, score_now=True)
 
 
 def _newest_own_task(reader: "Reader", home: "Home") -> str:

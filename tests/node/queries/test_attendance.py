@@ -9,6 +9,8 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.store.tables import ABSTENTIONS, PARTICIPANTS, Abstention, participant_key
 from bflnode.consensus.store.tree import StateView
 from bflnode.node.api.attendance_types import absence_groups
+from bflnode.node.commands.console._waiting_text import awaited_text, missing_text
+from bflnode.node.commands.console.members import Labels
 from bflnode.node.config.account_names import add_names
 from bflnode.node.queries.analyses import with_site_names
 from bflnode.node.queries.tasks import Roster
@@ -73,6 +75,11 @@ def test_a_waiting_task_names_the_awaited_members_and_changes_no_default(tmp_pat
     shown = printed("task", "show", "1", "--home", named_home(tmp_path, harness))
     assert "The task waits for 2 more sites: 1 of 3 has registered" in shown
     assert "not registered yet east, site4, south, west" in shown
+    waiting, label = read("task", "show", "1", "--home", named_home(tmp_path / "again", harness)), Labels({})
+    assert awaited_text(waiting, label).startswith("any 2 of ")
+    own = account_text(harness.account(1))
+    assert awaited_text(waiting, label, own) == f"any 1 of {missing_text(waiting, label, own)}"
+    assert awaited_text(waiting | {"clients": 2}, label, own) == ""
 
     east, state = harness.account(1), StateView(harness.tree)
     ABSTENTIONS.put(state, participant_key(harness.task_id, east), Abstention(east))

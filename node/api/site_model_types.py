@@ -132,6 +132,8 @@ class NextStep(TypedDict):
     reason: str
     caution: str
     """The privacy cost, and the settings to leave out; may be empty."""
+    command: NotRequired[str]
+    """For `rounds`: the command that publishes the task again, with a placeholder for each file that it needs."""
 
 
 class SiteModels(TypedDict):

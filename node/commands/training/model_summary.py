@@ -61,7 +61,10 @@ def print_final_scores(site: SiteModels) -> None:
 def print_next_step(site: SiteModels | None) -> None:
     """The advice for a site with a significant finding; nothing for other sites."""
     if site is not None and (step := site_model_text.shown_step(site)):
-        paragraph(with_home(site_model_text.next_step_text(step)))
+        if "command" in step:
+            paragraph(with_home(f"Next step: run the task again with `{step['command']}`. {step['reason']}"))
+        else:
+            paragraph(with_home(site_model_text.next_step_text(step)))
 
 
 def _print_absent_classes(site: SiteModels) -> None:

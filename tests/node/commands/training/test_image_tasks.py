@@ -8,8 +8,11 @@ import pytest
 from PIL import Image
 
 import bflnode
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.node.api.site_model_types import NextStep
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.state.next_step import _publish_command
 from bflnode.node.state.privacy_ledger import Event
 from tests.node.command_line import read
 from tests.node.nodes import by_command, running, small_network, until_done
@@ -82,6 +85,10 @@ async def test_sites_with_unequal_classes_and_sizes_train_without_a_refusal(tmp_
             await do(nodes[1], f"model export --task {name} --which global -o {name}.safetensors")
         scores = [await do(nodes[1], f"model eval --task {name} --which global") for name in ("network", "loading")]
         await do(nodes[1], "model export --task loading --which global -o loading.safetensors")
+        task = all_tasks(nodes[0].chain.tree)[-1]
+        step = NextStep(kind="rounds", settings={"rounds": 15}, reason="", caution="")
+        again = _publish_command(task, step).removeprefix("bflnode ").replace("FOLDER", "loading")
+        assert "15 learning rounds" in await do(nodes[0], f"{again} --data photos --dry-run")
 
     assert all("100.0 %" in text for text in scores), scores
     for store in map(DatasetStore.of, homes):

@@ -340,7 +340,8 @@ def _number_classes(listing: ImageListing, placed: _Placed, source: str) -> dict
     if others := [repr(name) for name in spellings if name not in found]:
         raise DatasetError(
             f"{listing.path} has a {source} {examples(others, 20)}, which is not one of the classes "
-            f"{examples(listing.class_names, 20)}: rename or remove it" + "".join(f"; {note}" for note in listing.notes)
+            f"{examples(listing.class_names, 20)}: rename it if it means one of them. Otherwise the task, or "
+            "--classes, must list the classes of all sites" + "".join(f"; {note}" for note in listing.notes)
         )
     return found
 

@@ -1,4 +1,4 @@
-"""Resolves a shared task name for `task approve` and `task reject`, which can only mean an open task."""
+"""Resolves a shared task name for commands such as `task approve`, which can only mean an open task."""
 
 from bflnode.node.formatting import hex_digits
 
@@ -23,7 +23,11 @@ def only_open_task(reader: Questions, reference: str) -> SharedName | None:
 
 
 def open_namesake(reader: Questions, reference: str) -> SharedName | None:
-    """`only_open_task` for a consent. Any member can reuse a name, so one requester must have published them all."""
-    shared = only_open_task(reader, reference)
-    is_safe = shared is not None and all(task["requester"] == shared.selected["requester"] for task in shared.others)
-    return shared if is_safe else None
+    """`only_open_task` for a consent.
+
+    Any member can reuse a name, so one requester must have published all of its tasks that were not cancelled.
+    """
+    if (shared := only_open_task(reader, reference)) is None:
+        return None
+    kept = (task for task in shared.others if task["status"] != "cancelled" and not task["is_cancelled"])
+    return shared if all(task["requester"] == shared.selected["requester"] for task in kept) else None

@@ -19,8 +19,10 @@ class SharedName:
     selected: TaskLine
     others: tuple[TaskLine, ...]
 
-    def note(self, reason: str = "the newest") -> str:
+    def note(self, reason: str = "") -> str:
         """The line that announces the selection."""
+        is_newest = self.selected["number"] > self.others[-1]["number"]
+        reason = reason or ("the newest" if is_newest else "since newer ones were cancelled without a result")
         return printable(
             f"{len(self.others) + 1} tasks are named {self.selected['name']}. Using number {_label(self.selected)}, "
             f"{reason}. To select another, give its number: {_listed(self.others)}."
@@ -45,7 +47,7 @@ class SharedName:
 
 
 def shared_name(reader: Questions, reference: str) -> SharedName | None:
-    """The tasks that a reference names, if it is a shared name that selects this account's newest task.
+    """The tasks that a reference names, if it is a shared name that selects one of them.
 
     None also for an invalid reference, which the caller's own query reports, and for a repeating genesis task.
     """
@@ -53,12 +55,16 @@ def shared_name(reader: Questions, reference: str) -> SharedName | None:
         return None
     try:
         tasks = [task for task in reader.tasks() if task["name"] == reference]
-        if len(tasks) < 2 or tasks[-1]["requester"] != reader.account()["account"]:
+        if len(tasks) < 2:
             return None
-        is_selected = reader.task(reference=reference)["id"] == tasks[-1]["id"]
+        found, own = reader.task(reference=reference), reader.account()["account"]
     except QuestionError:
         return None
-    return SharedName(tasks[-1], tuple(tasks[:-1])) if is_selected else None
+    selected = next((task for task in tasks if task["id"] == found["id"]), None)
+    others = tuple(task for task in tasks if task is not selected)
+    if selected is None or (selected["requester"] != own and any(task["status"] != "cancelled" for task in others)):
+        return None
+    return SharedName(selected, others)
 
 
 def namesakes_of(reader: Questions, task: TaskLine) -> SharedName | None:

@@ -55,7 +55,7 @@ from bflnode.node.tasks.recipe_task import with_recipe
 from bflnode.node.tasks.superseded_defaults import superseded_defaults
 from bflnode.node.tasks.task_file import MILLI, PERCENT, nest, parse_settings, setting_schemas
 from bflnode.node.tasks.venues import PUBLISHED
-from bflnode.node.testnets._trial_task import FILE_KEYS
+from bflnode.node.testnets._trial_task import FILE_KEYS, with_class_count
 from bflnode.node.workers.aggregation_jobs import choice_name
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError
@@ -111,6 +111,8 @@ class EarlierTask:
             raise OrderError(
                 printable(f"task {self.number} cannot be copied ({error}): write a task file instead")
             ) from error
+        if self._profile.defines_inputs:
+            flat = with_class_count(flat, assigned)
         if self.is_founding:
             flat["reward"] = min(flat["reward"], DEFAULT_REWARD)
         omitted = {*files, "recipe", *_COUNT_KEYS}

@@ -88,6 +88,8 @@ class Trial:
         flat = {key: value for key, value in flatten(self.table).items() if key not in _ATTENDANCE_KEYS}
         if self.network.needs_code_approval:
             flat = self._with_recipe(flat, assigned)
+        else:
+            flat = with_class_count(flat, assigned)
         if self.options is not None and self.network.columns is not None and self.network.has_model:
             flat.setdefault("architecture", self.network.architecture)  # trials up to 0.12.0 left out "linear"
         if flat.get("evaluate") and flat.get("initial") == flat["evaluate"]:
@@ -140,6 +142,14 @@ class Trial:
     def _holds(self, key: str, source: object) -> bool:
         path = _path(key, source)
         return self.options is not None and path is not None and path.is_relative_to(self.file.parent.resolve())
+
+
+def with_class_count(flat: dict[str, Any], assigned: Mapping[str, Any]) -> dict[str, Any]:
+    """Copied settings whose built-in architecture has an output for each of the classes in `assigned`, if any."""
+    network, separator, _ = str(flat.get("architecture", "")).rpartition("/")
+    if not (separator and isinstance(classes := assigned.get("classes"), list)):
+        return flat
+    return flat | {"architecture": f"{network}/{len(classes)}"}
 
 
 def read_trial(place: Path) -> Trial | None:

@@ -13,7 +13,7 @@ _ANNOUNCED = "bflnode.announced-tasks"
 _ROUND_COMMANDS = ("reward statement", "round", "rounds", "reward show", "reward explain", "task show")
 """The commands from which a user expects the latest rounds, also those of a cancelled task."""
 
-_DECIDING_COMMANDS = (" task approve", " task reject")
+_DECIDING_COMMANDS = (" task approve", " task reject", " task register")
 """The commands for which a shared name means the open task."""
 
 _ENDING_COMMANDS = (" task leave", " task cancel")

@@ -18,6 +18,7 @@ from bflnode.node.commands.console.output import printable
 from bflnode.node.commands.console.recipe_settings import parse_assignment
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import listed
+from bflnode.node.founding.sites import NETWORK_FILE
 from bflnode.node.operations.quote import Plan
 from bflnode.node.studies._earlier_task import EarlierTask, read_earlier_task
 from bflnode.node.tasks.publish import Draft
@@ -33,7 +34,7 @@ def task_source(
 
     A trial's interpreter and node settings become the defaults in `options`.
     """
-    if file is not None and not os.path.lexists(file) and file.name == str(file) and file.suffix != ".toml":
+    if file is not None and _names_task(file):
         earlier = _earlier_task(home, file.name)
         return earlier, earlier.settings(dict(map(parse_assignment, options["assignments"]))), None
     if file is None or (trial := read_trial(file)) is None:
@@ -53,14 +54,23 @@ def with_source_defaults(source: Trial | EarlierTask | None, content: dict[str, 
     return source.with_defaults(content) if isinstance(source, Trial) else content
 
 
+def _names_task(place: Path) -> bool:
+    """A folder of images or a recipe often has its task's name."""
+    is_free = not (place / NETWORK_FILE).is_file() if place.is_dir() else not os.path.lexists(place)
+    return is_free and place.name == str(place) and place.suffix != ".toml"
+
+
 def _earlier_task(home: Home, reference: str) -> EarlierTask:
+    missing = f"there is no file or folder {reference}"
+    if Path(reference).is_dir():
+        missing = f"{reference} is not the folder of a trial on your own data (`bflnode testnet run --data PATH`)"
     with reading(home) as reader:
         if shared := shared_name(reader, reference):
             click.echo(f"? {shared.note()}", err=True)
         try:
             return read_earlier_task(reader, home, reference, lambda key, value: f"--set {key}={value}")
         except (InspectionError, RpcError) as error:
-            raise CommandError(printable(f"there is no file or folder {reference}, and as a task: {error}")) from error
+            raise CommandError(printable(f"{missing}, and as a task: {error}")) from error
 
 
 def review_trial(trial: Trial | EarlierTask, home: Home, order: Draft, plan: Plan, options: Mapping[str, Any]) -> None:

@@ -1,5 +1,7 @@
 """The settings of `task publish`: an optional task file, `--set` and `--name`, and the defaults of studies."""
 
+import json
+import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -12,8 +14,10 @@ from bflnode.node.commands.console.recipe_settings import parse_assignment
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.toml_file import TomlFileError, first_fault, parse_table, read_bytes
-from bflnode.node.data.datasets import summary
+from bflnode.node.data.datasets import SHOWN_CLASSES, shown, summary
+from bflnode.node.formatting import printable
 from bflnode.node.operations.drafting import continued_settings
+from bflnode.node.operations.quote import Plan
 from bflnode.node.operations.task_defaults import COLUMN_KEYS, DEFAULT_REWARD, with_default_schema
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.studies.errors import SettingsError
@@ -94,6 +98,27 @@ def publishers_dataset(home: Home, dataset: str, task_name: str) -> str:
     """The named dataset, or the one with the task's name, or the only one; empty if there is none of these."""
     names = DatasetStore.of(home).names()
     return dataset or (task_name if task_name in names else names[0] if len(names) == 1 else "")
+
+
+def own_classes_notes(home: Home, plan: Plan, dataset: str) -> list[str]:
+    """The note for a task that was given no classes, if it has those of the publisher's dataset."""
+    names = tuple(plan["class_names"])
+    try:
+        dataset = publishers_dataset(home, dataset, plan["name"])
+        if not (names and dataset) or summary(DatasetStore.of(home).path(dataset)).class_names != names:
+            return []
+    except (HomeError, DatasetError):  # the review reports it
+        return []
+    example = json.dumps([*(names if len(names) <= SHOWN_CLASSES else (names[0], "...")), "OTHER"], ensure_ascii=False)
+    remedy = f"with --set {shlex.quote(f'classes={example}')}"
+    if not plan["defines_inputs"]:
+        remedy = "in the recipe's CLASSES, and give its model an output for each"
+    return [
+        printable(
+            f"The task has only the {len(names)} classes of your dataset {dataset}: {shown(names)}. A site with any "
+            f"other class cannot take part. To include it, list the classes of all sites {remedy}."
+        )
+    ]
 
 
 def _with_image_inputs(home: Home, table: dict[str, Any], dataset: str, *, is_approving: bool) -> dict[str, Any]:

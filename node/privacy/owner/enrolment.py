@@ -4,6 +4,8 @@ A task is bound to a dataset's name, so the owner can withdraw a person by addin
 the methods of `Gate` do.
 """
 
+import json
+import shlex
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -12,8 +14,10 @@ from enum import IntEnum
 from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
 from bflnode.consensus.chain.transaction import TaskRegister
 from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.class_names import unknown
 from bflnode.fl.data.samples import EXPLICIT_SPLIT, DatasetError
 from bflnode.fl.data.splitting import is_split_by
+from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.recipes.learner import with_module
 from bflnode.fl.tables.views.derivation import NotOfferedError
@@ -26,6 +30,7 @@ from bflnode.node.privacy.accounting.budget import balance, last_registration, m
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets._image_sources import image_sources
 from bflnode.node.privacy.datasets.table_content import with_view_digest
+from bflnode.node.privacy.datasets.task_form import task_form
 from bflnode.node.privacy.disclosure.cohort_rules import analyses_without_site
 from bflnode.node.privacy.disclosure.consent import needed_consents
 from bflnode.node.privacy.disclosure.exact import noiseless_tasks, with_footprint
@@ -77,7 +82,7 @@ def usable_datasets(
     """The datasets that fit a task and whose policy and budget allow it; raises with the reasons if there is none."""
     found = candidates(gate, context, task, consent, named=named)
     usable = [name for name, reason in found.items() if not reason]
-    if not found and plain_manifest_id(task.terms) != NO_BLOB:
+    if not found and (plain_manifest_id(task.terms) != NO_BLOB or _further_classes_advice(gate, task)):
         raise DatasetError(_advice_to_prepare(gate, task))
     if not usable:
         try:
@@ -90,11 +95,31 @@ def usable_datasets(
 
 def _advice_to_prepare(gate: Gate, task: TaskView) -> str:
     """`missing_dataset_text`, with the shorter way if an approval can embed images that the home has imported."""
+    if advice := _further_classes_advice(gate, task):
+        return advice
     text, model = missing_dataset_text(gate.store.home, task), manifest_model(gate.store.home, task)
     encoder = None if model is None else model.manifest.preprocessing.encoder
     if encoder is None or encoder.modality != "image" or not image_sources(gate.store):
         return text
     return f"{text}. For images that this home has imported, `bflnode task approve {short(task.key)}` does all that"
+
+
+def _further_classes_advice(gate: Gate, task: TaskView) -> str:
+    """The advice for a dataset that has some of a task's classes, and others too; empty if there is no such dataset."""
+    for name in sorted(gate.store.names(), key=lambda name: name != task.specification.name):
+        try:
+            form, known = task_form(gate.store.home, task.specification, task.terms), summary(gate.store.path(name))
+        except (DatasetError, UnknownArchitecture):
+            continue
+        if misfit := form.class_misfit(known, is_named=True):
+            if not task.profile.defines_inputs or task.is_founding or task.requester == gate.store.home.load_account():
+                return f"dataset {name} {misfit}"
+            names = [*form.class_names, *unknown(known.class_names, form.class_names)]
+            option, key = shlex.quote(f"classes={json.dumps(names, ensure_ascii=False)}"), short(task.key)
+            # Without backticks, so that the commands do not get this site's --home.
+            commands = f"bflnode task cancel {key} && bflnode task publish {key} --set {option} --approve"
+            return f"dataset {name} {misfit}. The requester runs: {commands}"
+    return ""
 
 
 def approval_entry(

@@ -99,7 +99,7 @@ async def test_each_problem_shows_without_the_encoder_and_its_remedy_works(owner
         patch.setenv("BFLNODE_ENCODERS", "nothing-installed")
         Path("photos/dog").rename("photos/dogs")
         [misnamed] = (plan := owner.plan()).problems
-        assert "has a folder 'dogs', which is not one of the classes dog, cat: rename or remove it" in misnamed
+        assert "has a folder 'dogs', which is not one of the classes dog, cat: rename it if it means" in misnamed
         with pytest.raises(HomeError, match="dogs"):
             embed(owner.home, plan, "pets")
         Path("photos/dogs").rename("photos/dog")

@@ -219,9 +219,20 @@ def test_another_folder_or_other_data_is_refused_before_a_home_is_made():
     founding = ("found", "--name", "north", "--home", "north", "--schema")
 
     assert "not the folder of a trial" in complaint(run(*founding, "photos"), 1)
-    assert "not the folder of a trial" in complaint(run(*PUBLISH, "photos"), 1)
     assert "learnt from a table" in complaint(run(*founding, "trial", "--data", "photos"), 1)
     assert not Path("north").exists()
+    found()
+    assert "not the folder of a trial" in complaint(run(*PUBLISH, "photos"), 1)
+
+
+@pytest.mark.slow
+def test_an_image_trial_is_published_with_the_classes_of_other_sites():
+    created("trial", *write_photos())
+    found("--data", "photos")
+
+    assert any("only the 3 classes of your dataset" in note for note in read(*PUBLISH, "trial")["notes"])
+    plan = read(*PUBLISH, "trial", "--set", 'classes=["a", "b", "c", "d"]')
+    assert (plan["architecture"][-2:], plan["class_names"]) == ("/4", list("abcd"))
 
 
 @pytest.mark.release

@@ -17,13 +17,17 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.node.commands.datasets import approval
 from bflnode.node.commands.training import tasks
 from bflnode.node.config.account_names import add_names
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import change_settings
 from bflnode.node.tasks.task_file import nest
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.deciding import decision, removal, replace_key
-from tests.consensus.economy.contract_harness import REQUESTER, accept, cancel, network, publish
+from tests.consensus.economy.contract_harness import REQUESTER, accept, cancel, network, ordered, publish
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import small_network
 from tests.node.stored_homes import home_of
+
+from .test_image_tasks import photographs
 
 NAMES = ("north", "south", "east", "west")
 MODEL = architecture("mlp/1x2x2/2")
@@ -344,23 +348,78 @@ def test_the_plan_warns_of_other_sites_whose_default_budget_is_too_small(consort
 
 def test_an_ambiguous_name_lists_tasks_to_choose_from(consortium):
     consortium.publish(TABLE)
-    cancel(consortium.chain)
     publish(consortium.chain, actor=2, name="patients")
 
     refusal = complaint(run(*consortium.dry_run("patients")), 1)
 
-    day = r"\d{4}-\d\d-\d\d [\d:]+ UTC"
-    assert re.search(
-        rf"instead: 2 \(from east .+, {day}, proposed\); 1 \(from west .+, {day}, cancelled\)$", refusal.strip()
-    )
+    assert re.search(r"instead: 2 \(from east \S+, proposed\); 1 \(from west \S+, proposed\)$", refusal.strip())
 
 
-def test_a_person_may_choose_another_members_open_namesake_and_a_script_may_not(consortium, monkeypatch):
+def test_a_task_that_was_cancelled_without_a_result_leaves_its_name_to_another_members(consortium):
     consortium.publish(TABLE)
     cancel(consortium.chain)
     publish(consortium.chain, actor=2, name="patients")
-    reject = ("task", "reject", "patients", "--home", consortium.home())
-    assert "matches 2 tasks" in complaint(run(*reject), 1)
+    home = consortium.home()
+
+    assert read("task", "show", "patients", "--home", home)["number"] == 2
+    assert "Using number 2 (proposed), the newest" in run("task", "show", "patients", "--home", home).stderr
+    assert read("task", "reject", "patients", "--home", home)["task"] == consortium.chain.task_id.hex()
+
+
+def test_a_newer_task_without_a_result_does_not_hide_a_finished_one(consortium):
+    consortium.chain = ordered(rounds=1)
+    consortium.chain.play_round()
+    publish(consortium.chain)
+    cancel(consortium.chain)
+
+    shown = run("task", "show", "order", "--home", consortium.home(1))
+
+    assert "Using number 1 (done), since newer ones were cancelled without a result" in shown.stderr
+
+
+def test_a_folder_that_is_no_trial_does_not_hide_a_task(consortium):
+    consortium.publish(IMAGES)
+    Path("patients").mkdir()
+
+    assert read(*consortium.dry_run("patients", "rounds=15"))["rounds"] == 15
+
+
+def test_sites_are_told_how_to_get_a_class_that_the_publisher_lacks(consortium):
+    def home_with(classes, actor):
+        home = consortium.home(actor)
+        change_settings(Home(home), {"training": {"enabled": True}, "tasks": {"automatic": False}})
+        read("data", "add", "photos", photographs(Path(f"{home}-photos"), classes, [8], count=5), "--home", home)
+        return home
+
+    publishing = ("task", "publish", "--name", "photos", "--dry-run", "--home", home_with(["blue", "red"], REQUESTER))
+    [note] = [one for one in read(*publishing)["notes"] if "classes of your dataset photos: blue, red." in one]
+    listing = advised(note.rstrip("."), "classes").replace("OTHER", "green")
+    complete = read(*publishing, "--set", listing)
+    assert complete["class_names"] == ["blue", "red", "green"]
+    assert not any("classes of your dataset" in one for one in complete["notes"])
+
+    consortium.publish({"name": "photos", "architecture": "convnet/3x8x8/2", "classes": ["blue", "red"]})
+    accept(consortium.chain)
+    site = home_with(["Blue", "Green"], 0)
+    [pending] = [one for one in read("task", "pending", "--home", site) if one["name"] == "photos"]
+    commands = pending["obstacle"].partition("The requester runs: ")[2]
+    assert complaint(run("task", "approve", "photos", "--home", site), 1).endswith(f"runs: {commands}\n")
+    cancelling, again = commands.split(" && ")
+    assert cancelling == f"bflnode task cancel {consortium.chain.task_id.hex()[:12]}"
+    cancel(consortium.chain)
+    plan = read(*shlex.split(again)[1:], "--dry-run", "--home", home_with(["blue", "red"], REQUESTER))
+    assert (plan["architecture"], plan["class_names"]) == ("convnet/3x8x8/3", ["blue", "red", "Green"])
+    assert not plan["obstacle"]
+
+
+def test_a_person_may_choose_the_namesake_of_another_members_finished_task_and_a_script_may_not(
+    consortium, monkeypatch
+):
+    consortium.chain = ordered(rounds=1)
+    consortium.chain.play_round()
+    publish(consortium.chain, actor=2)
+    reject = ("task", "reject", "order", "--home", consortium.home())
+    assert re.search(r"matches 2 tasks.*done since \d{4}-", complaint(run(*reject), 1))
 
     monkeypatch.setattr(approval, "has_terminal", lambda: True)
     declined, confirmed = run(*reject, typed="n\n"), run(*reject, typed="y\n")

@@ -13,7 +13,6 @@ from bflnode.node.config.home import Home
 from bflnode.node.formatting import printable
 from bflnode.node.privacy.outputs.stored_models import RESTORE_ADVICE, DamagedModelError, StoredModel, read_latest_model
 from bflnode.node.queries.reader import Reader
-from bflnode.node.state.result_groups import group_origin
 from bflnode.node.wait_notices import Notify
 
 from .errors import NotReadyError, OperationError
@@ -61,6 +60,8 @@ def fetch_site_result(
 def announce_group(found: Model, notify: Notify) -> None:
     """Name the group whose model this is, if any."""
     if group := found.get("group"):
+        from bflnode.node.state.result_groups import group_origin
+
         notify(printable(f"The sites have formed groups: this is the {group_origin(group)}."))
 
 

@@ -9,8 +9,6 @@ from bflnode.fl.data.generated_images import generated_images
 from bflnode.fl.data.samples import Inputs, Labels
 from bflnode.fl.models.architectures import MAX_SIDE, UnknownArchitecture, architecture
 from bflnode.fl.models.task_model import TaskModel
-from bflnode.fl.recipes.module_samples import pack_samples
-from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 
 from .task_file import TaskSettings
 
@@ -43,6 +41,8 @@ def generated_probe(settings: TaskSettings) -> tuple[Inputs, Labels] | None:
 
 def has_generated_probe(specification: TaskSpecification, model: TaskModel) -> bool:
     """Whether a published task's probe set is the generated one, which a copy of the task gets again."""
+    from bflnode.fl.recipes.module_samples import pack_samples
+
     module = model.manifest.module
     shape = _image_shape(module.input_shape if module else model.network.input_shape)
     if shape is None:
@@ -56,6 +56,8 @@ def _image_shape(shape: tuple[int, ...]) -> tuple[int, int, int] | None:
 
 
 def _samples(shape: tuple[int, int, int], psi: int) -> tuple[Inputs, Labels]:
+    from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
+
     count = min(PROBES * psi, MAX_SAMPLE_FILES_BYTES // 4 // (prod(shape) + 8))
     images = generated_images(shape, count)
     return images.inputs, images.labels

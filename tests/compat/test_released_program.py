@@ -27,7 +27,8 @@ def test_a_program_of_the_released_version_runs_unchanged(short_path: Path) -> N
     assert finished.returncode == 0, finished.stderr
     found = json.loads(finished.stdout)
     assert found["experiment"] == "done"
-    scores = read("model", "eval", "--no-prior", "--no-memory", "--home", short_path / "net" / "node0")
+    raw_weights = ("--no-prior", "--no-memory", "--class-rates", "equal")
+    scores = read("model", "eval", *raw_weights, "--home", short_path / "net" / "node0")
     assert found["accuracy"] == scores["accuracy"]
     assert scores["auc"] > 0.95  # with random keys it is above 0.99, while the accuracy on 26 rows is 0.58 to 0.92
 

@@ -126,7 +126,7 @@ async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_co
     paid, unpaid = (Exclusion.NONE, True), (Exclusion.LABELS, False)
     assert [(one.exclusion, one.gross > 0) for one in own] == [paid, unpaid, unpaid, paid]
     assert [len(settled.included) for settled in rounds] == [4, 3, 3, 4]
-    assert own[2].base == rounds[1].aggregation.outputs[-1]
+    assert own[2].base in rounds[1].aggregation.outputs, "made without its update; as a newcomer it chooses which"
     assert [int(entry.note) for entry in released] == [one.revealed.label_report for one in own[1:]]
     assert caplog.text.count("confuses") == caplog.text.count(CONFUSION) == 1
     assert "first check whether" not in caplog.text

@@ -1,5 +1,6 @@
 """Training alone as a control: measured beside the protocol, never in its way."""
 
+import json
 import math
 import os
 import re
@@ -69,6 +70,18 @@ async def test_each_round_has_the_control_and_the_global_accuracy_beside_its_own
 
 async def never_finishes(*_):
     await trio.sleep_forever()
+
+
+@pytest.mark.slow
+async def test_the_export_of_a_federated_model_does_not_wait_for_the_baseline(tmp_path, monkeypatch):
+    monkeypatch.setattr(Controls, "_measure", never_finishes)
+    monkeypatch.setattr(baseline_schedule, "OVERDUE_S", math.inf)
+    async with running(small_network(tmp_path, validators=1, rounds=1, control=True).homes) as [node]:
+        for which in ("global", "personalised"):
+            done = await by_command(node, "model", "export", "--wait", "--which", which, "-o", tmp_path / which)
+            assert (done.exit_code, "unfinished" in done.stderr) == (0, False), done.output
+        site = json.loads((await by_command(node, "model", "list", "--scores", "--json")).stdout)
+    assert ({one["kind"] for one in site["scores"]}, site["baseline_rounds_left"]) == ({"global", "personalised"}, 1)
 
 
 def local_model(home):

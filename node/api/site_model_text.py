@@ -8,7 +8,7 @@ from bflnode.node.formatting import short
 from . import _dataset_choice
 from .comparison_text import change_text, is_too_short, verdict_text
 from .named_metrics import format_metric
-from .site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, AppliedModel, NextStep, SiteModels
+from .site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, SHARED, AppliedModel, NextStep, SiteModels
 
 _STATUS_TEXTS = {
     "training": "This site scores its models after the task's last round.",
@@ -40,6 +40,9 @@ UNSCORED_WARNING = (
 CLIPPED_MEAN = "Private training clips large errors, which shifts the mean of a skewed outcome, such as a cost."
 
 MAX_NAMED_CLASSES = 3
+
+MAX_ADVISED_LOSS = 0.2
+"""Advice names no model whose accuracy at the site is this far below the best one's."""
 
 _TRAINER_RECORDS = (
     "epoch",
@@ -82,17 +85,27 @@ def is_result_suitable(site: SiteModels) -> bool:
     return bool(site["result"]) and not site.get("has_group_model")
 
 
+def is_shared_model_unfit(site: SiteModels) -> bool:
+    """Whether the model that advice would name in place of the site's own scores far worse at this site."""
+    kind = GLOBAL if is_result_suitable(site) else SHARED
+    scored = [(one["kind"], one["metrics"]["accuracy"]) for one in site["scores"] if "accuracy" in one["metrics"]]
+    named = [accuracy for own, accuracy in scored if own == kind]
+    is_far_behind = bool(named) and max(accuracy for _, accuracy in scored) - max(named) > MAX_ADVISED_LOSS
+    return is_far_behind or (kind == GLOBAL and site["is_uninformative"])
+
+
 def global_model_options(*, assumes_equal_rates: bool) -> str:
     """The options that apply the global model without the site's class rates."""
     return f"--which {GLOBAL}" + " --class-rates equal" * assumes_equal_rates
 
 
 def rare_classes_text(kind: str, absent: Sequence[str], remedy: str) -> str:
-    """The warning for a model that is adapted to training data without the classes `absent`."""
-    return (
-        f"Your training data lacks {classes_text(absent)}, which the {model_name(kind)} therefore treats as rare. If "
-        f"new data has {'it' if len(absent) == 1 else 'them'}, use {remedy}."
-    )
+    """The warning for a model that is adapted to training data without the classes `absent`.
+
+    `remedy` is empty if no other model suits the site.
+    """
+    text = f"Your training data lacks {classes_text(absent)}, which the {model_name(kind)} therefore treats as rare."
+    return text + f" If new data has {'it' if len(absent) == 1 else 'them'}, use {remedy}." * bool(remedy)
 
 
 def absent_classes_text(site: SiteModels) -> str:
@@ -102,7 +115,7 @@ def absent_classes_text(site: SiteModels) -> str:
         return ""
     has_equal_rates = any(one["class_rates"] in ("equal", "pooled") for one in site["scores"])
     options = global_model_options(assumes_equal_rates=has_equal_rates) if is_result_suitable(site) else "--no-prior"
-    return rare_classes_text(site["served"], absent, f"`{options}`")
+    return rare_classes_text(site["served"], absent, "" if is_shared_model_unfit(site) else f"`{options}`")
 
 
 def choice_text(site: SiteModels) -> str:
@@ -252,17 +265,15 @@ def previous_text(site: SiteModels) -> str:
 
 
 def written_score_text(site: SiteModels, written: AppliedModel | None) -> str:
-    """The final score of an exported model; empty for the global model, and for a model without a score."""
-    if written is None or written["id"] == site["result"]:
+    """The final score of an exported model; empty for a model without a score."""
+    if written is None:
         return ""
     for score in site["scores"]:
         name = "accuracy" if "accuracy" in score["metrics"] else "loss"
         if (score["id"], score["class_rates"]) == (written["id"], written["class_rates"]) and name in score["metrics"]:
             value = format_metric(name, score["metrics"][name])
-            return (
-                f"This file has the {model_name(score['kind'])}, not the global model: {name} {value} on this site's "
-                f"{_test_split(score['samples'])}."
-            )
+            model = model_name(score["kind"]) + ", not the global model" * (written["id"] != site["result"])
+            return f"This file has the {model}: {name} {value} on this site's {_test_split(score['samples'])}."
     return ""
 
 

@@ -14,6 +14,7 @@ from bflnode.consensus.economy.reputation import (
     BAR,
     NEW,
     POINT,
+    Shown,
     advanced,
     is_barred,
     present_entry,
@@ -22,7 +23,7 @@ from bflnode.consensus.economy.reputation import (
 from bflnode.consensus.economy.scheduling import requester_of
 from bflnode.consensus.store.task_tables import BOOK, MAX_GOOD, BookEntry
 from bflnode.node.api import learning_types
-from bflnode.node.state._task_reputation import bar_of, replayed_tasks, score_of
+from bflnode.node.state._task_reputation import bar_of, neutral_reason, replayed_tasks, score_of
 
 from .inspector import Inspector
 
@@ -88,6 +89,11 @@ def reputation_history(
         _requester(inspector, requester),
         inspector.resolve_account(account),
     )
+    noted = noted_tasks(state, owner)
+    tasks = _steps_json(noted, whose)
+    for step, one in zip(tasks, noted, strict=True):
+        if one.shown.get(whose) is Shown.NOTHING:
+            step["reason"] = neutral_reason(state, one.task, whose)
     return {
         "requester": account_text(owner),
         "account": account_text(whose),
@@ -95,7 +101,7 @@ def reputation_history(
         "is_barred": is_barred(state, owner, whose),
         "bar": bar_of(whose, present_entry(state, owner, whose)),
         "new": score_of(NEW),
-        "tasks": _steps_json(noted_tasks(state, owner), whose),
+        "tasks": tasks,
     }
 
 

@@ -303,7 +303,14 @@ class Watch:
     async def run(self) -> None:
         """Look, and tell the log what is new, until cancelled."""
         screening, node = ScreeningLog(self._node.home), self._node
-        rounds = RoundLog(node.key.account, node.journal, self._names, node.started_ms, node.home.logged_rounds_file)
+        rounds = RoundLog(
+            node.key.account,
+            node.journal,
+            self._names,
+            node.started_ms,
+            node.home.logged_rounds_file,
+            genesis=node.chain.genesis,
+        )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.presence.run)
             while True:

@@ -1,6 +1,6 @@
 """Logs one line per settled learning round: this node's metric, cluster and pay, and the aggregator.
 
-A testnet's repeating task also gets lines with the local-only baseline, the clusters and the reputation score.
+A task of a testnet's series also gets lines with the local-only baseline, the clusters and the reputation score.
 """
 
 import logging
@@ -11,10 +11,13 @@ from typing import Annotated
 
 from pydantic import StringConstraints, TypeAdapter, ValidationError
 
-from bflnode.consensus.chain.task import Exclusion, SettledRound, Task
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.task import Exclusion, SettledClient, SettledRound, Task
+from bflnode.consensus.chain.terms import Pay
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
-from bflnode.consensus.economy.reputation import POINT, advanced, earned, present_entry
+from bflnode.consensus.economy.history import found_worths
+from bflnode.consensus.economy.reputation import POINT, Shown, advanced, earned, present_entry, shown_by
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.store.tables import SETTLED, TASKS, settled_key
@@ -25,10 +28,11 @@ from bflnode.node.config.account_labels import account_label
 from bflnode.node.formatting import plain_tokens, printable
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.reports._bars import BAR_EFFECT, bar_reason
-from bflnode.node.state._task_reputation import task_bar
+from bflnode.node.state._task_reputation import neutral_reason, task_bar
 from bflnode.node.state.journal import Journal, RoundEntry
 from bflnode.node.state.participation import EXCLUSION_REASONS, has_expelled, task_label
 from bflnode.node.state.served_task import was_cancelled
+from bflnode.node.state.testnet_series import is_in_series
 from bflnode.node.state.verdicts import running_verdict
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.durable import atomic_file
@@ -40,7 +44,7 @@ ROUND_LOGGER = logging.getLogger(__name__)
 """A node in the foreground prints this logger's messages on standard output."""
 
 SUMMARY_ROUNDS = 5
-"""Rounds between two summaries of a repeating task. Clusters have formed by the first."""
+"""Rounds between two summaries of a task in a series. Clusters have formed by the first."""
 
 _log = logging.getLogger(f"{__name__}_position")
 """For this module's own faults, which do not belong on standard output."""
@@ -61,6 +65,7 @@ class RoundLog:
     """Logs each round once, if it was settled after the node's start.
 
     With a `position_file` that is the first start, so a restarted node also logs the rounds that it has missed.
+    Without `genesis`, only repeating tasks count as a series.
     """
 
     def __init__(
@@ -70,7 +75,10 @@ class RoundLog:
         names: Callable[[], Mapping[str, str]],
         started_ms: int,
         position_file: Path | None = None,
+        *,
+        genesis: Genesis | None = None,
     ) -> None:
+        self._genesis = genesis
         self._account = account
         self._journal = journal
         self._names = names
@@ -91,7 +99,12 @@ class RoundLog:
             self._log_rounds(state, task, range(known + 1, last_settled(state, task) + 1))
             if identifier not in self._logged and was_cancelled(task):
                 self._log_cancellation(state, task)
+            elif identifier not in self._logged and self._is_in_series(task):
+                self._log_end(state, task)
         self._store_position()
+
+    def _is_in_series(self, task: Task) -> bool:
+        return task.repeats if self._genesis is None else is_in_series(self._genesis, task)
 
     def _log_rounds(self, state: StateReader, task: Task, numbers: range) -> None:
         name, skipped = printable(task.specification.name), numbers[:-MAX_LOGGED_ROUNDS]
@@ -102,11 +115,12 @@ class RoundLog:
             if (settled := self._new_round(state, task, number)) is not None:
                 is_client = any(client.account == self._account for client in settled.clients)
                 absence = "" if is_client else self._explain_absence(state, task)
-                outcome = self._outcome(settled, absence, has_clusters=profile_of(task).has_clusters)
+                outcome = self._outcome(task, settled, absence)
                 ROUND_LOGGER.info("%s round %d: %s", name, number, printable(outcome))
                 if task.repeats:
                     self._announce(task)
-                    self._log_progress(state, task, settled)
+                if self._is_in_series(task):
+                    self._log_progress(task, settled)
 
     def _explain_absence(self, state: StateReader, task: Task) -> str:
         """Why this node was no client of a round, in a few words. A bar also gets a line of its own, once per task."""
@@ -148,14 +162,20 @@ class RoundLog:
                 reason += f"; {remedy}"
             ROUND_LOGGER.info("%s was cancelled %s", printable(task_label(task)), reason)
 
-    def _log_progress(self, state: StateReader, task: Task, settled: SettledRound) -> None:
+    def _log_progress(self, task: Task, settled: SettledRound) -> None:
         if settled.slot.number % SUMMARY_ROUNDS == 0 and settled.aggregation is not None:
             ROUND_LOGGER.info("  %sclusters %s", self._baseline_text(task), printable(self._clusters_text(settled)))
+
+    def _log_end(self, state: StateReader, task: Task) -> None:
+        """Under Shapley pay, the score changes only after the contribution evaluation that follows the last round."""
         entry = present_entry(state, task.requester, self._account)
-        if settled.slot.number == task.specification.rounds and entry.tasks:
-            points, advance = earned(entry) / POINT, advanced(entry) / POINT
-            text = "task %d has ended: reputation score %.2f (%g earned, %.2f newcomer credit)"
-            ROUND_LOGGER.info(text, task.number, points + advance, points, advance)
+        if not entry.tasks or self._new_round(state, task, last_settled(state, task)) is None:
+            return
+        points, advance = earned(entry) / POINT, advanced(entry) / POINT
+        text = f"reputation score {points + advance:.2f} ({points:g} earned, {advance:.2f} newcomer credit)"
+        if shown_by(state, task, found_worths(state, task.id)).get(self._account) is Shown.NOTHING:
+            text += f"; no point, because this node {neutral_reason(state, task, self._account)}"
+        ROUND_LOGGER.info("task %d has ended: %s", task.number, text)
 
     def _baseline_text(self, task: Task) -> str:
         found = running_verdict(self._journal.entries(task=task.id), is_table=is_of_table(task.terms))
@@ -167,7 +187,7 @@ class RoundLog:
             clusters.setdefault(client.cluster, []).append(account_label(account_text(client.account), self._names()))
         return " ".join(f"[{' '.join(sorted(names))}]" for _, names in sorted(clusters.items()))
 
-    def _outcome(self, settled: SettledRound, absence: str, *, has_clusters: bool) -> str:
+    def _outcome(self, task: Task, settled: SettledRound, absence: str) -> str:
         if settled.aggregation is None:
             return "no result, nobody was paid"
         aggregator = settled.aggregation.aggregator
@@ -178,7 +198,7 @@ class RoundLog:
             parts = [f"left out ({EXCLUSION_REASONS[own.exclusion]})"]
         else:
             metric = _metric_text(self._journal.settled_entry(settled.slot))
-            parts = [metric, f"cluster {own.cluster}" if has_clusters else ""]
+            parts = [metric, f"cluster {own.cluster}" if profile_of(task).has_clusters else ""]
         parts.append(f"aggregator {account_label(account_text(aggregator), self._names())}")
         pay = 0 if own is None else own.gross - own.fee
         pay += settled.aggregator_income if aggregator == self._account else 0
@@ -186,7 +206,20 @@ class RoundLog:
             parts.append(f"paid {pay / TOKEN:.2f} tokens" if pay >= TOKEN else f"paid {plain_tokens(pay)} tokens")
             if pay and (own is None or not own.gross):
                 parts[-1] += " for aggregating"
+            elif not pay and own is not None and (reason := _unpaid_reason(task, own)):
+                parts[-1] += f" ({reason})"
         return ", ".join(filter(None, parts))
+
+
+def _unpaid_reason(task: Task, client: SettledClient) -> str:
+    """Why an aggregated update earned nothing in its round; empty if there is no such reason."""
+    if client.exclusion is not Exclusion.NONE:
+        return ""
+    if client.is_unchanged:
+        return "its model was unchanged"
+    if task.terms is not None and task.terms.pay is Pay.SHAPLEY and client.standing <= 0:
+        return "its reputation score is not positive: see `bflnode reputation history`"
+    return ""
 
 
 def _load_position(path: Path | None) -> _Position | None:

@@ -32,17 +32,16 @@ def newer_task_caution(genesis: Genesis, state: StateReader, account: AccountId,
     if not later:
         return ""
     keys = lineage(state, account)
-    trusted = {task.id for key in keys for task in trusted_tasks(genesis, later, key, home)}
+    trusted = {task.id for key in keys for task in trusted_tasks(genesis, [served, *later], key, home)}
     is_chosen, series = bool(read_choice(home)), (served.requester, served.specification.name)
+    is_own = served.requester in keys or has_trained(state, served, keys)
+    is_stopgap = not (is_own and (is_chosen or served.id in trusted))
     for task in reversed(later):
         news = f"This is the model of task {served.number}, and task {task.number} has a newer one"
         if task.id in trusted and is_chosen:
             return f"{news}. `model use` has chosen the older task: `bflnode model use --clear` switches."
-        is_first_own = has_trained(state, task, keys) and not has_trained(state, served, keys)
-        is_related = (is_first_own and served.requester not in keys) or (
-            task.requester,
-            task.specification.name,
-        ) == series
+        is_retraining = (task.requester, task.specification.name) == series
+        is_related = is_retraining or (is_stopgap and has_trained(state, task, keys))
         if task.id not in trusted and is_related:
             return f"{news}. This site has not approved that task: `bflnode model use {task.number}` switches."
     return ""

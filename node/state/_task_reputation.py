@@ -8,11 +8,12 @@ from collections.abc import Mapping
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.history import NotedTask, noted_tasks, steps
-from bflnode.consensus.economy.reputation import BAR, NEW, POINT, advanced, earned, present_entry
+from bflnode.consensus.economy.history import NotedTask, found_worths, noted_tasks, steps
+from bflnode.consensus.economy.reputation import BAR, NEW, POINT, advanced, earned, present_entry, settled_rounds
 from bflnode.consensus.economy.scheduling import ENDED, requester_of
 from bflnode.consensus.store.archive import registrations
-from bflnode.consensus.store.membership import current_key
+from bflnode.consensus.store.membership import current_key, lineage
+from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.store.task_tables import BOOK, BookEntry
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.reports._bars import Bar
@@ -30,6 +31,19 @@ def replayed_tasks(state: StateReader, requester: AccountId) -> tuple[NotedTask,
     except MissingArchiveError:
         return ()
     return noted if len(noted) == ended else ()  # a state without its archives lacks the older outcomes
+
+
+def neutral_reason(state: StateReader, task: Task, account: AccountId) -> str:
+    """Why an ended task with a neutral outcome earned an account no point, as a clause."""
+    keys, rounds = lineage(state, current_key(state, account)), settled_rounds(state, task)
+    entries = [one for key in keys if (one := PARTICIPANTS.get(state, participant_key(task.id, key)))]
+    included = sum(one.included for one in entries)
+    if not 0 < rounds <= 2 * included:
+        return f"took part in {included} of {rounds} rounds, fewer than half"
+    if included <= sum(one.unchanged for one in entries):
+        return "sent only unchanged models"
+    worths = found_worths(state, task.id) or {}
+    return f"had no positive Shapley value ({sum(worths.get(key, 0) for key in keys) / 1e6:.4f})"
 
 
 def entries_during(state: StateReader, task: Task, accounts: list[AccountId]) -> Mapping[AccountId, BookEntry]:

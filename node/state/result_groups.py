@@ -81,12 +81,15 @@ def group_origin(group: Group) -> str:
 
 def choice_refusal(task: Task, groups: Sequence[Group], number: int = 0) -> str:
     """Why a site outside these groups has to choose among them, and how; `number` names an earlier round."""
-    chosen = f"--task {task.number}{f' --round {number}' * bool(number)} --cluster N"
-    wait = "" if has_stopped_training(task) else "; or wait until this site has trained in the task"
+    chosen = f"--task {task.number}{f' --round {number}' * bool(number)} --cluster"
+    offered = shared_groups(groups) or groups
+    scoring = listed([f"`bflnode model eval {chosen} {one['cluster']}`" for one in offered])
+    wanted = "a later task" if has_stopped_training(task) else "the task"
     return (
         f"the sites of task {task.number} have a model per group, and this site is in none of them: "
-        f"{clusters_text(shared_groups(groups) or groups)}. Score each on your data with "
-        f"`bflnode model eval {chosen}`, and write the best with `bflnode model get {chosen} -o FILE`{wait}"
+        f"{clusters_text(offered)}. All of these models can be useless here, so wait until this site has trained in "
+        f"{wanted}, or score them on your data with {scoring}. Only if one scores well enough, write it with "
+        f"`bflnode model get {chosen} N -o FILE`"
     )
 
 

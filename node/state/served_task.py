@@ -1,12 +1,12 @@
 """The task whose model a node serves when a request names none. Other members cannot change it."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from pathlib import Path
 
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import Task, TaskStatus
-from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.rounds.sums import has_failed
 from bflnode.consensus.store.archive import SUMMARIES
@@ -18,6 +18,7 @@ from bflnode.node.task_profile import profile_of
 from bflnode.storage.durable import write_durably
 
 from .privacy_ledger import approved_tasks
+from .testnet_series import is_in_series
 
 
 def choice_file(home: Home) -> Path:
@@ -52,21 +53,25 @@ def write_choice(home: Home, task: str) -> None:
 
 
 def trusted_tasks(genesis: Genesis, tasks: Sequence[Task], account: AccountId, home: Home | None) -> list[Task]:
-    """The tasks that are in the genesis or repeat one of those, or that the owner published or explicitly approved."""
+    """The tasks of the genesis or of a testnet's series, and those that the owner published or explicitly approved."""
     approved = frozenset() if home is None else approved_tasks(home)
     return [
         task
         for task in tasks
-        if task.number < len(genesis.tasks) or task.repeats or task.requester == account or task.id.hex() in approved
+        if task.number < len(genesis.tasks)
+        or is_in_series(genesis, task)
+        or task.requester == account
+        or task.id.hex() in approved
     ]
 
 
 def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: Home | None) -> Task | None:
     """The chosen task, else the newest trusted task with a trained model, else the first that may still get one.
 
-    A task that the site has published or trained in comes before any other. Then a task that has finished comes before
-    any that runs, and that before any that was cancelled. A task that its requester's node may have cancelled for a
-    site's wrong data replaces no earlier model.
+    A task that the site has published or trained in comes before any other, even if it was only approved automatically.
+    Such a task comes after the trusted ones, and the oldest first, so that it never replaces a model that the site has
+    trained. Then a task that has finished comes before any that runs, and that before any that was cancelled. A task
+    that its requester's node may have cancelled for a site's wrong data replaces no earlier model.
 
     Returns:
         None if no task is chosen or trusted.
@@ -86,16 +91,23 @@ def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: 
     keys = lineage(state, account)
     own = {task.id for key in keys for task in trusted_tasks(genesis, tasks, key, home)}
     trusted = [task for task in tasks if task.id in own and profile_of(task).has_model]
-    preferred = sorted(trusted, key=partial(_serving_order, state, keys))
+    if not trusted:
+        return None
+    others = [task for task in tasks if task.id not in own and profile_of(task).has_model]
+    candidates = trusted + [task for task in others if has_trained(state, task, keys)]
+    preferred = sorted(candidates, key=partial(_serving_order, state, keys, own))
     trained = next((task for task in preferred if last_successful_round(state, task)), None)
-    return trained or min(trusted, key=lambda task: task.status is TaskStatus.CANCELLED, default=None)
+    return trained or min(trusted, key=lambda task: task.status is TaskStatus.CANCELLED)
 
 
-def _serving_order(state: StateReader, keys: Sequence[AccountId], task: Task) -> tuple[int, ...]:
+def _serving_order(
+    state: StateReader, keys: Sequence[AccountId], trusted: Collection[Hash], task: Task
+) -> tuple[int, ...]:
     is_suspect = was_cancelled(task) and profile_of(task).is_cancelled_early
     is_foreign = task.requester not in keys and not has_trained(state, task, keys)
-    age = task.number if is_suspect else -task.number
-    return is_suspect, is_foreign, was_cancelled(task), not has_stopped_training(task), age
+    is_untrusted = task.id not in trusted
+    age = task.number if is_suspect or is_untrusted else -task.number
+    return is_suspect, is_foreign, is_untrusted, was_cancelled(task), not has_stopped_training(task), age
 
 
 def has_trained(state: StateReader, task: Task, keys: Sequence[AccountId]) -> bool:

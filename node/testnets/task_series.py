@@ -21,6 +21,7 @@ from bflnode.node.config.home import Home, HomeError
 from bflnode.node.operations.drafting import draft_task
 from bflnode.node.operations.publishing import publish_draft
 from bflnode.node.queries.reader import open_reader
+from bflnode.node.state.testnet_series import series_name
 from bflnode.node.tasks.builder import OrderError, needs_probe_set
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.workers.launcher_messages import StartProcess
@@ -92,11 +93,7 @@ def published_tasks(testnet: Testnet) -> int:
     first = testnet.homes[0].load_genesis().tasks[0]
     with open_reader(_requester_home(testnet)) as reader:
         names = {task["name"] for task in reader.tasks() if task["requester"] == account_text(first.requester)}
-    return next(number for number in count(1) if _task_name(first.specification.name, number) not in names)
-
-
-def _task_name(first: str, number: int) -> str:
-    return f"{first}-{number}"
+    return next(number for number in count(1) if series_name(first.specification.name, number) not in names)
 
 
 def publish_task(testnet: Testnet, number: int) -> int:
@@ -129,7 +126,7 @@ def _later_settings(testnet: Testnet, number: int, participants: int) -> TaskSet
     """The first task's settings with other initial weights. The task waits for `participants` sites."""
     settings, first = task_settings(testnet.options), testnet.homes[0].load_genesis().tasks[0].specification
     changes = {
-        "name": _task_name(first.name, number),
+        "name": series_name(first.name, number),
         "architecture": first.architecture,
         "seed": settings.seed + number,
         "participants": participants,

@@ -6,6 +6,7 @@ from bflnode.node.commands.operations._testnet_guests import host_warnings
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.owner import findings
 from bflnode.node.testnets.folder import load_testnet
+from tests.node.command_line import run
 from tests.node.invitations.test_joining import IDLE, command
 from tests.node.networks import eventually
 from tests.node.nodes import running
@@ -54,7 +55,8 @@ async def test_the_guest_reconnects_and_fetches_the_updates_to_execute_the_task_
     folder = unpack("11/reachable", short_path)
     homes = [*awake(folder / "lab", folder / GUEST).testnet.homes, Home(folder / GUEST)]
     set_clock_back(folder, monkeypatch, HOST)
-    assert output(folder, GUEST, "chain verify --reexecute")["reexecution"][0]["missing"]
+    stopped = run("chain", "verify", "--reexecute", "--home", folder / GUEST)
+    assert (stopped.exit_code, "models are missing" in stopped.stdout) == (1, True)
 
     async with running(homes, **IDLE) as (host, *_, guest):
         sent = await command(host, "transfer", "--to", recorded(folder, GUEST)["account"]["account"], "--amount", "1")

@@ -50,4 +50,6 @@ def test_clients_train_audit_and_replace_the_validator() -> None:
     read("proof", "check", "balance.proof", "--genesis", "genesis.json", "--trusting-period", "any")
 
     do("node2", "stop")
-    assert ask("node2", "chain verify --reexecute")["reexecution"][0]["missing"], "the audit had fetched these"
+    stopped = run("chain", "verify", "--reexecute", "--home", "node2")
+    assert (stopped.exit_code, "models are missing" in stopped.stdout) == (1, True), "the audit had fetched these"
+    assert "no learning round could be recomputed: start the node" in " ".join(stopped.stderr.split())

@@ -9,6 +9,7 @@ import click
 from bflnode.node.api.nonces import pending_reason
 from bflnode.node.commands.console.members import Labels, chosen_task, labels_of, task_labels
 from bflnode.node.commands.console.options import (
+    CommandError,
     examples,
     full_option,
     reading,
@@ -102,7 +103,7 @@ def chain_verify(home: "Home", as_json: bool, reexecute: bool) -> None:
     is recomputed too: output models must match bit for bit, and similarities within the task's tolerance. If the node
     is running, it does the verification, and fetches the models that it lacks from its peers. A recipe's prototypes
     and losses are recomputed only if this home has approved it with --validate. Reports the first fault with exit code
-    4.
+    4. The exit code is 1 if --reexecute could not recompute any round.
     """
     step = "verifying the blocks" + ", and recomputing every round's aggregation" * reexecute
     place = ""
@@ -115,9 +116,15 @@ def chain_verify(home: "Home", as_json: bool, reexecute: bool) -> None:
         answer, is_running = reader.verify(reexecute=reexecute, progress=progress), reader.is_running
         tasks = task_labels(reader) if reexecute and answer["is_valid"] else {}
     emit(answer, as_json, partial(_render_verification, tasks=tasks))
-    if not is_running and any(task["missing"] and not task.get("is_withheld") for task in answer["reexecution"]):
-        click.echo("start the node and verify again: a running node fetches missing models from its peers", err=True)
     require_valid(answer, home.root)
+    found, advice = answer["reexecution"], ""
+    if not is_running and any(task["missing"] and not task.get("is_withheld") for task in found):
+        advice = "start the node and verify again: a running node fetches missing models from its peers"
+    if any(task["settled"] for task in found) and not any(task["reexecuted"] for task in found):
+        advice = advice or "verify at a validator that still has the tasks' models, or leave out --reexecute"
+        raise CommandError(f"no learning round could be recomputed: {advice}")
+    if advice:
+        click.echo(advice, err=True)
 
 
 def _render_verification(answer: "chain_types.Verification", tasks: dict[str, str]) -> None:
@@ -161,7 +168,18 @@ def _render_verification(answer: "chain_types.Verification", tasks: dict[str, st
         for skipped_check in task.get("not_recomputed", ()):
             paragraph(f"task {title(task['task'])}: did not recompute its {skipped_check}")
     if answer["is_valid"]:
-        click.echo("the chain is valid")
+        click.echo(f"the chain is valid{_unchecked_text(answer)}")
+
+
+def _unchecked_text(answer: "chain_types.Verification") -> str:
+    """The clause that qualifies the verdict if --reexecute has left out rounds or losses; otherwise empty."""
+    found, skipped = answer["reexecution"], sum(one["rounds"] for one in answer.get("skipped", ()))
+    counts = {
+        "learning rounds": (sum(one["reexecuted"] for one in found), skipped + sum(one["settled"] for one in found)),
+        "losses": (sum(one["recomputed"] for one in found), sum(one["losses"] for one in found)),
+    }
+    gaps = [f"{total - done} of {total} {what}" for what, (done, total) in counts.items() if done < total]
+    return f", but {' and '.join(gaps)} remain unchecked" if gaps else ""
 
 
 @click.command(epilog=examples("bflnode block latest", "bflnode block 12 --full", "bflnode block 12 --json"))

@@ -22,7 +22,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 SHOWN = {
     "good": "good: contributed to at least half of the results",
     "bad": "bad: broke more commitments than it kept, counting oversized updates",
-    "nothing": "neutral: took part too rarely, or had no positive Shapley value",
+    "nothing": "neutral",
     None: "did not take part",
 }
 """What a task has shown of an account."""
@@ -113,6 +113,12 @@ def reputation_history(account: str, home: "Home", as_json: bool, requester: str
     emit(answer, as_json, partial(_render_history, label=label))
 
 
+def _outcome_text(step: "learning_types.Step") -> str:
+    if bar := step["bar"]:
+        return f"barred: {bar_reason(bar)}"
+    return ": ".join(filter(None, (SHOWN[step["shown"]], step.get("reason"))))
+
+
 def _render_history(answer: "learning_types.ReputationHistory", label: Labels) -> None:
     facts(
         [
@@ -127,7 +133,7 @@ def _render_history(answer: "learning_types.ReputationHistory", label: Labels) -
             (
                 title_of_task_in(step),
                 f"{step['standing_before']:.3f}",
-                f"barred: {bar_reason(bar)}" if (bar := step["bar"]) else SHOWN[step["shown"]],
+                _outcome_text(step),
                 step["good"],
                 step["bad"],
                 f"{step['advance']:.3f}",

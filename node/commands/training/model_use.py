@@ -31,7 +31,8 @@ def model_use(reference: str, clear: bool, home: "Home", as_json: bool) -> None:
 
     TASK is a number, name or id. The choice applies at once to `model predict`, `eval`, `get` and `list`, and to
     /model. The default is the last task that you published, or that this site trained in, if you approved it or it is
-    in the genesis. A running or cancelled task is the default only while none of these has finished.
+    in the genesis or a testnet's series. A running or cancelled task is the default only while none of these has
+    finished. Without any of them, the default is the first task that this site trained in.
     """
     from bflnode.node.api.errors import InspectionError, RpcError
     from bflnode.node.state.served_task import read_choice, write_choice
@@ -77,5 +78,5 @@ def _render(answer: dict[str, Any]) -> None:
     if answer["is_chosen"]:
         click.echo("you chose this task; `bflnode model use --clear` returns to the default")
     else:
-        click.echo("by default: the last task that you published, or the last approved or founding task with this site")
+        click.echo("by default: the last task that you published, or that this site trained in with your approval")
         click.echo("finished tasks come before running and cancelled ones")

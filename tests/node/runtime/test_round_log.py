@@ -1,13 +1,19 @@
 """The log of rounds across a restart."""
 
 import re
+from dataclasses import replace
 
 import pytest
 
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.codec.keys import account_text
 from bflnode.node.runtime import round_log
 from bflnode.node.runtime.round_log import ROUND_LOGGER, RoundLog
 from bflnode.node.state.journal import Journal
-from tests.consensus.economy.contract_harness import ordered
+from tests.consensus.economy import contract_harness
+from tests.consensus.economy.contract_harness import REQUESTER, VALUED_TERMS, accept, network, ordered, publish
+from tests.node.command_line import run
+from tests.node.stored_homes import home_of
 
 
 @pytest.fixture
@@ -38,6 +44,36 @@ def test_a_restarted_node_logs_each_round_since_its_first_start_once(start, capl
     for _ in range(2):
         start(harness)
     assert logged(caplog) == [2, 3, 4]
+
+
+def test_a_client_of_a_published_series_reads_why_its_pay_falls_to_nothing(tmp_path, caplog, monkeypatch):
+    caplog.set_level("INFO", ROUND_LOGGER.name)
+    harness, planted = network(), contract_harness.planted_losses
+    harness.registers = False
+    first, site = replace(harness.genesis.tasks[0], requester=harness.account(REQUESTER)), harness.account(1)
+    monkeypatch.setattr(
+        contract_harness, "planted_losses", lambda tree, task, gains: planted(tree, task, gains | {site: -500})
+    )
+    genesis = replace(harness.genesis, name="testnet", tasks=(first,))
+    log = RoundLog(site, Journal(tmp_path / "journal"), dict, 0, genesis=genesis)
+    for number in range(1, 13):
+        publish(harness, VALUED_TERMS, name=f"{first.specification.name}-{number}", rounds=1)
+        accept(harness)
+        harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(3)))
+        log.follow(harness.tree)
+        harness.play_round()
+        while harness.task.status is TaskStatus.VALUING:
+            log.follow(harness.tree)
+            harness.block(*contract_harness.value_answers(harness))
+        log.follow(harness.tree)
+
+    ended = [line for line in caplog.messages if "has ended" in line]
+    assert len(ended) == 12
+    assert ended[0].startswith("task 1 has ended: reputation score 1.00 (0 earned, 1.00 newcomer credit); no point")
+    assert "because this node had no positive Shapley value (-0.000" in ended[0]
+    assert "paid 0.000000 tokens (its reputation score is not positive" in caplog.text
+    history = run("reputation", "history", account_text(site), "--home", home_of(tmp_path / "home", harness).root)
+    assert history.stdout.count("neutral: had no positive Shapley value") == 12
 
 
 def test_rounds_beyond_the_limit_are_named(start, caplog, monkeypatch):

@@ -265,13 +265,28 @@ def test_a_report_names_the_classes_that_a_site_can_neither_learn_nor_test(finis
     absent = {"absent_classes": list("abcde"), "untested_classes": ["a"], "served": "personalised", "result": "ab"}
     scores = site({"accuracy": 0.9}, {"accuracy": 1.0}, **absent)
     scores["scores"] = [{**one, "class_rates": "site"} for one in scores["scores"]]
-    report = with_next_step(scores, finish(IMAGES, image_curve(RISING)))
+    report = with_next_step(scores | {"is_uninformative": False}, finish(IMAGES, image_curve(RISING)))
 
     assert against_alone_text(report).endswith("the test data lacks class a, which training alone cannot learn.")
     assert "only this site's own classes are tested" in report["next_step"]["reason"]
     assert "lacks classes a, b, c and 2 more, which the personalised model" in absent_classes_text(report)
     assert absent_classes_text(report).endswith("use `--which global`.")
     assert absent_classes_text(report | {"has_group_model": True}).endswith("use `--no-prior`.")
+
+
+@pytest.mark.parametrize(
+    ("accuracy", "is_uninformative", "is_advised"), [(0.85, False, True), (0.3, False, False), (0.85, True, False)]
+)
+def test_a_global_model_that_is_far_worse_here_is_no_remedy_for_absent_classes(accuracy, is_uninformative, is_advised):
+    scores = [
+        {"kind": kind, "class_rates": rates, "metrics": {"accuracy": value}}
+        for kind, rates, value in (("global", None, accuracy), ("local-only", "site", 0.913))
+    ]
+    found = {"scores": scores, "result": "ab", "served": "local-only", "absent_classes": ["7"]}
+
+    text = absent_classes_text(found | {"is_uninformative": is_uninformative})
+
+    assert ("lacks class 7" in text, "--which global" in text) == (True, is_advised)
 
 
 def test_a_baseline_that_stopped_early_is_named_as_such(finish):
@@ -313,5 +328,5 @@ def test_an_export_states_the_score_of_the_model_that_it_wrote():
     found = {"scores": scores, "result": "global"}
 
     assert "shared model, not the global model: accuracy 93.4 %" in written_score_text(found, scores[1])
-    assert written_score_text(found, scores[0]) == ""
+    assert written_score_text(found, scores[0]).startswith("This file has the global model: accuracy 34.2 % on")
     assert written_score_text(found, scores[1] | {"class_rates": "equal"}) == ""

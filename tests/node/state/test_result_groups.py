@@ -12,7 +12,7 @@ from bflnode.consensus.store.tables import TASKS
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.commands.proofs.proof_report import proven_facts
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state.result_groups import group_cautions, group_remarks, result_groups
+from bflnode.node.state.result_groups import choice_refusal, final_groups, group_cautions, group_remarks, result_groups
 from bflnode.node.studies.training_tables import group_table
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.old_tasks import archive_all, push_out
@@ -181,10 +181,19 @@ def test_a_site_that_no_longer_counts_towards_a_majority_is_marked(has_left, tmp
         notes = group_table(reader, "order").notes
     site, second = account_text(harness.account(5)), result["groups"][1]
     assert (second["names"], second["absent"], second["uncounted"]) == (["d", "e", "f"], [site], [site] * has_left)
-    expected = f"(d, e; no longer counted: f). {FIRST}" if has_left else f"(d, e, f). {MEAN}"
+    expected = f"(d, e; no longer counted: f). {FIRST}" if has_left else f"(d, e; absent from that round: f). {MEAN}"
     assert f"cluster 0 (a, b, c) and cluster 1 {expected}" in result["cautions"][-1]
     assert any(map(result["cautions"][-1].startswith, remarks))
     assert notes[1:] == ["No longer counted towards a majority: f."] * has_left
+
+
+def test_a_site_in_no_group_gets_the_command_that_scores_each_group():
+    harness = trained((0, 0, 0, 1, 1), rounds=4)
+
+    refusal = choice_refusal(harness.task, final_groups(harness.tree, harness.task, {}))
+
+    assert "`bflnode model eval --task 1 --cluster 0` and `bflnode model eval --task 1 --cluster 1`" in refusal
+    assert "Only if one scores well enough" in refusal
 
 
 def test_a_group_whose_sites_have_all_left_is_not_counted_as_one():

@@ -2,6 +2,7 @@
 
 import re
 import shutil
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -77,6 +78,35 @@ def test_a_later_task_without_the_site_does_not_replace_the_one_that_it_trained_
         assert reader.model()["task_number"] == number
 
 
+@pytest.mark.parametrize(
+    ("chain", "is_hosts", "suffix", "number"),
+    [("testnet", True, "-", 2), ("testnet", True, "-b", 1), ("testnet", False, "-", 1), ("hospitals", True, "-", 1)],
+)
+def test_only_a_testnets_series_replaces_the_first_model_that_a_site_has_trained(chain, is_hosts, suffix, number):
+    """The site has approved nothing, and has not trained in the founding task."""
+    harness = network()
+    harness.registers = False
+    first = harness.genesis.tasks[0]
+    for count in (1, 2):
+        publish(harness, name=f"{first.specification.name}{suffix}{count}", rounds=1)
+        accept(harness)
+        harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(3)))
+        harness.play_round()
+    host = harness.account(REQUESTER if is_hosts else 2)
+    genesis = replace(harness.genesis, name=chain, tasks=(replace(first, requester=host),))
+
+    assert served_task(genesis, harness.tree, harness.account(1), None).number == number
+
+
+def test_a_site_without_approvals_is_told_of_the_newer_task_that_it_trained_in(
+    harness: Harness, tmp_path: Path
+) -> None:
+    with open_reader(home_of(tmp_path, harness, 1)) as reader:
+        found = reader.model()
+
+    assert (found["task_number"], "`bflnode model use 2`" in found["cautions"][-1]) == (1, True)
+
+
 @pytest.mark.slow
 def test_a_plain_export_refuses_the_model_of_a_task_without_the_site(tmp_path):
     site = learning_home(tmp_path / "site", rounds=1)
@@ -98,7 +128,7 @@ def test_an_unusable_choice_is_an_error_and_never_another_model(harness: Harness
     assert not read(*use)["is_chosen"]
     write_choice(home, "damaged")
     assert "not on this chain" in complaint(run(*use), 1)
-    assert read(*use, "--clear")["model"]["task"] == ids(harness)[0]
+    assert read(*use, "--clear")["model"]["task"] == ids(harness)[1]
 
 
 def test_a_name_cannot_capture_another_tasks_name_number_or_id() -> None:

@@ -228,6 +228,7 @@ async def test_a_later_member_gets_the_result_and_is_told_where_the_updates_are(
                 verified = await by_command(member, "chain", "verify", "--reexecute", "--json")
                 (found,) = json.loads(verified.stdout)["reexecution"]
                 assert (found["task"], found["reexecuted"], found["is_withheld"]) == (task.id.hex(), count, not count)
+                assert verified.exit_code == (0 if count else 1)
             text = (await by_command(node, "chain", "verify", "--reexecute")).output
             assert "neither validates nor took part" in " ".join(text.split())
             assert "all payouts are correct" in (await by_command(node, "reward", "audit")).output

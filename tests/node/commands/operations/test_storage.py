@@ -130,6 +130,7 @@ def test_old_models_are_pruned_and_verification_says_from_when_on_it_could(home:
     assert "1 of 3 learning rounds recomputed; models of older rounds are no longer stored, complete from round 3" in (
         verified.stdout
     )
+    assert verified.stdout.endswith("the chain is valid, but 2 of 3 learning rounds remain unchecked\n")
 
 
 @pytest.mark.slow

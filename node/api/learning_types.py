@@ -783,8 +783,8 @@ class Step(BookEntry):
     name: str
     task_number: int
     shown: str | None
-    reason: NotRequired[str]
-    """Present for a neutral outcome: why the task earned no point."""
+    reason: str
+    """Why a task with a neutral outcome earned no point; otherwise empty."""
     standing: float
     standing_before: float
     """The score that was in force during the task."""

@@ -115,7 +115,8 @@ def absent_classes_text(site: SiteModels) -> str:
         return ""
     has_equal_rates = any(one["class_rates"] in ("equal", "pooled") for one in site["scores"])
     options = global_model_options(assumes_equal_rates=has_equal_rates) if is_result_suitable(site) else "--no-prior"
-    return rare_classes_text(site["served"], absent, "" if is_shared_model_unfit(site) else f"`{options}`")
+    is_unfit = site["served"] != GLOBAL and is_shared_model_unfit(site)
+    return rare_classes_text(site["served"], absent, "" if is_unfit else f"`{options}`")
 
 
 def choice_text(site: SiteModels) -> str:

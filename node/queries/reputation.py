@@ -113,6 +113,7 @@ def _steps_json(noted: Sequence[NotedTask], account: AccountId) -> list[learning
             "name": step.task.specification.name,
             "task_number": step.task.number,
             "shown": None if step.shown is None else step.shown.value,
+            "reason": "",
             "standing": score_of(step.entry),
             "standing_before": score_of(before),
             "bar": bar_of(account, before) if step.shown is None else None,

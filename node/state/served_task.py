@@ -17,7 +17,7 @@ from bflnode.node.config.home import Home, HomeError
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.durable import write_durably
 
-from .privacy_ledger import approved_tasks
+from .privacy_ledger import Approval, Ledger, approved_tasks
 from .testnet_series import is_in_series
 
 
@@ -96,8 +96,15 @@ def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: 
     others = [task for task in tasks if task.id not in own and profile_of(task).has_model]
     candidates = trusted + [task for task in others if has_trained(state, task, keys)]
     preferred = sorted(candidates, key=partial(_serving_order, state, keys, own))
-    trained = next((task for task in preferred if last_successful_round(state, task)), None)
+    allowed = (task for task in preferred if task.id in own or _was_approved_automatically(home, task))
+    trained = next((task for task in allowed if last_successful_round(state, task)), None)
     return trained or min(trusted, key=lambda task: task.status is TaskStatus.CANCELLED)
+
+
+def _was_approved_automatically(home: Home | None, task: Task) -> bool:
+    """False in a home that has lost its record of the task."""
+    entries = () if home is None else Ledger(home.privacy_ledger).entries(task.id.hex())
+    return any(one.approval is Approval.AUTOMATIC for one in entries)
 
 
 def _serving_order(

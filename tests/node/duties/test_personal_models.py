@@ -20,6 +20,7 @@ from bflnode.fl.models.inference import logits, repeatable_torch
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.local import measure
+from bflnode.node.api.site_model_text import is_shared_model_unfit
 from bflnode.node.duties.client import training_job
 from bflnode.node.privacy.outputs.stored_models import stored_models
 from bflnode.node.workers.worker_protocol import TrainJob
@@ -102,9 +103,12 @@ async def test_every_command_serves_the_measured_model_after_a_restart_and_pruni
         assert said.count("therefore treats as rare") == (not has_absent_classes)
     remedy = "--which global --class-rates equal"
     absent = [str(label) for label, count in enumerate(shard.train.histogram()) if not count]
-    assert read("model", "list", "--scores", *place)["absent_classes"] == absent
+    site = read("model", "list", "--scores", *place)
+    assert site["absent_classes"] == absent
     for command in (("list",), ("list", "--scores"), ("eval",), ("eval", "--which", "global")):
-        assert " ".join(run("model", *command, *place).output.split()).count(remedy) == 1
+        said = " ".join(run("model", *command, *place).output.split())
+        is_advised = "global" in command or not is_shared_model_unfit(site)
+        assert (said.count("training data lacks"), said.count(remedy)) == (1, is_advised), site["scores"]
     assert one_screen("model", "list", "--scores", *place).startswith("task ")
     assert "training data lacks" not in run("model", "eval", *remedy.split(), *place).output
     predictions = read("model", "predict", tmp_path / "new.npz", "--prior", *place)["predictions"]

@@ -46,6 +46,13 @@ def record(home: Home, entry: Entry) -> None:
         ledger.append(entry)
 
 
+def automatic_home(folder: Path, harness: Harness) -> Home:
+    home = home_of(folder, harness, 1)
+    for task in ids(harness)[1:]:
+        record(home, Entry(event=Event.REGISTRATION, task=task, approval=Approval.AUTOMATIC))
+    return home
+
+
 def test_the_default_is_the_newest_trained_task_that_the_owner_stands_behind(harness: Harness, tmp_path: Path) -> None:
     home, (_, own, other, _) = home_of(tmp_path, harness, REQUESTER), ids(harness)
     with open_reader(home) as reader:
@@ -82,8 +89,10 @@ def test_a_later_task_without_the_site_does_not_replace_the_one_that_it_trained_
     ("chain", "is_hosts", "suffix", "number"),
     [("testnet", True, "-", 2), ("testnet", True, "-b", 1), ("testnet", False, "-", 1), ("hospitals", True, "-", 1)],
 )
-def test_only_a_testnets_series_replaces_the_first_model_that_a_site_has_trained(chain, is_hosts, suffix, number):
-    """The site has approved nothing, and has not trained in the founding task."""
+def test_only_a_testnets_series_replaces_the_first_model_that_a_site_has_trained(
+    tmp_path, chain, is_hosts, suffix, number
+):
+    """The site approves automatically, and has not trained in the founding task."""
     harness = network()
     harness.registers = False
     first = harness.genesis.tasks[0]
@@ -95,13 +104,13 @@ def test_only_a_testnets_series_replaces_the_first_model_that_a_site_has_trained
     host = harness.account(REQUESTER if is_hosts else 2)
     genesis = replace(harness.genesis, name=chain, tasks=(replace(first, requester=host),))
 
-    assert served_task(genesis, harness.tree, harness.account(1), None).number == number
+    assert served_task(genesis, harness.tree, harness.account(1), automatic_home(tmp_path, harness)).number == number
 
 
 def test_a_site_without_approvals_is_told_of_the_newer_task_that_it_trained_in(
     harness: Harness, tmp_path: Path
 ) -> None:
-    with open_reader(home_of(tmp_path, harness, 1)) as reader:
+    with open_reader(automatic_home(tmp_path, harness)) as reader:
         found = reader.model()
 
     assert (found["task_number"], "`bflnode model use 2`" in found["cautions"][-1]) == (1, True)
@@ -128,7 +137,7 @@ def test_an_unusable_choice_is_an_error_and_never_another_model(harness: Harness
     assert not read(*use)["is_chosen"]
     write_choice(home, "damaged")
     assert "not on this chain" in complaint(run(*use), 1)
-    assert read(*use, "--clear")["model"]["task"] == ids(harness)[1]
+    assert read(*use, "--clear")["model"]["task"] == ids(harness)[0]
 
 
 def test_a_name_cannot_capture_another_tasks_name_number_or_id() -> None:

@@ -86,9 +86,9 @@ def final_table(
         scores = [*filter(None, [pooled.get(name)]), *site["scores"]]
         is_site_default = not any(one["kind"] == GLOBAL and one["class_rates"] in (POOLED, None) for one in scores)
         named = [(*_column_and_call(score, is_site_default=is_site_default), score) for score in scores]
-        for column, call, score in sorted(named, key=lambda one: one[0] != GLOBAL):
-            if call == "model()" and len(sites) > 1 and site.get("cluster") is not None:
-                call = "model(cluster=N)"
+        for column, own_call, score in sorted(named, key=lambda one: one[0] != GLOBAL):
+            is_grouped = own_call == "model()" and len(sites) > 1 and site.get("cluster") is not None
+            call = "model(cluster=N)" if is_grouped else own_call
             calls[column] = f"{column}: {call}{_RATE_TEXTS.get(score['class_rates'], '')}"
             figures[name][column] = score["metrics"].get(metric)
     records, rows = [], []

@@ -79,7 +79,7 @@ class Tools:
     loader_workers: int = 0
     precision: str = "float32"
     testnet_seed: bytes = b""
-    """Empty except in a seeded testnet. Privacy noise and masks never depend on it."""
+    """Empty except in a seeded testnet. Masks and the noise of differential privacy never depend on it."""
     history: Callable[[], StateReader] | None = None
     """`state` with the records of archived tasks; without it, a changed train/test split is not logged."""
     files: FileGuard | None = None

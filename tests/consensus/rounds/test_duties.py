@@ -26,7 +26,7 @@ from bflnode.consensus.rounds.duties import (
     last_part,
     last_settled,
 )
-from bflnode.consensus.store.tables import TASKS
+from bflnode.consensus.store.tables import TASKS, current_rules
 from bflnode.consensus.store.task_tables import BOOK, VALUATIONS, BookEntry, Stage, Valuation, book_key
 from bflnode.consensus.store.tree import StateView
 from tests.consensus.harness import Harness, at_phase, opened
@@ -141,7 +141,7 @@ def test_client_registered_during_a_round_owes_training_from_the_next_open_on() 
 
 def test_client_owes_training_until_its_commit_is_in_state() -> None:
     harness = opened()
-    expected = Train(harness.slot, SPECIFICATION.initial_model, harness.task.specification, 0)
+    expected = Train(harness.slot, SPECIFICATION.initial_model, harness.task.specification, 0, is_newcomer=True)
     assert harness.duties(0) == (expected,)
     harness.block(harness.commit(0))
     assert harness.duties(0) == ()
@@ -230,6 +230,7 @@ def offered(harness: Harness, *actors: int) -> tuple[OfferedModel, ...]:
             base=SPECIFICATION.initial_model,
             model=harness.model(actor),
             size_bytes=MODEL_BYTES,
+            registered=100 * current_rules(harness.tree).has_class_counts,
         )
         for actor in actors
     )

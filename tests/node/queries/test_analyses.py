@@ -118,7 +118,7 @@ def test_a_masked_task_whose_last_round_was_spoilt_gives_the_model_before_it(tmp
     home = home_of(tmp_path / "home", harness, REQUESTER)
     BlobStore(home.blobs).put(model)
 
-    shown = run("task", "result", "--home", home.root).stdout
+    shown = run("task", "result", "--raw", "--home", home.root).stdout
 
     assert "global model of learning round 1 of 2" in run(*printed_check(shown)).stdout
 

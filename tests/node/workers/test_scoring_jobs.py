@@ -44,7 +44,7 @@ def scores_of(folder, train, test, family="linear", result=None):
     [
         ("linear", True, ("local-only", "worse", 210, True)),
         ("linear", False, ("personalised", "cannot tell", 210, False)),
-        ("mlp", True, ("personalised", "cannot tell", 10, True)),
+        ("mlp", True, ("local-only", "cannot tell", 10, True)),
     ],
 )
 def test_cross_validation_decides_if_the_test_rows_are_too_few(tmp_path, family, interacts, expected):

@@ -168,6 +168,7 @@ class Learning(Harness):
             seed=int(self.chance.integers(2**31)),
             training=SiteTraining(has_prior=True),
             ahead=None if part is None else LookAhead(self._path(part.base), share),
+            class_counts=(0,) * specification.classes,
         )
         run(job)
         return self.blobs.put_file(output, move=True)

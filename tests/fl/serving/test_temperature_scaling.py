@@ -31,4 +31,5 @@ def test_the_manuals_temperature_restores_the_true_probabilities_at_a_site_that_
     exec(example[1], names)  # noqa: S102 - the manual's example
 
     assert names["temperature"] == pytest.approx(expected, abs=1e-3)
-    assert names["probabilities"][0] == pytest.approx(softmax(true_logits * confidence / expected), abs=1e-3)
+    by_class = dict(zip(CLASSES, softmax(true_logits * confidence / expected), strict=True))
+    assert dict(zip(model.classes_, names["probabilities"][0], strict=True)) == pytest.approx(by_class, abs=1e-3)

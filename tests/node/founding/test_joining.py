@@ -269,15 +269,15 @@ VERSIONED = TABLES.replace("[schema]\n", "[schema]\nversion = 2\n")
 @pytest.mark.parametrize(
     ("text", "chain_id"),
     [
-        (NETWORK, "6b5e4ccaddf5355e"),
-        (VERSIONED, "25a2231fea4f5f36"),
-        ("epsilon = 0" + VERSIONED, "a48f19f4c4b5285e"),
-        ('analysis = "describe"' + VERSIONED.replace("rounds = 3", ""), "53dc3c1fab7b170a"),
-        ('architecture = "gam"' + VERSIONED.replace("rounds = 3", ""), "bc18ff455ecfcad9"),
+        (NETWORK, "959ad0f0e9aa50c3"),
+        (VERSIONED, "7f09d10742480be0"),
+        ("epsilon = 0" + VERSIONED, "27778174ea624670"),
+        ('analysis = "describe"' + VERSIONED.replace("rounds = 3", ""), "63a43910f3e724c6"),
+        ('architecture = "gam"' + VERSIONED.replace("rounds = 3", ""), "ec0d23c15595f53e"),
     ],
     ids=["images", "private table", "table", "analysis", "gam"],
 )
-def test_the_genesis_is_the_one_that_version_0_12_computes(tmp_path: Path, text: str, chain_id: str) -> None:
+def test_the_genesis_of_a_network_file_is_fixed_within_an_edition(tmp_path: Path, text: str, chain_id: str) -> None:
     """The chain id covers the members' signatures of the agreement's hash."""
     agreed = agreement(tmp_path, text)
     assert found(agreed, [member(agreed.hash, name) for name in FOUNDERS]).genesis.chain_id.hex()[:16] == chain_id

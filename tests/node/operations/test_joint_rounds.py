@@ -58,6 +58,7 @@ def test_the_printed_command_changes_only_what_it_names(case, tmp_path, monkeypa
     monkeypatch.setattr(drafting, "_export_result", lambda *_: Path("result"))
     monkeypatch.setattr(drafting, "open_reader", lambda _: nullcontext(SimpleNamespace(task=lambda **_: shown)))
 
+    monkeypatch.setattr(f"{publish_settings.__module__}.publishers_dataset", lambda *_: "")
     home = SimpleNamespace(require=lambda: None)
     assignments = [word for word in joint_rounds_command(SimpleNamespace(number=4)).split() if "=" in word]
     settings = publish_settings(home, None, assignments, "joint")

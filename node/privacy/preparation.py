@@ -36,9 +36,11 @@ def stored_model(home: Home, specification: TaskSpecification, terms: Terms | No
 def missing_dataset_text(home: Home, task: TaskView) -> str:
     """How to add a dataset for a task that none fits."""
     if task.profile.trains_module and task.profile.takes_imported_data:
-        return (
-            f"no dataset fits it: run `bflnode data add NAME SOURCE --task {task.key[:12]}`, then `bflnode recipe add`"
-        )
+        command = f"bflnode data add NAME SOURCE --task {task.key[:12]}"
+        text = f"no dataset fits it: run `{command}`, then `bflnode recipe add`"
+        if (count := task.specification.classes) > 1 and not (task.terms and task.terms.class_names):
+            text += f". A dataset with fewer than its {count} classes fits only if the recipe lists them all in CLASSES"
+        return text
     if not task.profile.defines_inputs:
         return "no dataset is prepared for it: run `bflnode data add NAME folder:PATH`, then `bflnode recipe add`"
     if manifest_id(task.terms) == NO_BLOB and is_of_table(task.terms):

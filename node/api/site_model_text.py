@@ -266,7 +266,7 @@ def previous_text(site: SiteModels) -> str:
 
 
 def written_score_text(site: SiteModels, written: AppliedModel | None) -> str:
-    """The final score of an exported model; empty for a model without a score."""
+    """The final score of an exported model, or until then the latest verdict on its kind; empty without either."""
     if written is None:
         return ""
     for score in site["scores"]:
@@ -275,7 +275,8 @@ def written_score_text(site: SiteModels, written: AppliedModel | None) -> str:
             value = format_metric(name, score["metrics"][name])
             model = model_name(score["kind"]) + ", not the global model" * (written["id"] != site["result"])
             return f"This file has the {model}: {name} {value} on this site's {_test_split(score['samples'])}."
-    return ""
+    latest = site.get("verdict")
+    return verdict_text(latest) if latest and not site["scores"] and latest["model"] == written["kind"] else ""
 
 
 def previous_warning(site: SiteModels, *, is_global: bool = False) -> str:

@@ -149,6 +149,8 @@ def test_a_notebook_program_runs_unchanged(number, short_path, tmp_path):
 
     assert finished.returncode == 0, finished.stderr
     now = json.loads(finished.stdout)
+    for record in before.get("tables", {}).get("accuracy", ()):
+        record.pop("global_equal", None)  # a new task's result has the pooled class rates
     assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
     assert now["accuracy"] == pytest.approx(before["accuracy"], abs=0.15), "0.5.0 has no seed, and defaults change"
     assert now.get("classes") == before.get("classes")

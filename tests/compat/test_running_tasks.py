@@ -78,7 +78,8 @@ def outcome(home):
             for client in shown["clients"]:
                 found[task, number, client["account"]] = (client["model"], client["exclusion"], client["screening"])
         scores = read("model", "list", "--scores", *options)
-        found[task, "models"] = [(one["kind"], one["id"]) for one in scores["scores"] if one["kind"] != "global"]
+        own = ("personalised", "local-only")
+        found[task, "models"] = [(one["kind"], one["id"]) for one in scores["scores"] if one["kind"] in own]
         participants = read("task", "show", task, "--home", home)["participants"]
         found[task, "bases"] = [(one["base"], one.get("included"), one["is_leaving"]) for one in participants]
         if task == "valued":

@@ -330,3 +330,16 @@ def test_an_export_states_the_score_of_the_model_that_it_wrote():
     assert "shared model, not the global model: accuracy 93.4 %" in written_score_text(found, scores[1])
     assert written_score_text(found, scores[0]).startswith("This file has the global model: accuracy 34.2 % on")
     assert written_score_text(found, scores[1] | {"class_rates": "equal"}) == ""
+
+
+def test_an_export_during_a_task_states_the_latest_verdict_on_its_model():
+    verdict = {"model": "personalised", "round": 3, "is_final": False, "metric": "accuracy", "samples": 76}
+    verdict |= {"federated": 0.6, "alone": 0.82, "difference": -0.22, "margin": 0.1, "outcome": "worse"}
+    found = {"scores": [], "verdict": verdict | {"obstacle": "", "is_cross_validated": False}}
+
+    text = written_score_text(found, {"kind": "personalised"})
+
+    assert "round 3" in text
+    assert "60.0 %" in text
+    assert "82.0 %" in text
+    assert written_score_text(found, {"kind": "global"}) == ""

@@ -18,7 +18,7 @@ class Outlets:
         peers: the greeted peers, with the account of each.
         punish: count a misdeed of a peer, with the reason.
         is_banned: whether a peer has done so too often: what it sent before is not looked at any more.
-        decided: called after each block with the block and its commit.
+        decided: called with each block and its commit. After a run of old blocks, the chain already has all of them.
         accuse: called with the proof that a validator signed two different messages for one slot.
         now_ms: wall clock, milliseconds since the epoch.
         verified: called with each new, correctly signed proposal or vote of a near round, and the peer that sent it.

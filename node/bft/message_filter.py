@@ -85,10 +85,14 @@ class MessageFilter(Generic[Sender]):
         return early
 
     def end(self, block: Block, commit: BlockCommit) -> tuple[Contradiction, ...]:
-        """The height's block is final; says who signed two precommits for the block before it."""
+        """A block is final; says who signed two precommits for the block before it.
+
+        It is the block of the machine's height, or a later one of the same run, which has the same validators.
+        """
         votes = self.decided.votes_in(block.last_commit)
         evidence = tuple(found for vote in votes for found in self._keep(vote))
-        self.decided = DecidedVotes(self._validators, commit, self._machine.precommits(commit.round))
+        heard = self._machine.precommits(commit.round) if commit.height == self._machine.height else ()
+        self.decided = DecidedVotes(self._validators, commit, heard)
         return evidence
 
     def receive(self, message: Message, sender: Sender) -> VoteReceived | ProposalReceived | LatePrecommit | None:

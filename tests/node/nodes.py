@@ -191,11 +191,11 @@ def finish_late(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a node's disk have each block for a while before the node knows."""
     store = node.chain.store
 
-    def append(*block: Any) -> None:
-        ChainStore.append(store, *block)
+    def extend(run: Any) -> None:
+        ChainStore.extend(store, run)
         time.sleep(0.1)
 
-    monkeypatch.setattr(store, "append", append)
+    monkeypatch.setattr(store, "extend", extend)
 
 
 def bearer(home: Home) -> dict[str, str]:

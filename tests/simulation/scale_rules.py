@@ -232,7 +232,7 @@ class Archive:
             _require(holds, ArchiveError, block, text)
 
         self._database.state = before.tree
-        self._archives.keep_deleted(self._database, execution.changes)
+        self._archives.keep_deleted(self._database, execution.changes, {})
         index, work = OPEN_TASKS.get(after.tree), 0
         for task, record in TASKS.scan(after.tree):
             summary, progress = SUMMARIES.get(after.tree, task), ARCHIVING.get(after.tree, task)

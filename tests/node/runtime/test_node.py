@@ -164,7 +164,7 @@ async def test_a_disk_that_fails_stops_the_node_with_one_clear_error(
     message = "/disk: writing block 1 failed: No space left on device. Free some space"
     with pytest.raises(StorageError, match=re.escape(message)):  # noqa: PT012 - it is raised when the node is left
         async with opened(net.homes) as nodes:
-            monkeypatch.setattr(nodes[0].chain.store, "append", fail)
+            monkeypatch.setattr(nodes[0].chain.store, "extend", fail)
             async with going(nodes):
                 await trio.sleep_forever()
 

@@ -217,13 +217,16 @@ def test_an_import_that_is_killed_goes_on_where_it_was(
     harness: Harness, folder: Path, archive: Path, tmp_path: Path
 ) -> None:
     home: Home = home_with(tmp_path / "home", harness.genesis, harness.keys[0])
-    script = "from bflnode.storage.failpoints import arm; arm(); from bflnode.node.cli import main; main()"
+    script = (
+        "from bflnode.node.state import block_run; block_run.MAX_RUN_BLOCKS = 2; "
+        "from bflnode.storage.failpoints import arm; arm(); from bflnode.node.cli import main; main()"
+    )
     command = [sys.executable, "-P", "-c", script, "chain", "import", str(archive), "--home", str(home.root)]
-    for moment in ("before", "after"):
-        environment = {**os.environ, "BFLNODE_FAILPOINT": f"chain.batch.{moment}=2"}
+    for moment, runs, height in (("before", 2, 2), ("after", 1, 4)):
+        environment = {**os.environ, "BFLNODE_FAILPOINT": f"chain.batch.{moment}={runs}"}
         killed = subprocess.run(command, env=environment, capture_output=True, timeout=DEADLINE_S, check=False)
         assert killed.returncode == -signal.SIGKILL
-    assert entries(home.chain)[0] == 1 + 2
+        assert entries(home.chain)[0] == height
     done = subprocess.run(command, capture_output=True, timeout=DEADLINE_S, check=False)
     assert done.returncode == 0, done.stderr
     assert entries(home.chain) == entries(folder)

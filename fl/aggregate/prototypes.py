@@ -144,9 +144,9 @@ def prototypes(architecture: Architecture, models: Sequence[bytes | memoryview],
 
     result = np.zeros((len(models), architecture.code_length), dtype=np.float64)
     with repeatable_torch(threads=1):
-        for client, model in enumerate(models):
-            for code in representations(architecture.load(model), inputs):
-                result[client] += code
+        for client, classifier in enumerate(architecture.load_in_turn(models)):
+            # Across the rows of a C-ordered array, NumPy adds one row after the other, and not pairwise.
+            result[client] += representations(classifier, inputs).astype(np.float64, order="C").sum(axis=0)
     return result / len(inputs)
 
 

@@ -14,6 +14,7 @@ a test proves that the tables equal the modules' own.
 """
 
 import re
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import pairwise
@@ -199,6 +200,25 @@ class Architecture:
 
             return load_gam(tensors)
         return load_classifier(self, tensors)
+
+    def load_in_turn(self, models: Iterable[bytes | memoryview]) -> "Iterator[Classifier]":
+        """`load` for each model, for inference only. A module is valid until the next is taken, which may reuse it.
+
+        Raises:
+            InvalidWeights: as `load` does.
+        """
+        if self.trees or self.name == _gam.GAM or hasattr(self, "with_tensors"):  # not just copies of the tensors
+            yield from map(self.load, models)
+            return
+        from .networks import build_classifier
+
+        classifier = build_classifier(self)
+        targets = {name: tensor.numpy() for name, tensor in classifier.state_dict().items()}
+        for model in models:
+            tensors = parse(without_description(model), self.table)
+            for name, target in targets.items():
+                target[...] = tensors[name]
+            yield classifier
 
     def dump(self, classifier: "Classifier") -> bytes:
         """The canonical weights of a torch module.

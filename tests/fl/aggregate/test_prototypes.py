@@ -24,6 +24,7 @@ from bflnode.fl.aggregate.prototypes import (
 from bflnode.fl.data.samples import Inputs, LabelledData, Shard, numbered_classes
 from bflnode.fl.loaders.datasets import load_digits
 from bflnode.fl.models.architectures import Architecture, architecture
+from bflnode.fl.models.inference import repeatable_torch, representations
 from bflnode.fl.tensors.weights import InvalidWeights, WeightsFault, parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.local import measured_round
@@ -198,6 +199,16 @@ def test_one_model_has_one_prototype_whoever_else_is_there(architecture_id: str)
     together = prototypes(described, models, inputs)
     np.testing.assert_array_equal(prototypes(described, models[1:2], inputs), together[1:2])
     np.testing.assert_array_equal(prototypes(described, models, inputs), together)
+
+
+@pytest.mark.parametrize("architecture_id", ["mlp/1x8x8/3", "cnn/1x8x8/3", "linear/1x8x8/3"])
+def test_prototypes_have_the_bits_of_a_module_per_model_and_a_sum_sample_after_sample(architecture_id):
+    described, random = architecture(architecture_id), np.random.default_rng(0)
+    models = [described.initial_weights(seed) for seed in range(3)]
+    inputs = (random.random((200, 1, 8, 8)) ** 40).astype(np.float32)
+    with repeatable_torch(threads=1):
+        sums = [sum(representations(described.load(model), inputs).astype(np.float64)) for model in models]
+    np.testing.assert_array_equal(prototypes(described, models, inputs), np.array(sums) / len(inputs))
 
 
 def test_identical_models_correlate_perfectly() -> None:

@@ -110,3 +110,18 @@ def test_vectors_of_a_fixed_number():
             counts.add(max(labels) + 1)
     assert counts >= {2, 3, 4}
     assert digest.hexdigest() == "791a6ea25b8bb61395be37abcfd97fc4ee225a4dd86f7d205c7072d25e241fae"
+
+
+@pytest.mark.parametrize("count", [2, 3, 4, 5])
+def test_trying_all_splits_of_few_sites_first_changes_no_result(monkeypatch, count):
+    random = np.random.default_rng(count)
+    cases = []
+    for _ in range(60):
+        sides = random.integers(0, 2, count)
+        upper = np.triu(random.integers(0, 400, (count, count)) + random.integers(900) * (sides[:, None] == sides), 1)
+        cases.append((upper + upper.T + 10_000 * np.eye(count, dtype=np.int64), int(random.integers(1, 3)), 5))
+    found = [find_groups(*case) for case in cases]
+    assert {len(groups) for groups in found} == ({1, 2} if count >= 4 else {1})
+
+    monkeypatch.setattr("bflnode.consensus.rounds.groups.separation.MAX_TRIED_SITES", 0)
+    assert found == [find_groups(*case) for case in cases]

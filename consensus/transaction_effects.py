@@ -3,7 +3,6 @@
 Stake is in `staking`, learning in `registration` and `rounds.phases`, published tasks in `economy`.
 """
 
-from dataclasses import replace
 from typing import assert_never
 
 from .chain.evidence import verify_evidence
@@ -33,6 +32,7 @@ from .chain.transaction import (
     Unjail,
     Upgrade,
 )
+from .codec.frozen import replace
 from .codec.keys import admission_payload, verify
 from .codec.rejection import Premature, Reason, Rejection
 from .codec.types import AccountId, Signature

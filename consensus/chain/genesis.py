@@ -6,13 +6,14 @@ network starts with are here too: BFLN's for learning, ours for agreement.
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from enum import IntEnum
 from functools import cached_property
 from types import MappingProxyType
 from typing import Annotated
 
 from bflnode.consensus.codec.encoding import MAX_ITEMS, encode
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.record_json import RecordJsonError, format_record, parse_record
 from bflnode.consensus.codec.records import Record

@@ -9,11 +9,12 @@ the clients that it asks for: five years of 200 sites have 365,000.
 """
 
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Annotated
 
 from bflnode.consensus.codec.encoding import MAX_ITEMS
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, AtMost, Hash, Unsigned

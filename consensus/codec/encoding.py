@@ -40,6 +40,11 @@ def encode(value: Value) -> bytes:
     """
     fault = _fault(value, MAX_DEPTH)
     assert fault is None, fault
+    return encode_checked(value)
+
+
+def encode_checked(value: Value) -> bytes:
+    """`encode` for a value that is known to be within the subset."""
     packed: bytes = msgpack.packb(value, use_bin_type=True)
     return packed
 

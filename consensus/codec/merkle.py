@@ -9,6 +9,7 @@ there.
 
 from collections.abc import Mapping, Sequence
 from hashlib import sha256
+from itertools import pairwise
 
 from .rejection import Reason, Rejection
 from .types import Hash
@@ -77,7 +78,7 @@ class GrowingRoot:
 
 
 class StandingTree:
-    """A tree whose number of leaves is a power of two and stays: a leaf that changes costs a hash a level."""
+    """An immutable tree whose number of leaves is a power of two: a leaf that changes costs a hash a level."""
 
     def __init__(self, leaves: Sequence[bytes]) -> None:
         assert len(leaves).bit_count() == 1, f"{len(leaves)} leaves"
@@ -85,37 +86,23 @@ class StandingTree:
         while len(self._levels[-1]) > 1:
             self._levels.append(parent_level(self._levels[-1]))
 
-    def __copy__(self) -> "StandingTree":
-        tree = StandingTree.__new__(StandingTree)
-        tree._levels = [level.copy() for level in self._levels]
-        return tree
-
     @property
     def root(self) -> Hash:
         """What `merkle_root` gives for the leaves."""
         return self._levels[-1][0]
 
-    def root_after(self, leaves: Mapping[int, bytes]) -> Hash:
-        """The root with other leaves at some places; the tree stays as it is."""
-        return next(iter(self._changed(leaves)[-1].values()), self.root)
-
-    def change(self, leaves: Mapping[int, bytes]) -> None:
-        """Put other leaves at some places."""
-        for level, nodes in zip(self._levels, self._changed(leaves), strict=True):
-            for index, node in nodes.items():
-                level[index] = node
-
-    def _changed(self, leaves: Mapping[int, bytes]) -> list[dict[int, Hash]]:
-        """The nodes of each level that other leaves change."""
-        nodes = {index: leaf_hash(leaf) for index, leaf in leaves.items()}
-        found = [nodes]
-        for level in self._levels[:-1]:
-            nodes = {
-                index: _parent(nodes.get(2 * index, level[2 * index]), nodes.get(2 * index + 1, level[2 * index + 1]))
-                for index in {index // 2 for index in nodes}
-            }
-            found.append(nodes)
-        return found
+    def with_leaves(self, leaves: Mapping[int, bytes]) -> "StandingTree":
+        """The tree with other leaves at some places."""
+        tree = StandingTree.__new__(StandingTree)
+        tree._levels = [level.copy() for level in self._levels]
+        for index, leaf in leaves.items():
+            tree._levels[0][index] = leaf_hash(leaf)
+        changed = set(leaves)
+        for level, parents in pairwise(tree._levels):
+            changed = {index // 2 for index in changed}
+            for index in changed:
+                parents[index] = _parent(level[2 * index], level[2 * index + 1])
+        return tree
 
 
 def inclusion_proof(leaves: Sequence[bytes], index: int) -> tuple[Hash, ...]:

@@ -8,9 +8,9 @@ What belongs here: the index of open tasks, and the time that requesters have us
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 from bflnode.consensus.chain.task import LearningRound, Task, TaskStatus
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.archive import ARCHIVING, Archiving
 from bflnode.consensus.store.tables import TASKS, all_tasks

@@ -1,7 +1,6 @@
 """The founding task's requester is an account without a key. Whatever reaches it moves on to the admission pool."""
 
-from dataclasses import replace
-
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.store.membership import add_to_pool

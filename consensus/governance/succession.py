@@ -4,12 +4,11 @@ Records of finished work keep the old key. `Workspace.credit` forwards later pay
 pool, and `staking` decides when the heir is slashed.
 """
 
-from dataclasses import replace
-
 from bflnode.consensus.chain.screen_records import ScreenContext
 from bflnode.consensus.chain.task import STOPPABLE, Exclusion, LearningRound, Phase, RoundClient, Task, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.chain.transaction import TaskLeave
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy import valuation
 from bflnode.consensus.economy.scheduling import open_tasks

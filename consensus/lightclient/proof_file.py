@@ -13,7 +13,7 @@ or the block's transactions. All of it is canonical bytes with bounds, since fil
 What belongs here: the records, and what they prove. Collecting one is `node`'s, which has the chain.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Annotated, TypeAlias, TypeVar
 
@@ -24,6 +24,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, is_analysis
 from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Fault, Transaction
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.encoding import encode
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.merkle import MAX_PROOF_HASHES, leaf_hash, verify_inclusion
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Reason, Rejection

@@ -9,11 +9,12 @@ the entries that a block deletes; see `store.archive`.
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import islice
 
 from bflnode.consensus.chain.task import LearningRound, SettledRound, Task
 from bflnode.consensus.chain.terms import is_masked
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.merkle import GrowingRoot
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.scheduling import task_index

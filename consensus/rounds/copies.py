@@ -13,12 +13,12 @@ What a settled round makes forgotten is in `settlement`.
 """
 
 from collections.abc import Callable
-from dataclasses import replace
 from functools import cache, partial
 from typing import NamedTuple, TypeAlias
 
 from bflnode.consensus.chain.task import Committed, LearningRound, Phase, RoundClient
 from bflnode.consensus.chain.terms import sums_of
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.economy.scheduling import task_index
 from bflnode.consensus.store.tables import MODELS, SETTLED, SeenModel, all_tasks, model_key, settled_key

@@ -3,11 +3,11 @@
 Who is in line at first is said in `aggregators`, when somebody is replaced in `phases`.
 """
 
-from dataclasses import replace
 from itertools import dropwhile
 
 from bflnode.consensus.chain.specification import ProbeMode
 from bflnode.consensus.chain.task import LearningRound, Phase
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.workspace import EventKind, Workspace
 from bflnode.consensus.validators.leaders import head_start_ms

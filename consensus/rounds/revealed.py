@@ -5,9 +5,8 @@ new committee and new aggregators. After the last one everybody whose model was 
 a requester could have the models, and its tokens back, by a few silent friends.
 """
 
-from dataclasses import replace
-
 from bflnode.consensus.chain.task import Exclusion, LearningRound, Phase, Task
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.store.tables import current_validators
 from bflnode.consensus.store.workspace import EventKind, Workspace
 

@@ -7,7 +7,6 @@ bound instead, which is in `_sum_bounds`.
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import replace
 from fractions import Fraction
 from statistics import median_high, median_low
 
@@ -34,6 +33,7 @@ from bflnode.consensus.chain.terms import (
     training_version,
 )
 from bflnode.consensus.chain.transaction import AggregateBody, ScreenedAggregate, ScreenedSum, SketchedAggregate
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.store.tables import PARTICIPANTS, participant_key

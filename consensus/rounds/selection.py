@@ -6,13 +6,13 @@ sites' own claims, so nothing here changes a payout or a reputation.
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 from bflnode.consensus.chain.selection_terms import MILLIONTHS, REPORT_BYTES, MetricSeries, PooledMetric, Report
 from bflnode.consensus.chain.specification import Combination
 from bflnode.consensus.chain.task import LearningRound, Task
 from bflnode.consensus.chain.terms import NO_BLOB, is_masked, scores_initial_model, scores_received_models, selection_of
 from bflnode.consensus.chain.transaction import CheckedReveal, ReportReveal, Reveal
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import MAX_INTEGER, BlobId

@@ -5,12 +5,12 @@ shortened, because its `fewest_clients` are all that committed.
 """
 
 from collections.abc import Callable
-from dataclasses import replace
 from statistics import median_low
 
 from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.task import PATIENCE, PATIENCE_WITH_MANY, SLOWEST, LearningRound, Phase, RoundClient
 from bflnode.consensus.chain.terms import is_masked
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.store.clock import _leeway_ms, passed_ms
 from bflnode.consensus.store.workspace import EventKind, Workspace
 

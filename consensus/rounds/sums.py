@@ -10,8 +10,6 @@ expose their difference. Hence:
 The masks are those of Bonawitz et al. 2017 without drop-out recovery. How a round ends is in `settlement`.
 """
 
-from dataclasses import replace
-
 from nacl.bindings import crypto_scalarmult
 from nacl.exceptions import CryptoError
 
@@ -27,6 +25,7 @@ from bflnode.consensus.chain.transaction import (
     SumOutcome,
     TaskAbstain,
 )
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash, TransactionId
 from bflnode.consensus.store.membership import current_key

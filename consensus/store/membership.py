@@ -10,12 +10,13 @@
 The rules that change this state are in `decisions` and `succession`.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Annotated
 
 from bflnode.consensus.chain.genesis import MAX_MEMBERS, Genesis
 from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.chain.transaction import MAX_ACTIONS, Action
+from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.keys import admission_payload, is_signed, signed_message
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Reason, Rejection

@@ -25,7 +25,7 @@ What belongs here: tables, cells and the small records that only state holds. Wh
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cached_property
-from struct import iter_unpack
+from struct import unpack
 from typing import Annotated, Self
 
 from bflnode.consensus.chain.block import Validator
@@ -145,12 +145,12 @@ class Attendance(Record):
         """The record for these proposers, the last block's first."""
         proposers = tuple(sorted(set(recorders)))
         places = {account: place.to_bytes(2, "big") for place, account in enumerate(proposers)}
-        return cls(proposers, b"".join(places[account] for account in recorders), members, time_ms)
+        return cls(proposers, b"".join(map(places.__getitem__, recorders)), members, time_ms)
 
     @property
     def recorders(self) -> tuple[AccountId, ...]:
         """The proposers of the window's blocks, the last block's first."""
-        return tuple(self.proposers[place] for (place,) in iter_unpack(">H", self.order))
+        return tuple([self.proposers[place] for place in unpack(f">{len(self.order) // 2}H", self.order)])
 
 
 @dataclass(frozen=True, slots=True)

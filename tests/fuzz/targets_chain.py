@@ -2,6 +2,7 @@
 
 import io
 from collections.abc import Iterable, Iterator, Sequence
+from copy import deepcopy
 from functools import cache
 from pathlib import Path
 
@@ -64,7 +65,7 @@ def _evidence(data: bytes) -> bytes:
         pass
     else:
         assert read == evidence(), f"an evidence against {read.offender.hex()} that nobody signed"
-    return read.to_bytes()
+    return deepcopy(read).to_bytes()  # the record itself keeps the value that it was read from
 
 
 @cache

@@ -1,6 +1,7 @@
 """What peers send: canonical records, frames, proofs, weights."""
 
 from collections.abc import Sequence
+from copy import deepcopy
 from dataclasses import replace
 from functools import cache, partial
 from types import SimpleNamespace
@@ -149,9 +150,9 @@ def manifests() -> Sequence[BlobManifest]:
 
 
 def of_record(record_type: type[Record], seeds: Sequence[Record], limit_bytes: int = 64 * 1024) -> Target:
-    """A record read from its canonical bytes."""
+    """A record read from its canonical bytes. A copy is encoded, since the record keeps the value that was read."""
     return Target(
-        decode=lambda data: record_type.from_bytes(data, max_bytes=limit_bytes).to_bytes(),
+        decode=lambda data: deepcopy(record_type.from_bytes(data, max_bytes=limit_bytes)).to_bytes(),
         refusals=(Rejection,),
         seeds=lambda: [seed.to_bytes() for seed in seeds],
         limit_bytes=limit_bytes,
@@ -165,7 +166,7 @@ def _canonical(data: bytes) -> bytes:
 def _final_blocks(data: bytes) -> bytes:
     """An answer to BLOCKS, with the blocks in it."""
     answer = FinalBlocks.from_bytes(data, max_bytes=MAX_PUSH_BYTES)
-    inner = [FinalBlock.from_bytes(block, max_bytes=MAX_PUSH_BYTES).to_bytes() for block in answer.blocks]
+    inner = [deepcopy(FinalBlock.from_bytes(block, max_bytes=MAX_PUSH_BYTES)).to_bytes() for block in answer.blocks]
     return FinalBlocks(tuple(inner)).to_bytes()
 
 

@@ -1,5 +1,7 @@
 """Every record of the consensus package: its bytes come back, and no other bytes crash or pass for it."""
 
+from copy import deepcopy
+
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -7,7 +9,7 @@ from hypothesis import strategies as st
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.codec.encoding import decode, encode
 from bflnode.consensus.codec.record_json import format_record, parse_record
-from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.records import Record, is_exact
 from bflnode.consensus.codec.rejection import Rejection
 from tests.properties.strategies import canonical_values, record_types, records
 
@@ -31,7 +33,9 @@ def decoded(record_type: type[Record], data: bytes) -> Record | None:
 @given(data=st.data())
 def test_every_record_comes_back_from_its_bytes(record_type: type[Record], data: st.DataObject) -> None:
     record = data.draw(records(record_type))
-    assert decoded(record_type, record.to_bytes()) == record
+    read = decoded(record_type, record.to_bytes())
+    assert read == record
+    assert repr(read) == repr(record) or not is_exact(record)
 
 
 @MANY
@@ -46,7 +50,7 @@ def test_mutated_bytes_are_rejected_or_another_record_with_exactly_those_bytes(
         if not mutated:
             break
     record = decoded(record_type, bytes(mutated))
-    assert record is None or record.to_bytes() == bytes(mutated)
+    assert record is None or deepcopy(record).to_bytes() == record.to_bytes() == bytes(mutated)
 
 
 @MANY
@@ -56,7 +60,7 @@ def test_any_canonical_value_is_rejected_or_a_record_with_exactly_its_bytes(
 ) -> None:
     data = encode(value)
     record = decoded(record_type, data)
-    assert record is None or record.to_bytes() == data
+    assert record is None or deepcopy(record).to_bytes() == record.to_bytes() == data
 
 
 @MANY

@@ -105,9 +105,8 @@ def test_a_standing_tree_has_the_root_of_its_leaves_whichever_change(size: int) 
     assert tree.root == merkle_root(leaves)
 
     for changed in ({}, {0: b"first"}, {size - 1: b"last"}, dict.fromkeys(range(0, size, 3), b"all")):
-        before = tree.root
+        before, earlier_first = tree.root, leaves[0]
         leaves = [changed.get(index, leaf) for index, leaf in enumerate(leaves)]
-        assert tree.root_after(changed) == merkle_root(leaves)
-        assert tree.root == before, "asking changes nothing"
-        tree.change(changed)
+        earlier, tree = tree, tree.with_leaves(changed)
+        assert earlier.with_leaves({0: earlier_first}).root == earlier.root == before, "a tree is immutable"
         assert tree.root == merkle_root(leaves)

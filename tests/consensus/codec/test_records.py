@@ -1,13 +1,16 @@
 """The record codec: each form of annotation, its bounds on both sides, and the path that a rejection names."""
 
-from dataclasses import dataclass
+import pickle
+from copy import copy, deepcopy
+from dataclasses import dataclass, make_dataclass
 from enum import IntEnum
 from typing import Annotated, Any
 
 import pytest
 
-from bflnode.consensus.codec.encoding import encode
-from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.encoding import MAX_DEPTH, MAX_ITEMS, encode
+from bflnode.consensus.codec.frozen import replace
+from bflnode.consensus.codec.records import Record, is_exact
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import FIXED_SIZES, AccountId, AtMost, Between, Hash
 
@@ -211,7 +214,7 @@ def test_a_run_of_defaults_at_the_end_is_not_encoded(record: Grown, value: Any) 
 
 def test_a_record_that_grew_reads_and_writes_the_bytes_of_before() -> None:
     before = Inner(3).to_bytes()
-    assert Grown.from_bytes(before, max_bytes=100).to_bytes() == before
+    assert deepcopy(Grown.from_bytes(before, max_bytes=100)).to_bytes() == before
 
 
 @pytest.mark.parametrize(("value", "field"), [((1, 4), "later"), ((1, 4, ()), "latest"), ((1, 5, ()), "latest")])
@@ -220,3 +223,102 @@ def test_a_default_that_somebody_encoded_is_refused(value: Any, field: str) -> N
         Grown.from_value(value)
     assert caught.value.reason is Reason.MALFORMED
     assert dict(caught.value.values)["field"] == f"Grown.{field}"
+
+
+@dataclass(frozen=True, slots=True)
+class Derived(Inner):
+    pass
+
+
+@dataclass(frozen=True)
+class Outer(Record):
+    packed: Annotated[Sample | None, AtMost(90)] = None
+    many: Annotated[tuple[bool, ...], AtMost(MAX_ITEMS + 1)] = ()
+    count: Annotated[int, Between(0, 9)] = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Even(Record):
+    number: Annotated[int, Between(0, 9)]
+
+    @classmethod
+    def from_value(cls, value, name=""):
+        if value[0] % 2:
+            raise Rejection(Reason.MALFORMED, field=name)
+        return super(Even, cls).from_value(value, name)
+
+
+SMALL_SAMPLE = replace(SAMPLE, text="", data=b"", items=())
+
+INEXACT_FIELDS = [
+    ("number", True),
+    ("number", 11),
+    ("number", Colour.RED),
+    ("flag", 1),
+    ("text", "abcde"),
+    ("text", "é"),
+    ("data", bytearray(b"a")),
+    ("digest", b"short"),
+    ("colour", 5),
+    ("maybe", 10),
+    ("inner", Inner(4)),
+    ("inner", Derived(1)),
+    ("items", [Inner(1)]),
+    ("items", (Inner(1),) * 3),
+    ("items", (Inner(1), Inner(False))),
+    ("pair", [False, b"p" * 32]),
+    ("pair", (0, b"p" * 32)),
+    ("number", -4),
+    ("digest", b"h" * 33),
+]
+
+
+@pytest.mark.parametrize(
+    "record",
+    [
+        *(replace(SAMPLE, **{name: content}) for name, content in INEXACT_FIELDS),
+        Outer(count=False),
+        Outer(many=(True,) * (MAX_ITEMS + 1)),
+        Outer(SAMPLE),
+        Outer(replace(SMALL_SAMPLE, colour=5)),
+        Even(1),
+    ],
+)
+def test_a_record_that_its_bytes_would_not_give_back_is_not_exact(record):
+    assert not is_exact(record)
+
+
+def test_an_exact_record_that_is_nested_too_deeply_is_not_encoded():
+    record = Inner(1)
+    for _ in range(MAX_DEPTH):
+        assert record.to_bytes() == encode(record.to_value())
+        record = make_dataclass("Wrapper", [("inner", type(record))], bases=(Record,), frozen=True)(record)
+    assert is_exact(record)
+    with pytest.raises(AssertionError, match="nested deeper"):
+        record.to_bytes()
+
+
+@pytest.mark.parametrize(
+    "record", [replace(SAMPLE), replace(SAMPLE, maybe=9), Outer(count=1), Outer(SMALL_SAMPLE, (True,), 1)]
+)
+def test_an_exact_record_keeps_its_value_and_copies_convert_their_own(record):
+    before = record.to_value()
+    assert is_exact(record)
+    assert record.to_value() is record.to_value()
+    for other in (record, copy(record), deepcopy(record), pickle.loads(pickle.dumps(record))):
+        assert (other, other.to_value()) == (record, before)
+    assert deepcopy(record).to_value() is not record.to_value()
+
+
+def test_a_changed_copy_of_a_record_that_was_read_has_its_own_value_and_shares_the_other_parts():
+    changed = replace(Sample.from_value(VALUE), number=8)
+    assert changed.to_value() == with_field("number", 8)
+    assert changed.to_value()[7] is VALUE[7]
+
+
+def test_a_record_with_a_mutable_part_keeps_no_value():
+    record = replace(SAMPLE, items=[])
+    assert not is_exact(record)
+    assert record.to_value() == with_field("items", ())
+    record.items.append(Inner(1))
+    assert record.to_value() == with_field("items", ((1,),))

@@ -256,12 +256,27 @@ def root_of_definition(tree: StateTree) -> bytes:
     return merkle_root([merkle_root([encode(entry) for entry in tree.bucket_entries(one)]) for one in range(BUCKETS)])
 
 
-def test_a_large_record_that_was_written_is_read_without_decoding_and_only_for_its_bytes() -> None:
-    tree, written = StateTree(), Account(1, bytes(9000))
+def written(record):
+    """A state whose treasury a block has just set to this record."""
+    tree = StateTree()
     view = StateView(tree)
-    TREASURY.put(view, written)
+    TREASURY.put(view, record)
     tree.apply(view.changes)
-    assert TREASURY.get(tree) is written
-    other = Account(2, bytes(9000))
+    return tree
+
+
+@pytest.mark.parametrize("size", [10, 9000])
+def test_a_record_that_was_written_is_read_without_decoding_and_only_for_its_bytes(size) -> None:
+    record, other = Account(1, bytes(size)), Account(2, bytes(size))
+    tree = written(record)
+    assert TREASURY.get(tree) is record
     tree.apply({TREASURY.key: other.to_bytes()})
     assert TREASURY.get(tree) == other
+
+
+@pytest.mark.parametrize("size", [10, 9000])
+@pytest.mark.parametrize("balance", [101, -1, True])
+def test_a_written_record_that_a_restart_could_not_read_is_not_read_from_the_cache_either(balance, size) -> None:
+    tree = written(Account(balance, bytes(size)))
+    with pytest.raises(AssertionError, match="the state holds a broken Account"):
+        TREASURY.get(tree)

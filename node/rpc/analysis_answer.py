@@ -1,5 +1,6 @@
 """The method `analysis` on a running node, which fetches the schema and the solver state if it lacks them."""
 
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 import trio
@@ -14,7 +15,11 @@ from bflnode.node.state.file_access import withholding_reason
 
 
 async def fetched_analysis(
-    node: Node, task: Task, settled: SettledRound | None, patience_s: float, limiter: trio.CapacityLimiter
+    node: Node,
+    task: Task,
+    settled: SettledRound | None,
+    patience_s: float,
+    in_thread: Callable[..., Awaitable[AnalysisInfo]],
 ) -> AnalysisInfo:
     """The result after a round. It is "unavailable" if a file is too large, or does not arrive in time."""
     history = node.chain.store.history(node.chain.tree)
@@ -22,4 +27,4 @@ async def fetched_analysis(
         for blob in () if settled is None else analysis_files(task, settled):
             if not withholding_reason(history, task, node.key.account, blob):
                 await node.exchange.fetch(blob, max_bytes=MAX_PROOF_FILE_BYTES)
-    return await trio.to_thread.run_sync(stored_analysis, node.blobs, task, settled, limiter=limiter)
+    return await in_thread(stored_analysis, node.blobs, task, settled)

@@ -26,6 +26,7 @@ from .access import TOKEN_ADVICE
 from .methods import RpcMethods
 from .metrics import basic_metrics_text
 from .model_answer import ModelAnswer, open_model
+from .query_share import QueryShare
 from .vital_signs import basic_signs
 
 PUBLIC_METHODS = frozenset(
@@ -53,19 +54,19 @@ LOCAL_REASON = "only this node's owner can see why it does not take part"
 class PublicMethods(RpcMethods):
     """The listed methods of a running node, without the site's own figures."""
 
-    def __init__(self, node: Node, address: str) -> None:
-        super().__init__(node, address)
+    def __init__(self, node: Node, address: str, share: QueryShare | None = None) -> None:
+        super().__init__(node, address, share)
         self._inspector = _ChainInspector(self._inspector)
 
-    async def call(self, method: str, params: dict[str, Any]) -> Any:
-        """`RpcMethods.call`, which raises `ForbiddenError` for other methods, and for a single site's model."""
+    async def _answer(self, method: str, params: dict[str, Any]) -> Any:
+        """Raises `ForbiddenError` for other methods, and for a single site's model."""
         if method not in PUBLIC_METHODS and (method in self._own or method in INSPECTIONS):
             raise ForbiddenError(f"{method} needs the RPC token: {TOKEN_ADVICE}")
-        answer = await super().call(method, params)
+        answer = await super()._answer(method, params)
         if method != "model":
             return answer
         state, task = self._inspector.sources.history, self._inspector.resolve_task(answer["task"])
-        if not await self._in_turn(lambda: _is_shared(state, task, answer)):
+        if not await self._in_step(lambda: _is_shared(state, task, answer)):
             raise ForbiddenError(
                 f"the {answer['origin']} can reveal one site's data, so it needs the RPC token: {TOKEN_ADVICE}"
             )

@@ -1,20 +1,18 @@
 """What any user of this machine could send to the RPC port."""
 
-import time
 from contextlib import suppress
-from itertools import pairwise
-from pathlib import Path
-from typing import Any
+from itertools import product
+from types import SimpleNamespace
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import UnreachableError
-from bflnode.node.queries.dispatch import INSPECTIONS
-from bflnode.node.rpc.methods import RpcMethods
-from tests.node.nodes import opened
+from bflnode.node.rpc import query_share
 from tests.node.rpc.answering import answering
+from tests.node.rpc.test_access import BEARER, call, entered
 from tests.node.rpc.test_server import two_accounts
 from tests.waiting import DEADLINE_S
 
@@ -98,26 +96,31 @@ async def test_odd_requests_get_an_answer_or_an_end_and_trouble_nobody_else(
     assert not [record for record in caplog.records if record.levelname in ("WARNING", "ERROR", "CRITICAL")]
 
 
-async def test_callers_of_what_is_slow_leave_half_of_the_time_to_the_node(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Sixty-four that listed the models of twenty rounds, over and over, had a block of their node take 25 s."""
-    looks: list[tuple[float, float]] = []
+async def test_probes_and_transactions_pass_the_queries_that_wait_for_their_share(tmp_path, monkeypatch):
+    home, harness = two_accounts(tmp_path / "asked")
+    sent, answered = harness.transfer(0, harness.account(1), 250), []
+    async with entered(home, is_public=True) as (_, _, http), trio.open_nursery() as nursery:
 
-    def slow(_: Any) -> None:
-        began_s = trio.current_time()
-        time.sleep(0.01)
-        looks.append((began_s, trio.current_time()))
+        async def ask(name, headers, **params):
+            if name.startswith("/"):
+                answer = await http.get(name, headers=headers)
+            else:
+                answer = await http.post("/", json=call(name, **params), headers=headers)
+                assert "result" in answer.json()
+            answered.append(name)
 
-    monkeypatch.setitem(INSPECTIONS, "models", slow)
-    home, _ = two_accounts(tmp_path / "asked")
-    async with opened([home]) as [node]:
-        methods = RpcMethods(node, "")
-        async with trio.open_nursery() as nursery:
-            for _ in range(16):
-                nursery.start_soon(methods.call, "models", {})
-    assert len(looks) == 16
-    assert all(begun - ended >= ended - began for (began, ended), (begun, _) in pairwise(looks))
+        with monkeypatch.context() as patch:  # one query that seems to compute for an hour
+            patch.setattr(query_share, "time", SimpleNamespace(thread_time=iter((0, 3600)).__next__))
+            await ask("blockchain", BEARER)
+        for name, headers in product(("/", "/tasks", "/metrics", "/model", "status", "health", "head"), (BEARER, {})):
+            nursery.start_soon(ask, name, headers)
+        await wait_all_tasks_blocked()
+        with trio.fail_after(DEADLINE_S):
+            for name, headers in product(("/livez", "/readyz"), (BEARER, {})):
+                await ask(name, headers)
+            await ask("broadcast_tx", BEARER, transaction=sent.encoded.hex())
+        nursery.cancel_scope.cancel()
+    assert answered == ["blockchain", "/livez", "/livez", "/readyz", "/readyz", "broadcast_tx"]
 
 
 @pytest.mark.parametrize(

@@ -58,6 +58,7 @@ from .learning_types import (
     Timeline,
 )
 from .member_types import Members
+from .site_model_types import Verdict
 from .wait_types import PendingWork
 
 
@@ -211,9 +212,9 @@ class Questions(Protocol):
         """A task by number, name or id; by default the one that runs, else the latest, as wherever a task is named."""
         return self.call("task", reference=reference)
 
-    def tasks(self) -> list[TaskLine]:
-        """All tasks."""
-        return self.call("tasks")
+    def tasks(self, count: int | None = None) -> list[TaskLine]:
+        """All tasks, or only the open ones and the last `count`."""
+        return self.call("tasks") if count is None else self.call("tasks", count=count)  # older nodes lack `count`
 
     def manifest(self, task: int | str = "") -> Manifest:
         """A task's manifest, which names its encoder or recipe."""
@@ -248,6 +249,10 @@ class Questions(Protocol):
     def timeline(self, task: int | str = "", before: int | None = None) -> Timeline:
         """Each member's cluster, role and pay in a task's last 20 settled rounds below a number."""
         return self.call("timeline", task=task, before=before)
+
+    def verdict(self, task: int | str = "") -> Verdict | None:
+        """Only the site's verdict on a task, which `model` has in `site`."""
+        return self.call("verdict", task=task)
 
     def journal(self, count: int | None = None, task: int | str | None = None) -> list[JournalEntry]:
         """What the node measured in each learning round, or in the last ones; by default of all tasks."""

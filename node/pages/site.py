@@ -83,7 +83,7 @@ FOLDERS = re.compile(r"(?<![^\s'\"(])/(?:[^/:;,'\"\n]+/)+")
 """Of an absolute path in a text."""
 
 LISTED = 25
-"""Blocks, or rounds, on a page: a round of 64 clients takes 2 ms to read."""
+"""Blocks, rounds or scored tasks on a page: a round of 64 clients takes 2 ms to read."""
 
 MEASURED_ROUNDS = 200
 """The latest rounds of a chart, all of which it shows. Of earlier ones it has a sample."""
@@ -216,7 +216,9 @@ class Pages:
         """The status, whose pending tasks have their numbers for their titles."""
         if not (pending := status.get("pending_tasks")):
             return status
-        numbers = {task["id"]: task["number"] for task in await self._ask(Questions.tasks)}
+        numbers = {task["id"]: task["number"] for task in await self._ask(lambda node: node.tasks(LISTED))}
+        if any(one["task"] not in numbers for one in pending):  # an old task has just ended
+            numbers = {task["id"]: task["number"] for task in await self._ask(Questions.tasks)}
         return {**status, "pending_tasks": [{**one, "task_number": numbers[one["task"]]} for one in pending]}
 
     async def refuse_foreign(self, request: Request, fault: str) -> Response:
@@ -262,7 +264,7 @@ class Pages:
             return None
 
     async def _home(self, _: Request) -> Context:
-        tasks = await self._ask(Questions.tasks)
+        tasks = await self._ask(lambda node: node.tasks(LISTED))
         recent = sorted(tasks, key=lambda task: (task["status"] not in OPEN, -task["number"]))[:SHOWN_TASKS]
         found = await self._featured(tasks)
         return {
@@ -327,18 +329,23 @@ class Pages:
         return journal, [*(entry for entry in sample if entry["number"] < journal[0]["number"]), *journal]
 
     async def _scores(self, tasks: Sequence[TaskLine]) -> dict[str, str]:
-        """Each task's metric at this node, or else its pooled one. Only the latest tasks' journals are read."""
+        """Each task's metric at this node, or else its pooled one. Only the latest tasks get this node's."""
         scores = {task["id"]: task.get("best_label", "") for task in tasks}
         for task in sorted(tasks, key=lambda task: -task["number"])[:LISTED]:
             if task["has_model"]:
-                own = shown.score(await self._journal(task, MEASURED_ROUNDS), await self._verdict(task))
-                scores[task["id"]] = own or scores[task["id"]]
+                scores[task["id"]] = await self._score(task) or scores[task["id"]]
         return scores
+
+    async def _score(self, task: TaskLine) -> str:
+        """The verdict's metric. Only a task without a verdict needs the journal, and mostly just its last entries."""
+        if (verdict := await self._verdict(task)) is not None:
+            return shown.score((), verdict)
+        journal = await self._journal(task, SHOWN_ROUNDS)
+        return shown.score(journal) or (shown.score(await self._journal(task, MEASURED_ROUNDS)) if journal else "")
 
     async def _verdict(self, task: TaskLine) -> Verdict | None:
         """Only the owner gets one."""
-        found = await self._maybe(lambda node: node.model(task=task["id"]))
-        return found["site"].get("verdict") if found is not None and "site" in found else None
+        return await self._maybe(lambda node: node.verdict(task["id"]))
 
     async def _measured(self, task: TaskLine | None) -> Context:
         """What this node measured in one task."""

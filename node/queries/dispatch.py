@@ -55,6 +55,7 @@ INSPECTIONS: dict[str, Callable[..., Any]] = {
     "reputation_history": reputation_history,
     "models": Inspector.models,
     "model": Inspector.model,
+    "verdict": Inspector.verdict,
     "journal": Inspector.journal,
     "learning_curve": Inspector.learning_curve,
     "commit": commit,

@@ -2,7 +2,8 @@
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from typing import Literal
 
 from bflnode.consensus.chain.task import Exclusion, LearningRound, SettledRound, Task, TaskStatus
 from bflnode.consensus.chain.terms import (
@@ -56,7 +57,7 @@ from bflnode.node.privacy.datasets.used_data import UsedData
 from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
 from bflnode.node.privacy.outputs._image_advice import POLARITY_ADVICE, holds_images
 from bflnode.node.privacy.outputs._open_findings import open_findings
-from bflnode.node.privacy.outputs.final_scores import SiteFiles, SiteTask, load_scores, site_files
+from bflnode.node.privacy.outputs.final_scores import FinalScores, Outcome, SiteFiles, SiteTask, load_scores, site_files
 from bflnode.node.privacy.outputs.label_warnings import label_warning
 from bflnode.node.privacy.outputs.lost_records import unscored_reason
 from bflnode.node.privacy.outputs.personal_models import personal_memory
@@ -66,7 +67,7 @@ from bflnode.node.state._dataset_choices import recorded_choice
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.results import result_cautions
 from bflnode.node.state.served_task import has_stopped_training, was_cancelled
-from bflnode.node.state.verdicts import final_verdict, previous_score
+from bflnode.node.state.verdicts import final_verdict, previous_score, running_verdict
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import StorageError
@@ -307,22 +308,61 @@ def _row(blobs: BlobStore, kind: str, blob: BlobId, origin: str) -> ModelLine:
     }
 
 
-def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model:
+@dataclass(frozen=True, slots=True)
+class SiteScoring:
+    """The state of a task's final scores at this site. `stored` has only scores of the present files."""
+
+    files: SiteFiles
+    stored: FinalScores | None
+    used: UsedData
+    has_new_split: bool
+
+    @classmethod
+    def read(cls, store: DatasetStore, part: SiteTask) -> "SiteScoring":
+        """Read it from the home, which other processes may have changed."""
+        files, used = site_files(store, part), UsedData(store, part.task.id, part.commitment)
+        has_new_split = part.commitment is not None and used.may_have_new_split(is_table=is_of_table(part.task.terms))
+        return cls(files, load_scores(store.home, files), used, has_new_split)
+
+    @property
+    def status(self) -> Literal["training", "pending", "scored", "failed", "none"]:
+        """The `status` of `SiteModels`."""
+        files = self.files
+        outcome: Outcome = "none" if self.stored is None else self.stored.outcome
+        is_provisional = files.is_personalising or (files.baseline_rounds_left > 0 and outcome == "scored")
+        if files.version and not has_stopped_training(files.part.task):
+            return "training"
+        if files.version and files.part.round and (self.stored is None or is_provisional):
+            return "pending"
+        return outcome
+
+    def final_verdict(self) -> Verdict | None:
+        """The verdict of the final scores, unless the models may have been trained on the test data."""
+        if self.stored is None or self.has_new_split:
+            return None
+        return final_verdict(self.stored.scores, self.files.default, is_table=is_of_table(self.files.part.task.terms))
+
+    def verdict(self, home: Home, journal: Journal) -> Verdict | None:
+        """The final verdict, or until the task is scored that of its latest round."""
+        task, found = self.files.part.task, self.final_verdict()
+        if found is None and self.status != "scored":
+            found = running_verdict(journal.entries(task=task.id), is_table=is_of_table(task.terms))
+        return with_steps(found, home, task.id)
+
+
+def with_site_models(found: Model, store: DatasetStore, part: SiteTask, journal: Journal) -> Model:
     """The node's current model of a task, with the key `site` and the cautions about the personalised model."""
-    files, task = site_files(store, part), part.task
+    scoring, task = SiteScoring.read(store, part), part.task
+    files, used, has_new_split = scoring.files, scoring.used, scoring.has_new_split
     if files.has_withdrawn_update:
         found = {**found, "memory": None}
     elif files.personal is not None and profile_of(task).keeps_personal_model:  # it may have been stored just now
         found = {**found, "memory": {"path": str(files.personal.path), "share": 1.0}}
-    stored = load_scores(store.home, files)
-    scores = SiteScores() if stored is None else stored.scores
-    used = UsedData(store, task.id, part.commitment)
-    has_new_split = part.commitment is not None and used.may_have_new_split(is_table=bool(found["schema"]))
+    scores = SiteScores() if scoring.stored is None else scoring.stored.scores
     best = scores.best if scores.best and not has_new_split else files.default  # an overfitted model would win
     can_predict = not scores.models or _can_predict(store.home, task)
-    verdict = None if has_new_split else final_verdict(scores, files.default, is_table=is_of_table(task.terms))
     site: SiteModels = {
-        "status": "none" if stored is None else stored.outcome,
+        "status": scoring.status,
         "scores": [_score_json(one, files, can_predict, found["class_names"]) for one in scores.models],
         "result": part.result.hex() if any(part.result) else "",
         "default": files.default,
@@ -334,9 +374,9 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         "dataset": files.dataset,
         "has_new_split": has_new_split,
         "prefers_boosting": scores.prefers_boosting or (scores.is_boosted and best == LOCAL_ONLY),
-        "verdict": with_steps(verdict, store.home, task.id),
+        "verdict": scoring.verdict(store.home, journal),
     }
-    of_global = _global_verdict(scores, verdict, is_table=is_of_table(task.terms))
+    of_global = _global_verdict(scores, scoring.final_verdict(), is_table=is_of_table(task.terms))
     if of_global := with_steps(of_global, store.home, task.id):
         site["global_verdict"] = of_global
     if part.has_groups:
@@ -361,15 +401,10 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         site["is_personalising"] = True
     if files.postponed:
         site["postponed"] = list(files.postponed)
-    is_provisional = files.is_personalising or (files.baseline_rounds_left > 0 and site["status"] == "scored")
-    if files.version and not has_stopped_training(task):
-        site["status"] = "training"
-    elif files.version and part.round and (stored is None or is_provisional):
-        site["status"] = "pending"
-    elif not files.dataset and used.is_from_lost_home:
+    if not files.dataset and used.is_from_lost_home:
         site["unscored_reason"] = unscored_reason(task)
     if site["status"] == "scored" and files.local is None and profile_of(task).has_baseline:
-        site["no_baseline_reason"] = _no_baseline_reason(store.home, used, task)
+        site["no_baseline_reason"] = _no_baseline_reason(store.home, journal, used, task)
     if finding := _label_finding(store, files, scores):
         ways_out = "correct the data, or confirm the labels: `bflnode data labels` explains both"
         is_unpaid = part.last is not None and part.last.exclusion is Exclusion.LABELS
@@ -530,7 +565,7 @@ def _cautions(used: UsedData, files: SiteFiles, found: Model) -> list[str]:
     return ["This site's personalised model is missing or was pruned: restore data/own/ from a backup."]
 
 
-def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
+def _no_baseline_reason(home: Home, journal: Journal, used: UsedData, task: Task) -> str:
     """Why a scored task has no local-only model, although no round of its baseline is left."""
     if not load_configuration(home).training.control:
         return "`training.control` is off"
@@ -538,7 +573,7 @@ def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
         return POSTPONED_BASELINE
     if used.precedes_withdrawal:
         return "a withdrawal has deleted the baseline"
-    rounds = Journal(home.rounds).entries(task=task.id)
+    rounds = journal.entries(task=task.id)
     if any("control" in entry.metrics for entry in rounds):
         return "the baseline's file is missing or was pruned; restore data/own/ from a backup"
     if not rounds:

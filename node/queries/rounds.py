@@ -6,8 +6,8 @@ what, and why, is in `queries.rewards`.
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, replace
-from typing import TYPE_CHECKING, cast
+from dataclasses import asdict, is_dataclass, replace
+from typing import TYPE_CHECKING, Any, cast
 
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.chain.screen_records import COSINE_SCALE, ScreenedUpdate
@@ -262,10 +262,24 @@ def why_void(settled: SettledRound, needed: int) -> str:
 
 def entry_json(entry: RoundEntry) -> learning_types.JournalEntry:
     """What a node measured in an attempt."""
-    fields = {name: value for name, value in asdict(entry).items() if name != "reported"}
-    metrics = {stage: entry.metrics.get(stage, {}) for stage in STAGES}
+    fields, measured = _fields(entry), entry.metrics
+    del fields["reported"]
+    metrics = {stage: measured.get(stage, {}) for stage in STAGES}
     metrics |= {stage: named for stage, named in (entry.reported or {}).items() if stage == TRAINING}
     return cast(learning_types.JournalEntry, {**fields, "metrics": metrics})
+
+
+def _fields(record: Any) -> dict[str, Any]:
+    """As `asdict`, which takes four times as long because it copies every number. Tuples hold values of one type."""
+    found = {name: getattr(record, name) for name in record.__dataclass_fields__}
+    for name, value in found.items():
+        if value is None or isinstance(value, (float, int, str)):
+            continue
+        if is_dataclass(value):
+            found[name] = _fields(value)
+        elif isinstance(value, tuple) and value and is_dataclass(value[0]):
+            found[name] = tuple(map(_fields, value))
+    return found
 
 
 def round_line(settled: SettledRound) -> learning_types.RoundLine:

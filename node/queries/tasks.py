@@ -4,7 +4,7 @@ What belongs here: JSON of tasks and participants. Finding a task by its name is
 """
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, lru_cache, partial
 from typing import cast
@@ -242,14 +242,24 @@ def participation(task: Task, entry: Participant) -> chain_types.Participation:
     }
 
 
-def latest_entry(state: StateReader, entries: Iterable[RoundEntry]) -> RoundEntry | None:
-    """What this node measured last: tasks take turns, and journals are in order of task."""
-    by_task: dict[str, RoundEntry] = {}
-    for entry in entries:  # a round of Newton's method gets its metrics only after it is settled
-        before = by_task.get(entry.task)
-        if before is None or before.comparison is None or entry.metrics:
-            by_task[entry.task] = entry
-    last = {Hash(bytes.fromhex(task)): entry for task, entry in by_task.items()}
+def _latest_of_task(newest_first: Iterable[RoundEntry]) -> RoundEntry | None:
+    """The newest entry, unless it still lacks the metrics that a round of Newton's method gets once it is settled."""
+    newest: RoundEntry | None = None
+    compared: RoundEntry | None = None
+    for entry in newest_first:
+        newest = newest or entry
+        compared = compared if entry.comparison is None else entry
+        if entry.metrics:
+            break
+    return compared or newest
+
+
+def latest_entry(
+    state: StateReader, tasks: Iterable[Sequence[RoundEntry]], is_complete: Callable[[RoundEntry], bool]
+) -> RoundEntry | None:
+    """The complete entry that this node measured last, given each task's entries in order. Tasks take turns."""
+    latest = (_latest_of_task(filter(is_complete, reversed(entries))) for entries in tasks)
+    last = {Hash(bytes.fromhex(entry.task)): entry for entry in latest if entry is not None}
 
     def settled_ms(task: Task) -> tuple[float, int]:
         if is_archived(state, task.id):  # it ended before all that are not

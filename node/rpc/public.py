@@ -118,6 +118,10 @@ class _EmptyJournal(Journal):
         """None, whatever the folder holds."""
         return ()
 
+    def by_task(self) -> list[tuple[RoundEntry, ...]]:
+        """None, without reading the folder."""
+        return []
+
 
 class _ChainInspector(Inspector):
     """Takes only the members' names and the default task from the owner's inspector."""

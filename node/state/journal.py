@@ -10,6 +10,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields, replace
 from functools import cache
+from itertools import islice
 from operator import attrgetter
 from pathlib import Path
 from threading import Lock
@@ -97,17 +98,57 @@ _SLOT = attrgetter("task", "number", "attempt")
 _TYPES = get_type_hints(RoundEntry)
 
 
+class _Index:
+    """A journal's entries in memory. Reading a task's entries, or the last ones, does not touch the others."""
+
+    def __init__(self, entries: dict[Path, RoundEntry]) -> None:
+        self._written: dict[Path, RoundEntry] = {}
+        """By file, what was written last at the end."""
+        self._by_task: dict[str, dict[Path, RoundEntry]] = {}
+        self._sorted: dict[str, tuple[RoundEntry, ...]] = {}
+        for path, entry in entries.items():
+            self.put(path, entry)
+
+    def put(self, path: Path, entry: RoundEntry) -> None:
+        """Add or replace a file's entry."""
+        self.remove(path)
+        self._written[path] = self._by_task.setdefault(entry.task, {})[path] = entry
+        self._sorted.pop(entry.task, None)
+
+    def remove(self, path: Path) -> None:
+        """Forget a file's entry, if it has one."""
+        if (entry := self._written.pop(path, None)) is not None:
+            del self._by_task[entry.task][path]
+            self._sorted.pop(entry.task, None)
+            if not self._by_task[entry.task]:
+                del self._by_task[entry.task]
+
+    def tasks(self) -> list[str]:
+        """The ids of the tasks that have entries, ascending."""
+        return sorted(self._by_task)
+
+    def entries(self, count: int | None, task: str | None) -> tuple[RoundEntry, ...]:
+        """As `Journal.entries`."""
+        found = self._written if task is None else self._by_task.get(task, {})
+        if count is not None or task is None or not found:
+            wanted = None if count is None else max(0, min(count, len(found)))
+            return tuple(sorted(islice(reversed(found.values()), wanted), key=_SLOT))
+        if task not in self._sorted:
+            self._sorted[task] = tuple(sorted(found.values(), key=_SLOT))
+        return self._sorted[task]
+
+
 class Journal:
     """The entries of one home, which only one process writes; its threads may share this.
 
     Writing is atomic: a killed node leaves the old entry or the new one. All entries are read once and then remembered:
-    a status needs each of them, and a page is one. Every method raises StorageError where the disk is at fault.
+    a status needs the last of each task. Every method raises StorageError where the disk is at fault.
     """
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self._remembered: dict[Path, RoundEntry] | None = None
-        """By file, what was written last at the end; None until somebody wants all."""
+        self._remembered: _Index | None = None
+        """None until somebody wants more than one entry."""
         self._changing = Lock()
         self._curves: Journal | None = None
         with disk_errors(directory, "making a folder"):
@@ -143,21 +184,19 @@ class Journal:
         with self._changing, disk_errors(path, "writing a journal entry"):
             write_durably(path, json.dumps(asdict(entry), allow_nan=False).encode())
             if self._remembered is not None:
-                self._remembered.pop(path, None)
-                self._remembered[path] = entry
+                self._remembered.put(path, entry)
         return entry
 
     def entries(self, count: int | None = None, task: bytes | None = None) -> tuple[RoundEntry, ...]:
         """All entries or a task's, or those that were written last, by task, round and attempt."""
         with self._changing:
-            if self._remembered is None:
-                self._remembered = self._read_all()
-            found = list(self._remembered.values())
-        if task is not None:
-            wanted = task.hex()
-            found = [entry for entry in found if entry.task == wanted]
-        last = found if count is None else found[max(0, len(found) - count) :]
-        return tuple(sorted(last, key=_SLOT))
+            return self._index().entries(count, None if task is None else task.hex())
+
+    def by_task(self) -> list[tuple[RoundEntry, ...]]:
+        """The `entries` of each task that has any, in the order of the tasks' ids."""
+        with self._changing:
+            tasks = self._index().tasks()
+        return [entries for task in tasks if (entries := self.entries(task=bytes.fromhex(task)))]
 
     def delete(self, entry: RoundEntry) -> None:
         """Remove an entry; one that isn't there is no fault."""
@@ -165,7 +204,7 @@ class Journal:
         with self._changing, disk_errors(path, "removing a journal entry"):
             path.unlink(missing_ok=True)
             if self._remembered is not None:
-                self._remembered.pop(path, None)
+                self._remembered.remove(path)
 
     def with_curves(self, entries: Sequence[RoundEntry], task: bytes | None = None) -> list[RoundEntry]:
         """These entries and the pruned ones that stay for the charts of all tasks or one, in order."""
@@ -186,6 +225,11 @@ class Journal:
         with self._changing:
             self._curves = self._curves or Journal(self.directory / CURVES_FOLDER)
             return self._curves
+
+    def _index(self) -> _Index:
+        if self._remembered is None:
+            self._remembered = _Index(self._read_all())
+        return self._remembered
 
     def _read_all(self) -> dict[Path, RoundEntry]:
         with disk_errors(self.directory, "listing the journal"):

@@ -61,7 +61,9 @@ async def scored(node, task=""):
     """The node's final scores, once the task has no pending work."""
     methods = RpcMethods(node, "")
     await until_finished([node], ALL_WORK, (await methods.call("model", {"task": task}))["task"])
-    return (await methods.call("model", {"task": task}))["site"]
+    site = (await methods.call("model", {"task": task}))["site"]
+    assert await methods.call("verdict", {"task": task}) == site["verdict"]
+    return site
 
 
 async def train(folder):

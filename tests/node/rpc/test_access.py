@@ -39,7 +39,7 @@ OPEN = {"/livez", "/readyz", "/login", "/logout", "/page.css", "/page.js"}
 
 CLOSED_METHODS = {
     *("ban", "unban", "broadcast_tx", "create_snapshot", "delete_snapshot", "snapshots", "net_info", "debug_tasks"),
-    *("journal", "learning_curve", "pending_work", "privacy_context", "publishing", "check_decision"),
+    *("journal", "learning_curve", "verdict", "pending_work", "privacy_context", "publishing", "check_decision"),
     *("verify", "audit", "audit_progress"),
 }
 

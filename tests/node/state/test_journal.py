@@ -120,3 +120,17 @@ def test_each_file_is_read_once_and_what_changes_is_remembered(tmp_path: Path) -
 
     assert journal.entries() == (second, third)
     assert journal.entries(1) == (third,)
+
+
+def test_a_tasks_entries_follow_every_change(tmp_path: Path) -> None:
+    journal, other = Journal(tmp_path), Hash(bytes(32))
+    third, foreign = journal.update(SLOT), journal.update(Slot(other, 1, 0))
+    assert journal.by_task() == [(foreign,), (third,)]
+    first = journal.update(Slot(TASK, 1, 0))
+    assert (journal.entries(task=TASK), journal.entries(1, TASK)) == ((first, third), (first,))
+    third = journal.update(SLOT, loss=0.5)
+    assert (journal.entries(task=TASK), journal.entries(1, TASK)) == ((first, third), (third,))
+    journal.delete(first)
+    journal.delete(foreign)
+    assert journal.by_task() == [(third,)]
+    assert [journal.entries(count) for count in (-1, 0, 10**30)] == [(), (), (third,)]

@@ -153,7 +153,7 @@ def speed_steps() -> Iterator[Step]:
         yield step(f"wide-area/{name}", command=line, cpu_minutes=minutes, requirements=(EMULATOR,))
     for name, options, minutes, needs in (
         ("cnn", "--model cnn --rounds 8", 6, ()),
-        ("resnet", "--model resnet18 --rounds 4", 10, ()),
+        ("resnet", "--model resnet18 --rounds 4 --network open --network private", 14, ()),
         ("resnet-wide-area", "--model resnet18 --rounds 2 --mbit 100 --delay-ms 150", 10, (EMULATOR,)),
     ):
         line = command(f"nvflare_deployment --side nvflare-tuned --repeats 3 {options} --output {RESULT}")

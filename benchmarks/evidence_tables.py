@@ -165,12 +165,14 @@ def wide_area(folders: Folders) -> str:
 def nvflare(folders: Folders) -> str:
     lines = []
     for folder in folders:
-        ours, theirs = (
+        theirs, *own = (
             np.array([median(run["rounds_s"]) for run in result(folder) if run["side"] == side])
-            for side in ("bflnode", "nvflare-tuned")
+            for side in ("nvflare-tuned", "bflnode", "bflnode-private")
         )
-        times = (f"{median(one):.3g}" for one in (ours, theirs))
-        lines.append([NVFLARE[folder.name], *times, median_range(ours / theirs, ".2f")])
+        for ours, network_kind in zip(own, ("", ", private network"), strict=True):
+            if len(ours):
+                times = (f"{median(one):.3g}" for one in (ours, theirs))
+                lines.append([NVFLARE[folder.name] + network_kind, *times, median_range(ours / theirs, ".2f")])
     return table(["model, links", "bflnode, s", "NVFlare, s", "ratio"], lines)
 
 

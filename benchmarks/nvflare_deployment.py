@@ -11,6 +11,10 @@ and trains for one epoch on 64 digits.
     nvflare         The defaults of FedAvgRecipe: the script runs inside each client's job process.
     nvflare-tuned   The same, but clients ask for a task every 0.1 s instead of every 2 s.
 
+With --network, bflnode runs in an open network, a private one or both. With --checkout, another version of bflnode is a
+further side in each of them. Memory is the largest peak resident size of a daemon, and the peak of the summed memory of
+all daemons, workers and recipes, per site and without mapped files.
+
 A round lasts from the moment at which the first site receives its model to that moment of the next round. So the first
 round, which warms up, and the last are not timed. The sides take turns, and each repeat gives one ratio of medians.
 
@@ -20,6 +24,7 @@ more, because ResNet-18's training amplifies rounding errors.
 With --mbit, each site and NVFlare's server is a network namespace with a link of that rate in each direction. Rounds
 are then long, and --rounds 2 saves time by timing the first one, with its warm-up. With --delay-ms too, the links are
 those of `wide_area`. Both sides then have the same congestion control, unless it is `cubic`, which bflnode replaces.
+On such links, bflnode's network is always private.
 """
 
 import json
@@ -28,7 +33,7 @@ import shutil
 import signal
 import statistics
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, replace
 from functools import partial
@@ -41,7 +46,7 @@ import click
 from tests.partitions.namespaces import Machine, is_inside
 
 from .deployment.aggregates import compare_aggregates
-from .deployment.bflnode_side import prepare_testnet, run_bflnode, run_on_hosts
+from .deployment.checkout_side import ROOT, Side, run_side
 from .deployment.links import CONGESTION, Links, distant_hosts, limited_hosts
 from .deployment.nvflare_side import run_nvflare
 
@@ -60,31 +65,51 @@ class Measured:
     rounds_s: list[float]
     script_s: float
     losses: list[float]
+    daemon_mib: float = 0.0
+    site_mib: float = 0.0
 
 
 def compare(
-    model: str, sides: list[str], rounds: int, environment: Path, root: Path, hosts: Sequence[Machine] = ()
+    model: str,
+    ours: Mapping[str, Side],
+    theirs: Sequence[str],
+    *,
+    rounds: int,
+    environment: Path,
+    root: Path,
+    hosts: Sequence[Machine] = (),
 ) -> list[Measured]:
-    """Run bflnode, whose testnet has the partitions, and then NVFlare's sides."""
+    """Run bflnode's sides, whose testnets have the partitions, and then NVFlare's."""
 
     def is_done(side: str) -> bool:
         calls = root / side / "calls.jsonl"
         return calls.exists() and calls.read_text().count(f'"round": {rounds},') == SITES
 
-    _copy_job(root / "bflnode", {"model": model, "rounds": rounds, "shards": [], "interval_s": 0})
-    testnet = prepare_testnet(root / "bflnode", environment, SITES, rounds, {})
-    (root / "bflnode" / "calls.jsonl").write_text("")  # each site has trained once, to count its samples
-    if hosts:
-        run_on_hosts(testnet, hosts[:SITES], partial(is_done, "bflnode"))
-    else:
-        run_bflnode(testnet, root / "bflnode" / "model.safetensors")
-    shards = [str(home.shard) for home in testnet.homes]
-    for side in sides:
-        _copy_job(root / side, {"model": model, "rounds": rounds, "shards": shards, "interval_s": INTERVALS_S[side]})
-        run_nvflare(root / side, environment, SITES, partial(is_done, side), hosts)
-        for line in compare_aggregates(root / "bflnode" / "aggregate.npz", root / side / "aggregate.npz"):
-            click.echo(f"{model}, first aggregate against {side}: {line}", err=True)
-    return [_summary(model, side, _calls(root / side), rounds) for side in ("bflnode", *sides)]
+    results = []
+    for name, side in ours.items():
+        _copy_job(root / name, {"model": model, "rounds": rounds, "shards": [], "interval_s": 0})
+        shards, daemon_mib, site_mib = run_side(
+            side, root / name, environment, sites=SITES, rounds=rounds, hosts=hosts[:SITES]
+        )
+        measured = _summary(model, name, _calls(root / name), rounds)
+        results.append(replace(measured, daemon_mib=daemon_mib, site_mib=site_mib))
+    for name in theirs:
+        _copy_job(root / name, {"model": model, "rounds": rounds, "shards": shards, "interval_s": INTERVALS_S[name]})
+        run_nvflare(root / name, environment, SITES, partial(is_done, name), hosts)
+        for own in ours:
+            for line in compare_aggregates(root / own / "aggregate.npz", root / name / "aggregate.npz"):
+                click.echo(f"{model}, first aggregate of {own} against {name}: {line}", err=True)
+        results.append(_summary(model, name, _calls(root / name), rounds))
+    return results
+
+
+def _bflnode_sides(networks: Sequence[str], checkout: Path | None) -> dict[str, Side]:
+    versions = {"bflnode": ROOT} | ({"checkout": checkout.resolve()} if checkout else {})
+    return {
+        name if network == "open" else f"{name}-{network}": Side(folder, network == "private")
+        for network in networks
+        for name, folder in versions.items()
+    }
 
 
 def _calls(folder: Path) -> list[dict[str, Any]]:
@@ -108,18 +133,30 @@ def _summary(model: str, side: str, calls: list[dict[str, Any]], rounds: int) ->
     return Measured(model, side, [end - start for start, end in pairwise(starts)], script_s, losses)
 
 
+def _spread(values: Sequence[float], digits: int = 2) -> str:
+    return f"{statistics.median(values):.{digits}f} ({min(values):.{digits}f} to {max(values):.{digits}f})"
+
+
 def show(results: list[Measured]) -> None:
-    for model, side in dict.fromkeys((one.model, one.side) for one in results):
-        ours, runs = ([one for one in results if (one.model, one.side) == (model, name)] for name in ("bflnode", side))
-        times = [seconds for run in runs for seconds in run.rounds_s]
-        pairs = zip(ours, runs, strict=True)
-        ratios = [statistics.median(own.rounds_s) / statistics.median(run.rounds_s) for own, run in pairs]
+    """Print each side's medians and ranges, and its time as a multiple of each other side's that is a baseline."""
+    runs: dict[tuple[str, str], list[Measured]] = {}
+    for one in results:
+        runs.setdefault((one.model, one.side), []).append(one)
+    for (model, side), own in runs.items():
+        times = [seconds for run in own for seconds in run.rounds_s]
         click.echo(
-            f"{model:9} {side:14} {statistics.median(times):6.2f} s per round ({min(times):.2f} to {max(times):.2f}), "
-            f"{statistics.median(run.script_s for run in runs):.2f} s in the script, loss {runs[0].losses[-1]:.6f}, "
-            f"bflnode's time as a multiple: {statistics.median(ratios):.2f} "
-            f"(median of {len(ratios)} pairs, {min(ratios):.2f} to {max(ratios):.2f})"
+            f"{model}, {side}: {_spread(times)} s per round, "
+            f"{statistics.median(run.script_s for run in own):.2f} s in the script, loss {own[0].losses[-1]:.6f}"
         )
+        if side in INTERVALS_S:
+            continue
+        daemon, site = _spread([run.daemon_mib for run in own], 0), _spread([run.site_mib for run in own], 0)
+        click.echo(f"    peak MiB: {daemon} in a daemon, {site} per site")
+        for baseline in (*INTERVALS_S, side.replace("bflnode", "checkout")):
+            if baseline != side and (model, baseline) in runs:
+                pairs = zip(own, runs[model, baseline], strict=True)
+                ratios = [statistics.median(one.rounds_s) / statistics.median(other.rounds_s) for one, other in pairs]
+                click.echo(f"    time over that of {baseline}: {_spread(ratios)}, pairs: {len(ratios)}")
 
 
 @click.command(help=__doc__.partition("\n")[0])
@@ -131,6 +168,18 @@ def show(results: list[Measured]) -> None:
 )
 @click.option("--model", "models", type=click.Choice(["cnn", "resnet18"]), multiple=True, default=["cnn", "resnet18"])
 @click.option("--side", "sides", type=click.Choice(list(INTERVALS_S)), multiple=True, default=list(INTERVALS_S))
+@click.option(
+    "--network",
+    "networks",
+    type=click.Choice(["open", "private"]),
+    multiple=True,
+    help="The kind of bflnode's network on loopback; repeatable. Default: open.",
+)
+@click.option(
+    "--checkout",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Also time the version of bflnode in this source folder, which must be installed in its .venv.",
+)
 @click.option("--rounds", type=click.IntRange(2), default=5, show_default=True, help="Rounds, with untimed ones.")
 @click.option("--repeats", type=click.IntRange(1), default=5, show_default=True, help="Runs of each side.")
 @click.option("--mbit", type=click.IntRange(1), help="Limit each host's link to this many Mbit/s.")
@@ -146,6 +195,8 @@ def main(
     python: Path,
     models: tuple[str, ...],
     sides: tuple[str, ...],
+    networks: tuple[str, ...],
+    checkout: Path | None,
     rounds: int,
     repeats: int,
     mbit: int | None,
@@ -156,10 +207,12 @@ def main(
     given = {key: value for key, value in distance.items() if value is not None}
     if given and not (mbit and "delay_ms" in given):
         raise click.UsageError("wide-area links need both --mbit and --delay-ms")
+    if mbit and networks:
+        raise click.UsageError("--network is for loopback: with --mbit, the network is always private")
     if not is_inside():
         raise click.ClickException("NVFlare listens on all interfaces: run this in a new namespace, with `unshare -rn`")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    results = []
+    ours, results = _bflnode_sides(networks or ["open"], checkout), []
     for repeat, model in product(range(repeats), models):
         with ExitStack() as stack:
             root = keep or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bflnode-bench-")))
@@ -170,7 +223,9 @@ def main(
             elif mbit:
                 hosts = stack.enter_context(limited_hosts(SITES + 1, mbit))
             folder = root.absolute() / f"{model}-{repeat}"
-            for one in compare(model, list(sides), rounds, python.absolute(), folder, hosts):
+            for one in compare(
+                model, ours, sides, rounds=rounds, environment=python.absolute(), root=folder, hosts=hosts
+            ):
                 click.echo(json.dumps({**asdict(one), "load": round(os.getloadavg()[1], 1)}), err=True)
                 results.append(one)
     if output:

@@ -118,11 +118,15 @@ def test_attack_rates_are_ranges_over_the_hospitals(tmp_path):
 
 def test_the_ratio_to_nvflare_is_paired(tmp_path):
     pairs = [("bflnode", 1), ("nvflare-tuned", 4), ("bflnode", 2), ("nvflare-tuned", 1)]
+    pairs += [("bflnode-private", 2), ("bflnode-private", 3)]
     runs = [nvflare_deployment.Measured("cnn", side, [time, time, 99], 0, []) for side, time in pairs]
 
     found = evidence_tables.nvflare([write_json(tmp_path / "cnn" / "result.json", runs)])
 
-    assert found.splitlines()[2:] == ["| small CNN, loopback | 1.5 | 2.5 | 1.12 (0.25\N{EN DASH}2.00) |"]
+    assert found.splitlines()[2:] == [
+        "| small CNN, loopback | 1.5 | 2.5 | 1.12 (0.25\N{EN DASH}2.00) |",
+        "| small CNN, loopback, private network | 2.5 | 2.5 | 1.75 (0.50\N{EN DASH}3.00) |",
+    ]
 
 
 def test_a_wide_area_round_omits_the_first(tmp_path):

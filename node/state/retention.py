@@ -241,6 +241,12 @@ class Retention:
         return entry.number < self.kept_from.get(entry.task, 0)
 
 
+def round_files(reader: StateReader, task: Hash, number: int) -> frozenset[BlobId]:
+    """The base models, updates and outputs of a learning round; none unless it is settled."""
+    settled = SETTLED.get(reader, settled_key(task, number)) if number > 0 else None
+    return frozenset(() if settled is None else (*_of_clients(settled.clients), *_of_aggregation(settled.aggregation)))
+
+
 def _files_of(task: Task) -> Collection[BlobId]:
     """What a task starts from."""
     return task_files(task.specification, task.terms).values()

@@ -479,8 +479,7 @@ class Exchange:
         return chunk
 
     async def _read_chunk(self, data: bytes, request: RangeRequest, threads: trio.CapacityLimiter) -> bytes:
-        ends = {request.index, request.index + request.count - 1}
-        if all(self._blobs.is_cached(request.blob, index) for index in ends):  # a thread costs more than the copy
+        if self._blobs.is_cached(request.blob, request.index, request.count):  # a thread costs more than the copy
             chunk = self.serve_chunk(data)
         else:
             chunk = await trio.to_thread.run_sync(self.serve_chunk, data, limiter=threads)

@@ -22,7 +22,7 @@ import trio
 
 from bflnode.consensus.chain.task import MAX_ATTEMPTS, TaskStatus
 from bflnode.consensus.chain.transaction import Slot
-from bflnode.consensus.codec.types import Hash
+from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.node.api.site_model_types import PERSONALISED
@@ -238,11 +238,21 @@ class Personaliser(Work):
                 with self._store.ledger.locked():
                     check_withdrawals(self._store, pending.entry)
                     repeat_result(path("trained"), path("new-model"))
-            keep_personal_model(self._store, slot, pending.entry, replace(files, previous_path=continued))
+            model_id = self._update_id(slot, path("new-model"))
+            keep_personal_model(self._store, slot, pending.entry, replace(files, previous_path=continued), model_id)
 
         await trio.to_thread.run_sync(keep)
         if result is not None:
             self._record(slot, result)
+
+    def _update_id(self, slot: Slot, model: Path) -> str:
+        """The id of the round's update if `model` is a hard link to it, which saves hashing it again; else empty."""
+        update = self._tools.journal.entry(slot).model
+        stored = None if update is None else self._tools.blobs.checked_path(BlobId(bytes.fromhex(update)))
+        with suppress(OSError):  # hashing reports a missing model
+            if update and stored and stored.samefile(model):
+                return update
+        return ""
 
     async def _job(
         self, task: TaskView, slot: Slot, pending: PendingPersonalisation, files: PersonalFiles

@@ -153,6 +153,7 @@ def _is_copy(own: Any, other: Any) -> bool:
 def _parameter_names(parameters: Sequence[Any]) -> list[str]:
     """A parameter does not know its module, so all live ones are searched."""
     base = sys.modules["torch"].nn.Module
+    gc.unfreeze()  # or the search would miss a module that the recipe made when it was imported
     names = {
         id(one): f"{type(module).__name__}.{name}"
         for module in gc.get_objects()

@@ -92,6 +92,6 @@ def _file_id(path: Path) -> str:
         return manifest_of(iter(partial(file.read, _PIECE_BYTES), b"")).id.hex()
 
 
-def model_path(home: Home, kind: str, task: str, number: int, source: Path) -> Path:
-    """The path for storing the file `source` as a round's model."""
-    return home.own_models.absolute() / f"{task}.{number}.{_file_id(source)}.{_SUFFIXES[kind]}"
+def model_path(home: Home, kind: str, task: str, number: int, source: Path, file_id: str = "") -> Path:
+    """The path for storing the file `source` as a round's model. The file is hashed unless its id is given."""
+    return home.own_models.absolute() / f"{task}.{number}.{file_id or _file_id(source)}.{_SUFFIXES[kind]}"

@@ -1,5 +1,6 @@
 """An own `train` gets the user's data objects, and the warnings and errors around it name what the user can change."""
 
+import gc
 import os
 import traceback
 
@@ -203,6 +204,7 @@ def test_parameters_that_are_trained_outside_the_model_are_named(config, tmp_pat
         return warnings_in(capsys.readouterr().err)
 
     assert warnings_of(descend) == warnings_of(on_a_copy) == []
+    gc.freeze()  # as the runner does with all that a recipe makes when it is imported
     (warning,) = warnings_of(with_criterion)
     assert warning.startswith("training changes parameters outside the model: Centres.centres, one of shape (2,).")
 

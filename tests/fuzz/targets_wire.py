@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import numpy as np
 import trio
+from libp2p.io.exceptions import IOException
 from libp2p.stream_muxer.exceptions import MuxedStreamEOF
 
 from bflnode.consensus.chain.block import (
@@ -59,6 +60,7 @@ from bflnode.node.p2p.messages import (
     RangeRequest,
     hello_payload,
 )
+from bflnode.node.p2p.transport.records import LargeCipher, RecordReader
 from bflnode.node.p2p.transport.streams import MAX_REQUEST_BYTES, FrameStream, TransportError, framed
 from bflnode.node.p2p.transport.yamux import YamuxStream
 from bflnode.node.runtime.presence import LinkReport, LinkReports
@@ -285,6 +287,20 @@ def _frames(data: bytes) -> bytes:
     return b"".join(framed(frame) for frame in trio.run(read))
 
 
+def _sealed_records(contents):
+    cipher = LargeCipher(bytes(32), b"")
+    return b"".join(part for content in contents for part in cipher.seal(content))
+
+
+def _records(data):
+    """What is accepted of a connection's bytes is their start, and the rest is held."""
+    reader, view = RecordReader(LargeCipher(bytes(32), b"")), memoryview(data)
+    contents = [one for start in range(0, len(data), 61) for one in reader.feed(view[start : start + 61])]
+    accepted = _sealed_records(contents)
+    assert len(data) - len(accepted) - reader.held_bytes in (0, LargeCipher.length_bytes)
+    return accepted + data[len(accepted) :]
+
+
 def wire_targets() -> dict[str, Target]:
     """By name."""
     harness, first = chain(), replace(blocks()[0], transactions=())
@@ -355,6 +371,9 @@ def wire_targets() -> dict[str, Target]:
             decode=_update,
             refusals=(InvalidWeights,),
             seeds=lambda: [encoded(_UPDATES, {name: 2 * own for name, own in _TENSORS.items()}, _TENSORS)],
+        ),
+        "records": Target(
+            decode=_records, refusals=(IOException,), seeds=lambda: [_sealed_records([b"", b"abc", b"x" * 300])]
         ),
         "frames": Target(
             decode=_frames,

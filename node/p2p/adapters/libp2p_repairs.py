@@ -44,6 +44,7 @@ from bflnode.node.p2p.transport.failures import LIBRARY_FAILURES
 from bflnode.node.p2p.transport.gate import Gate
 from bflnode.node.p2p.transport.libp2p_streams import reset_stream
 from bflnode.node.p2p.transport.memory import ConnectionMemory
+from bflnode.node.p2p.transport.records import LARGE_RECORDS_PROTOCOL, has_aes_instructions
 from bflnode.node.p2p.transport.yamux import MAX_INBOUND_STREAMS
 
 from .libp2p_connections import RepairedSwarm
@@ -389,8 +390,9 @@ def build_host(settings: HostSettings, complain: Complaint) -> GuardedHost:
         inbound_upgrade_timeout=NEGOTIATION_TIMEOUT_S,
         outbound_upgrade_timeout=NEGOTIATION_TIMEOUT_S,
     )
+    muxers = [LARGE_RECORDS_PROTOCOL, YAMUX_PROTOCOL_ID] if has_aes_instructions() else [YAMUX_PROTOCOL_ID]
     upgrader = Upgrader(
-        {TProtocol(NOISE_PROTOCOL_ID): noise}, {TProtocol(YAMUX_PROTOCOL_ID): Yamux}, NEGOTIATION_TIMEOUT_S
+        {TProtocol(NOISE_PROTOCOL_ID): noise}, {TProtocol(muxer): Yamux for muxer in muxers}, NEGOTIATION_TIMEOUT_S
     )
     upgrader.network_key = settings.network_key
     upgrader.memory = settings.memory

@@ -12,6 +12,7 @@ from libp2p.transport.exceptions import MuxerUpgradeFailure
 from libp2p.transport.upgrader import TransportUpgrader
 
 from bflnode.node.p2p.transport.memory import ConnectionMemory
+from bflnode.node.p2p.transport.records import LARGE_RECORDS_PROTOCOL
 from bflnode.node.p2p.transport.yamux import YamuxConnection
 
 MAX_READ_BYTES = 64 * 1024
@@ -82,11 +83,13 @@ class Upgrader(TransportUpgrader):
         return await super().upgrade_security(whole, *arguments, **options)
 
     async def upgrade_connection(self, conn: ISecureConn, peer_id: ID) -> IMuxedConn:
-        """Negotiate yamux."""
+        """Negotiate yamux, and the format of its records."""
         try:
-            await self.muxer_multistream.select_transport(conn)
+            muxers = self.muxer_multistream
+            protocol, _ = await muxers._selector.select(conn, conn.is_initiator, muxers.negotiate_timeout)
         except (MultiselectError, MultiselectClientError) as error:
             raise MuxerUpgradeFailure("the peer doesn't speak yamux") from error
-        connection = YamuxConnection(conn, peer_id, is_initiator=conn.is_initiator)
+        is_large = protocol == LARGE_RECORDS_PROTOCOL
+        connection = YamuxConnection(conn, peer_id, is_initiator=conn.is_initiator, has_large_records=is_large)
         connection.memory = self.memory
         return connection

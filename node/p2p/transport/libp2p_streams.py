@@ -30,10 +30,10 @@ def _library_error(error: Exception) -> StreamError:
     return StreamEOF(str(error)) if isinstance(error, MuxedStreamEOF) else StreamError(str(error))
 
 
-async def write_fully(stream: INetStream, data: bytes) -> None:
-    """Write all bytes, waiting for the reader [7]. One writer at a time."""
+async def write_fully(stream: INetStream, data: bytes, head: bytes = b"") -> None:
+    """Write all of `head + data`, waiting for the reader [7]. One writer at a time."""
     try:  # a context manager would cost as much as a small write
-        await muxed(stream).write(data)
+        await muxed(stream).write(data, head)
     except (MuxedStreamError, MuxedConnError) as error:
         raise _library_error(error) from error
 

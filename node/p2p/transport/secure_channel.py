@@ -1,34 +1,28 @@
 """The bytes of one connection once Noise has agreed on its keys: encrypted and sent, received and decrypted.
 
 What is sent goes to the system at once, as far as it takes it, without a task that waits for its turn; only the rest
-waits for `write_waiting`. The handshake before is the library's, what the bytes mean is `yamux`'s business.
-
-    [2 bytes: length][ChaCha20-Poly1305: at most 65,519 bytes and a tag of 16]
-
-In a private network all of it is encrypted once more.
+waits for `write_waiting`. The handshake before is the library's, the encryption is in `records`, and what the bytes
+mean is `yamux`'s business.
 """
 
 import os
 import threading
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 import trio
-from cryptography.exceptions import InvalidTag
 from libp2p.abc import ISecureConn
 from libp2p.io.exceptions import IOException
 from libp2p.security.pnet.psk_conn import PskConn
 
-LENGTH_BYTES = 2
-
-MAX_PLAIN_BYTES = 65_535 - 16
-"""Of a message of Noise: its length has two bytes, and its tag 16."""
+from .congestion import UnsentLimit
+from .records import MAX_PLAIN_BYTES, LargeCipher, NoiseCipher, RecordCipher, RecordReader
 
 WAITING_BYTES = 256 * 1024
 """With more than this on their way to the system, writers wait."""
 
-RECEIVED = bytearray(640 * 1024)
-"""The receive buffer of the main thread. It holds the start of a message from the last read, and two model chunks."""
+RECEIVED = bytearray(1280 * 1024)
+"""The receive buffer of the main thread. It holds a range of model chunks."""
 
 
 class _ReceiveBuffer(threading.local):
@@ -47,17 +41,29 @@ class SecureChannel:
 
     Args:
         secured: a connection after its handshake, of which nobody else reads or writes.
+        has_large_records: whether both sides have agreed on them.
+
+    Attributes:
+        max_plain_bytes: the content of one record.
     """
 
-    def __init__(self, secured: ISecureConn) -> None:
+    def __init__(self, secured: ISecureConn, *, has_large_records: bool = False) -> None:
         session: Any = secured
         noise = session.conn.noise_state.noise_protocol
-        self._encrypt, self._decrypt = noise.cipher_state_encrypt, noise.cipher_state_decrypt
         connection = session.conn.read_writer.read_write_closer
-        self._outer: Any = connection if isinstance(connection, PskConn) else None
-        tcp = connection if self._outer is None else connection.inner
+        outer: Any = connection if isinstance(connection, PskConn) else None
+        self._cipher: RecordCipher
+        if has_large_records:
+            network_key = outer._psk if outer else b""
+            self._cipher = LargeCipher(noise.cipher_state_encrypt.k, network_key)
+            self._reader = RecordReader(LargeCipher(noise.cipher_state_decrypt.k, network_key))
+        else:
+            self._cipher = NoiseCipher(noise.cipher_state_encrypt, outer and outer.write_cipher)
+            self._reader = RecordReader(NoiseCipher(noise.cipher_state_decrypt, outer and outer.read_cipher))
+        self.max_plain_bytes = self._cipher.max_plain_bytes
+        tcp = connection if outer is None else connection.inner
         self._socket: trio.socket.SocketType = tcp.stream.stream.socket
-        self._begun = b""
+        self._unsent_limit = UnsentLimit(self._socket)
         self._waiting = bytearray()
         self._filled = trio.Event()
         self._emptied = trio.Event()
@@ -68,37 +74,38 @@ class SecureChannel:
         """What the system hasn't taken yet."""
         return len(self._waiting)
 
-    def send(self, data: bytes) -> None:
-        """Send bytes after all that were sent before.
+    @property
+    def held_bytes(self) -> int:
+        """`waiting_bytes`, and what has arrived of an unfinished record."""
+        return len(self._waiting) + self._reader.held_bytes
+
+    def send_all(self, pieces: Iterable[bytes]) -> None:
+        """Send a few pieces after all earlier ones, as a record each, with one system call: each call wakes the peer.
 
         Raises:
             IOException: the connection is closed.
         """
-        self.send_all([data])
-
-    def send_all(self, pieces: Iterable[bytes]) -> None:
-        """Like `send` for each piece, with one system call: each call also wakes the peer."""
         parts: list[bytes] = []
         for piece in pieces:
-            for start in range(0, len(piece), MAX_PLAIN_BYTES):
-                message = self._encrypt.encrypt_with_ad(None, piece[start : start + MAX_PLAIN_BYTES])
-                parts += (len(message).to_bytes(LENGTH_BYTES, "big"), message)
-        sealed = b"".join(parts)
-        if self._outer is not None:
-            sealed = self._outer.write_cipher.encrypt(sealed)
-        written = 0 if self._waiting else self._write(sealed)
-        if written < len(sealed):
-            self._waiting += memoryview(sealed)[written:]
-            self._filled.set()
+            for start in range(0, len(piece), self.max_plain_bytes):
+                parts += self._cipher.seal(piece[start : start + self.max_plain_bytes])
+        written = 0 if self._waiting else self._write(parts)
+        for part in parts:
+            if written < len(part):
+                self._waiting += memoryview(part)[written:]
+                self._filled.set()
+            written = max(0, written - len(part))
 
-    def _write(self, data: bytes | bytearray) -> int:
+    def _write(self, parts: Sequence[bytes | bytearray]) -> int:
         """Hand bytes to the system; how many it took."""
         try:
-            return os.write(self._socket.fileno(), data)
+            written = os.writev(self._socket.fileno(), parts)
         except BlockingIOError:
             return 0
         except OSError as error:
             raise IOException(f"the connection is closed: {error.strerror}") from error
+        self._unsent_limit.note_written(written)
+        return written
 
     async def write_waiting(self, timeout_s: float) -> None:
         """Write what the system didn't take at once, until cancelled.
@@ -111,7 +118,7 @@ class SecureChannel:
             while self._waiting:
                 with trio.move_on_after(timeout_s) as patience:
                     await trio.lowlevel.wait_writable(self._socket)
-                written = self._write(self._waiting)  # a slow link makes room long before the socket is writable
+                written = self._write([self._waiting])  # a slow link makes room long before the socket is writable
                 if patience.cancelled_caught and not written:
                     raise IOException(f"the peer accepted no data for {timeout_s:g} s")
                 del self._waiting[:written]
@@ -130,47 +137,28 @@ class SecureChannel:
         self._waiting.clear()
         self._emptied.set()
 
-    async def receive(self) -> bytes:
-        """The next decrypted bytes, at least one; none at the end. Raises as `receive_all`."""
-        return b"".join(await self.receive_all())
+    async def receive_all(self) -> list[bytes] | None:
+        """The contents of the next records; None at the end.
 
-    async def receive_all(self) -> list[bytes]:
-        """The next decrypted messages, with at least one byte; none at the end.
+        The list is empty each time that a large record has grown by the size of a Noise message. On a slow link, that
+        shows that the peer is alive.
 
         Raises:
             IOException: the connection broke, or what came is forged.
         """
+        steps = self._reader.held_bytes // MAX_PLAIN_BYTES
         while self._socket.fileno() >= 0:
             await trio.lowlevel.wait_readable(self._socket)
-            buffer, begun = memoryview(_buffer.data), len(self._begun)
+            buffer = memoryview(_buffer.data)
             try:
-                size = os.readv(self._socket.fileno(), [buffer[begun:]])
+                size = os.readv(self._socket.fileno(), [buffer])
             except BlockingIOError:
                 continue
             except OSError as error:
                 raise IOException(f"the connection broke: {error.strerror}") from error
             if not size:
-                return []
-            buffer[:begun] = self._begun
-            if self._outer is not None:
-                self._outer.read_cipher.decrypt(fresh := buffer[begun : begun + size], output=fresh)
-            messages = self._opened(buffer[: begun + size])
-            if any(messages):
+                return None
+            messages = self._reader.feed(buffer[:size])
+            if any(messages) or self._reader.held_bytes // MAX_PLAIN_BYTES > steps:
                 return messages
-        return []
-
-    def _opened(self, data: memoryview) -> list[bytes]:
-        """The whole messages in it, decrypted; what has only begun is kept."""
-        messages, position = [], 0
-        while len(data) >= position + LENGTH_BYTES:
-            start = position + LENGTH_BYTES
-            end = start + int.from_bytes(data[position:start], "big")
-            if len(data) < end:
-                break
-            try:
-                messages.append(self._decrypt.decrypt_with_ad(None, data[start:end]))
-            except InvalidTag as error:
-                raise IOException("a message is forged") from error
-            position = end
-        self._begun = bytes(data[position:])
-        return messages
+        return None

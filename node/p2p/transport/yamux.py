@@ -32,7 +32,8 @@ from multiaddr import Multiaddr
 
 from .failures import LIBRARY_FAILURES, shielded
 from .memory import ConnectionMemory
-from .secure_channel import MAX_PLAIN_BYTES, SecureChannel
+from .records import MAX_PLAIN_BYTES
+from .secure_channel import SecureChannel
 
 logger = logging.getLogger(__name__)
 
@@ -46,10 +47,10 @@ PROTOCOL_ERROR = 1
 YAMUX_HEADER_BYTES = HEADER.size
 
 MAX_DATA_BYTES = MAX_PLAIN_BYTES - YAMUX_HEADER_BYTES
-"""Sent in one frame: it fits one message of Noise."""
+"""A frame with this much data fits one message of Noise. A longer write counts as large."""
 
-FRAMES_PER_WRITE = 6
-"""Frames that are encrypted and written together, while they are in the processor's cache."""
+BYTES_PER_WRITE = 6 * MAX_DATA_BYTES
+"""Frames are encrypted and written together up to about this size, while they are in the processor's cache."""
 
 READ_SIZE = 256 * 1024
 """The window with which each stream begins, by the specification."""
@@ -235,15 +236,17 @@ class YamuxStream(IMuxedStream):
         self.send_window += increment
         self._room.tell()
 
-    async def write(self, data: bytes) -> None:
-        """Send bytes, waiting for the reader as long as it goes on reading.
+    async def write(self, data: bytes, head: bytes = b"") -> None:
+        """Send `head + data`, waiting for the reader as long as it goes on reading.
 
         Raises:
             MuxedStreamClosed, MuxedStreamReset: the stream is over, or the peer read nothing for `WINDOW_PATIENCE_S`.
         """
         if len(data) > MAX_DATA_BYTES and self._connection.is_congested:
             await self._connection.wait_for_turn(len(data))
-        position = self._write_now(data, 0)
+        if not data or len(head) + len(data) > min(self.send_window, self._connection.max_data_bytes):
+            data, head = head + data, b""  # only a single frame saves this copy
+        position = self._write_now(data, 0, head)
         if position < len(data):
             self._connection.hold(COPIES * len(data))
             try:
@@ -257,22 +260,23 @@ class YamuxStream(IMuxedStream):
                 self._connection.hold(-COPIES * len(data))
         await self._connection.wait_for_room()
 
-    def _write_now(self, data: bytes, position: int) -> int:
-        """Send what the window has room for, from a position on; gives the next one."""
+    def _write_now(self, data: bytes, position: int, head: bytes = b"") -> int:
+        """Send what the window has room for, from a position on; gives the next one. With a `head`, all must fit."""
         if self.is_reset:
             raise MuxedStreamReset("the stream was reset")
         if self.is_send_closed:
             raise MuxedStreamClosed("the stream is closed for sending")
-        frames = []
+        frames, sent = [], position
         while position < len(data) and self.send_window > 0:
-            piece = memoryview(data)[position : position + min(self.send_window, MAX_DATA_BYTES)]
-            self.send_window -= len(piece)
+            piece = memoryview(data)[position : position + min(self.send_window, self._connection.max_data_bytes)]
+            size = len(head) + len(piece)
+            self.send_window -= size
             position += len(piece)
             flags, self._flags = self._flags, 0
-            frames.append(HEADER.pack(0, DATA, flags, self.stream_id, len(piece)) + piece)
-            if len(frames) == FRAMES_PER_WRITE:
+            frames.append(HEADER.pack(0, DATA, flags, self.stream_id, size) + head + piece)
+            if position - sent >= BYTES_PER_WRITE:
                 self._connection.send_frames(frames)
-                frames = []
+                frames, sent = [], position
         if frames:
             self._connection.send_frames(frames)
         return position
@@ -354,10 +358,13 @@ class YamuxConnection(IMuxedConn):
         streams: those that are open, by id.
         memory: what bounds all connections together; None for no bound.
         unread_bytes: what has come on all streams and nobody has read.
+        max_data_bytes: sent in one frame, which fills one record.
         on_close: called once the connection has ended.
     """
 
-    def __init__(self, secured_conn: ISecureConn, peer_id: ID, is_initiator: bool) -> None:
+    def __init__(
+        self, secured_conn: ISecureConn, peer_id: ID, is_initiator: bool, *, has_large_records: bool = False
+    ) -> None:
         self.secured_conn = secured_conn
         self.peer_id = peer_id
         self.streams: dict[int, YamuxStream] = {}
@@ -369,7 +376,8 @@ class YamuxConnection(IMuxedConn):
         self.event_closed = trio.Event()
         self._is_initiator = is_initiator
         self._next_id = 1 if is_initiator else 2
-        self._channel = SecureChannel(secured_conn)
+        self._channel = SecureChannel(secured_conn, has_large_records=has_large_records)
+        self.max_data_bytes = self._channel.max_plain_bytes - YAMUX_HEADER_BYTES
         self._new, self._to_accept = trio.open_memory_channel[YamuxStream](MAX_NEW_STREAMS)
         self._large_writes = trio.Lock()
         self._header = b""
@@ -432,10 +440,13 @@ class YamuxConnection(IMuxedConn):
     async def _receive(self) -> None:
         try:
             self._take(self._channel.unread)
-            while messages := await self._channel.receive_all():
+            while (messages := await self._channel.receive_all()) is not None:
                 self._was_heard = True
-                for message in messages:
-                    self._take(message)
+                messages.reverse()
+                while messages:  # an idle connection must not keep its last record in memory
+                    self._take(messages.pop())
+                if self._channel.held_bytes:
+                    self.hold(0)
         except LIBRARY_FAILURES as failure:
             logger.debug("connection to %s: %r", self.peer_id, failure)
         self.abandon()
@@ -587,7 +598,7 @@ class YamuxConnection(IMuxedConn):
     @property
     def held_bytes(self) -> int:
         """Bytes that nobody has read, and those of frames on their way in and out."""
-        return self.unread_bytes + self._passing_bytes + self._channel.waiting_bytes
+        return self.unread_bytes + self._passing_bytes + self._channel.held_bytes
 
     def hold(self, size_bytes: int) -> None:
         """A frame holds so much more memory, or less.

@@ -4,12 +4,14 @@ import socket
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
 
 from bflnode.node.diagnosis import congestion
 from bflnode.node.diagnosis.checks import CheckResult
+from bflnode.node.p2p.transport import congestion as tcp_options
 from bflnode.node.p2p.transport.congestion import tune_socket
 from tests.partitions import namespaces
 
@@ -66,3 +68,17 @@ def test_doctor_names_the_step_that_permits_bbr(tmp_path, monkeypatch, default, 
     [check] = congestion.congestion_checks()
     assert check.verdict is verdict
     assert text in check.text + check.advice
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_NOTSENT_LOWAT"), reason="this Python lacks the option")
+def test_the_limit_on_unsent_data_follows_the_rate(monkeypatch):
+    clock, limits = SimpleNamespace(now_s=0.0), []
+    monkeypatch.setattr(tcp_options, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+    with socket.socket() as connection:
+        limit = tcp_options.UnsentLimit(connection)
+        for size_bytes, seconds in [(2**22, 0.001), (2**21, 0.001), (2**21, 0.249), (1000, 0.5), (1000, 0.6)]:
+            clock.now_s += seconds
+            limit.note_written(size_bytes)
+            limits.append(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT))
+
+    assert limits == [2**21, 2**21, int(2**24 * 0.03), int(2**24 * 0.03), 128 * 1024]

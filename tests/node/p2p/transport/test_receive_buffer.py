@@ -4,7 +4,7 @@ import threading
 
 import trio
 
-from bflnode.node.p2p.transport.secure_channel import SecureChannel
+from bflnode.node.p2p.transport.records import RecordReader
 from tests.node.networks import echo_works, pair
 
 
@@ -14,7 +14,7 @@ async def echo_once():
 
 
 async def test_another_thread_does_not_overwrite_received_bytes(monkeypatch):
-    decrypt, seen = SecureChannel._opened, []
+    decrypt, seen = RecordReader.feed, []
 
     def decrypt_after_another_thread(channel, data):
         if not seen:
@@ -26,7 +26,7 @@ async def test_another_thread_does_not_overwrite_received_bytes(monkeypatch):
             data[:] = seen[0]
         return decrypt(channel, data)
 
-    monkeypatch.setattr(SecureChannel, "_opened", decrypt_after_another_thread)
+    monkeypatch.setattr(RecordReader, "feed", decrypt_after_another_thread)
     await echo_once()
 
     before, after = seen

@@ -13,9 +13,10 @@ from bflnode.node.p2p.transport.yamux import ACK, DATA, FIN, HEADER, READ_SIZE, 
 class Wire:
     """Stands for a secure channel: keeps what is sent."""
 
-    def __init__(self, _secured: object = None) -> None:
+    def __init__(self, _secured: object = None, **_options: object) -> None:
         self.unread = b""
-        self.waiting_bytes = 0
+        self.waiting_bytes = self.held_bytes = 0
+        self.max_plain_bytes = yamux.MAX_PLAIN_BYTES
         self.sent: list[tuple[int, int, int, int, bytes]] = []
 
     def send_all(self, frames: list[bytes]) -> None:
@@ -49,6 +50,17 @@ async def test_a_stream_costs_nothing_until_something_is_written(monkeypatch: py
     await stream.write(b"one")
     await stream.write(b"two")
     assert wire.sent == [(DATA, SYN, 1, 3, b"one"), (DATA, 0, 1, 3, b"two")]
+
+
+async def test_a_head_precedes_its_data_and_counts_against_the_window(monkeypatch):
+    connection, wire = connection_of(monkeypatch)
+    stream, large = await connection.open_stream(), bytes(yamux.MAX_DATA_BYTES)
+    for data in (b"", b"body", large):
+        await stream.write(data, b"head")
+
+    assert [one[4] for one in wire.sent] == [b"head", b"headbody", b"head" + large[4:], large[:4]]
+    assert [one[3] for one in wire.sent] == [4, 8, len(large), 4]
+    assert stream.send_window == READ_SIZE - 16 - len(large)
 
 
 async def test_frames_that_come_byte_by_byte_are_understood(monkeypatch: pytest.MonkeyPatch) -> None:

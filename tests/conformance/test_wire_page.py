@@ -37,6 +37,7 @@ from bflnode.node.p2p import messages
 from bflnode.node.p2p.notices import NOTICE
 from bflnode.node.p2p.transport import streams
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
+from bflnode.node.p2p.transport.records import LARGE_RECORDS_PROTOCOL
 from bflnode.node.p2p.transport.streams import framed
 from bflnode.node.tasks.publish import seal_validation
 from tests.consensus.economy.test_repetition import REPEATING
@@ -75,6 +76,7 @@ def test_the_page_names_exactly_the_protocols_that_there_are() -> None:
         messages.FINALS,
         messages.SNAPSHOTS_IN_PARTS,
         NOTICE,
+        LARGE_RECORDS_PROTOCOL,
     }
 
 

@@ -9,6 +9,7 @@ from numpy.typing import NDArray
 from torch import nn
 
 from bflnode.fl.models.batches import Tree, map_tensors
+from bflnode.fl.support.threads import single_threaded_openmp
 
 _AUTOCAST_DEVICES = ("cpu", "cuda", "mps", "xpu")
 
@@ -19,6 +20,14 @@ def prediction_mode() -> Iterator[None]:
     with ExitStack() as modes, torch.inference_mode(False), torch.no_grad():
         for device in filter(torch.is_autocast_enabled, _AUTOCAST_DEVICES):
             modes.enter_context(torch.autocast(device, enabled=False))
+        yield
+
+
+@contextmanager
+def single_threaded_torch() -> Iterator[None]:
+    """Run torch's kernels on the calling thread. `torch.set_num_threads` would also affect the caller's new threads."""
+    torch.get_num_threads()  # torch sets a thread's count on first use, which would undo the limit
+    with single_threaded_openmp("torch"):
         yield
 
 

@@ -5,7 +5,7 @@ Importing this imports torch. How its file is read is in `model_file`.
 
 import logging
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
 from itertools import chain
 from typing import Any
@@ -34,7 +34,7 @@ from ._memory_images import as_batch, image_batch
 from ._model_base import ModelBase
 from ._preparation import is_recorded
 from ._raw_images import TransformedImages
-from ._torch_modes import as_array, prediction_mode
+from ._torch_modes import as_array, prediction_mode, single_threaded_torch
 from .blocks import _in_stream, in_blocks
 from .given_inputs import array_tensor, is_text_table, looks_like_file
 from .unlabelled import takes_text
@@ -250,7 +250,8 @@ class LoadedModel(ModelBase, nn.Module):
             self._check_shape(tensor)
         if tensor is inputs:
             self._warn_if_unscaled(tensor, "tensor")
-        with prediction_mode():
+        has_small_kernels = self._gam is not None or self._trees is not None
+        with prediction_mode(), single_threaded_torch() if has_small_kernels else nullcontext():
             logits: torch.Tensor = in_blocks(self, tensor)
         return logits
 

@@ -1,5 +1,6 @@
 """A loaded model's probabilities do not depend on the caller's torch modes, or on the device."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from dataclasses import replace
 
@@ -13,7 +14,9 @@ from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.serving.loaded_loop_model import LoadedLoopModel
 from bflnode.fl.tensors.weights import serialize
 from bflnode.models import SklearnEstimator
+from tests.fl.models.gam_models import schema_of
 from tests.fl.recipes.tiny import tiny_spec
+from tests.fl.serving.table_files import COLUMNS, write_model, write_table
 from tests.fl.serving.test_loaded_model import model_file
 from tests.fl.train.test_own_contract import Task, X, Y, _restored_determinism, mlp  # noqa: F401 - a fixture
 from tests.strict_gpu import StrictGpu
@@ -101,3 +104,21 @@ def test_scikit_learn_can_give_a_loop_model_arrays(tmp_path):
     estimator, labels = SklearnEstimator(loop_model(tmp_path)), np.array(["no", "yes"])[Y]
     assert estimator.score(X.numpy(), labels) == 1
     assert permutation_importance(estimator, X.numpy(), labels, n_repeats=1).importances.shape == (4, 1)
+
+
+@pytest.mark.parametrize(("name", "threads"), [("gam", 1), ("trees", 1), ("mlp", 2)])
+def test_lookup_models_predict_on_one_thread_and_leave_the_callers_setting(tmp_path, request, name, threads):
+    model = bflnode.load_model(write_model(tmp_path / "model.safetensors", name, schema_of(2, COLUMNS)))
+    table, before, seen = write_table(tmp_path / "new.csv", 20, is_tidy=True), torch.get_num_threads(), []
+    model.classifier.register_forward_hook(lambda *_: seen.append(torch.get_num_threads()))
+    request.addfinalizer(lambda: torch.set_num_threads(before))
+    torch.set_num_threads(2)
+
+    def predict():
+        model.predict(table)
+        seen.append(torch.get_num_threads())
+
+    predict()
+    with ThreadPoolExecutor(1) as pool:  # as in a web server
+        pool.submit(predict).result()
+    assert seen == [threads, 2] * 2

@@ -5,7 +5,7 @@ The choice is made by cross-validation on the training rows, so the test rows gi
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from functools import cache, partial
+from functools import partial
 from importlib.util import find_spec
 from math import sqrt
 from typing import Any
@@ -23,7 +23,8 @@ from bflnode.fl.scoring.verdict import Measured
 from bflnode.fl.sums.heads import blend
 from bflnode.fl.sums.local import local_only
 from bflnode.fl.sums.scoring import BLOCK_ROWS, linear_outputs
-from bflnode.fl.tensors.weights import Tensors, read_table, serialize
+from bflnode.fl.support.threads import single_threaded_openmp
+from bflnode.fl.tensors.weights import Tensors, parse, read_table, serialize
 
 from .baseline_trees import storable_settings, tree_tensors
 
@@ -100,11 +101,15 @@ class Baseline:
         return ScoredBaseline(Scored.of(self.linear(test.inputs), test), boosting, self.note)
 
 
-def fit_baseline(train: LabelledData, *, is_blended: bool = False, boosts_small_sites: bool = False) -> Baseline:
+def fit_baseline(
+    train: LabelledData, *, is_blended: bool = False, boosts_small_sites: bool = False, known: bytes = b""
+) -> Baseline:
     """The baseline for a site's training rows; the same in every call.
 
     With `is_blended` the rows are embeddings, and the baseline is the site's blend without the global head.
     With `boosts_small_sites`, boosting is tried from `SMALL_SITE_UNITS` on.
+    `known` are the `weights` of an earlier call with these rows. They replace the cross-validation and the boosting,
+    so the result has no `losses`.
     """
     tensors = blend.local_only(train) if is_blended else local_only(train)
     linear = Baseline(partial(linear_outputs, tensors), weights=serialize(tensors))
@@ -114,6 +119,10 @@ def fit_baseline(train: LabelledData, *, is_blended: bool = False, boosts_small_
         return replace(linear, note=f"boosting was not tried, because {obstacle}")
     sample = sampled(train, MAX_CELLS)
     note = f"boosting used {len(sample):,} of {len(train):,} training rows" if len(sample) < len(train) else ""
+    if known == linear.weights:
+        return replace(linear, note=note)
+    if known and _forest_shape(known) is not None:
+        return Baseline(linear.linear, partial(forest.forest_outputs, parse(known, read_table(known))), note, known)
     folds = validation_folds(sample)
     iterations, losses = tuned_boosting(folds)
     linear_losses = validation_losses(fit_linear, folds)
@@ -153,12 +162,16 @@ def on_all_rows(
 
 def baseline_network(task: Architecture, weights: bytes) -> Architecture:
     """The `linear` or `trees` architecture of a fitted baseline's weights, for a task with any architecture."""
-    shapes = {spec.name: spec.shape for spec in read_table(weights).tensors}
     sizes = f"{'x'.join(map(str, task.input_shape))}/{task.classes}"
-    if "splits.column" not in shapes:
+    if (shape := _forest_shape(weights)) is None:
         return architecture(f"linear/{sizes}")
-    trees, nodes = shapes["splits.column"]
+    trees, nodes = shape
     return architecture(f"{forest.TREES}/{sizes}/{trees}x{nodes.bit_length()}")
+
+
+def _forest_shape(weights: bytes) -> tuple[int, ...] | None:
+    """The numbers of trees and of nodes per tree; None for another kind of model."""
+    return next((spec.shape for spec in read_table(weights).tensors if spec.name == "splits.column"), None)
 
 
 def fit_linear(train: LabelledData) -> ModelFunction:
@@ -245,7 +258,7 @@ class _Boosting:
         if self._model is not None:
             settings = storable_settings(iterations, forest.score_count(self._classes))
             outcomes = (self._outcomes - self._centre) / self._scale if self._classes == 1 else self._outcomes
-            with _one_thread():
+            with single_threaded_openmp("sklearn"):
                 self._model.set_params(**settings).fit(self._rows, outcomes)
         return self._outputs
 
@@ -269,7 +282,7 @@ class _Boosting:
 
     def _outputs(self, inputs: Inputs) -> Outputs:
         outputs = np.zeros((len(inputs), self._classes))
-        with _one_thread():
+        with single_threaded_openmp("sklearn"):
             for start in range(0, len(inputs), BLOCK_ROWS):
                 block = as_float(inputs[start : start + BLOCK_ROWS])
                 self._predict(block.reshape(len(block), -1)[:, self._varies], outputs[start : start + BLOCK_ROWS])
@@ -286,15 +299,3 @@ class _Boosting:
             outputs[:] = np.bincount(self._outcomes.astype(np.int64), minlength=self._classes) / len(self._outcomes)
         else:
             outputs[:, self._model.classes_] = self._model.predict_proba(rows)
-
-
-def _one_thread() -> Any:
-    """OpenMP's threads wait for each other by spinning, which is very slow beside a busy node."""
-    return _thread_pools().limit(limits=1, user_api="openmp")
-
-
-@cache
-def _thread_pools() -> Any:
-    from threadpoolctl import ThreadpoolController
-
-    return ThreadpoolController()

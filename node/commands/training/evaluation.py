@@ -375,8 +375,28 @@ def _compare(
     if tuned is None and found["has_prior"]:
         tuned = choose_predictor(home, found, True, None, ignore).function()(samples.inputs)
     boosts_small_sites = found.get("boosts_small_sites", False)
-    baseline = fit_baseline(dataset.train, is_blended=predictor.is_blended, boosts_small_sites=boosts_small_sites)
+    baseline = fit_baseline(
+        dataset.train,
+        is_blended=predictor.is_blended,
+        boosts_small_sites=boosts_small_sites,
+        known=_scored_baseline(home, found),
+    )
     return baseline.compare(samples, shared, tuned)
+
+
+def _scored_baseline(home: "Home", found: "learning_types.Model") -> bytes:
+    """The weights of the local-only model that the node has fitted to the dataset's current version; else empty."""
+    from bflnode.node.operations.errors import OperationError
+    from bflnode.node.operations.results import site_weights
+
+    if (site := found.get("site")) is None or site["status"] != "scored":  # scores lapse when the dataset changes
+        return b""
+    try:
+        stored = site_weights(home, found, LOCAL_ONLY)
+    except OperationError:  # a damaged file is fitted again
+        return b""
+    scored = [one["id"] for one in site["scores"] if one["kind"] == LOCAL_ONLY]
+    return stored[1] if stored is not None and stored[0].id in scored else b""
 
 
 def _measure_own(

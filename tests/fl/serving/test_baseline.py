@@ -36,6 +36,21 @@ def test_the_better_model_is_chosen(classes, interacts, name):
     assert fit_baseline(rows_of(800, 0, classes, interacts=interacts)).name == name
 
 
+@pytest.mark.parametrize("classes", [1, 2, 3])
+@pytest.mark.parametrize("interacts", [True, False])
+def test_known_weights_give_the_same_baseline_without_boosting(monkeypatch, classes, interacts):
+    train, test = (rows_of(400, seed, classes, interacts=interacts) for seed in (0, 1))
+    fitted = fit_baseline(train)
+    monkeypatch.delattr(baseline, "_Boosting")
+    again, shared = fit_baseline(train, known=fitted.weights), fitted.linear(test.inputs)
+    assert (again.weights, again.compare(test, shared, None)) == (fitted.weights, fitted.compare(test, shared, None))
+
+
+def test_a_linear_model_of_other_rows_is_not_taken_as_known():
+    train = rows_of(400, 0)
+    assert fit_baseline(train, known=fit_baseline(rows_of(30, 1)).weights).name == "boosting"
+
+
 def test_reports_show_boosting_while_the_released_keys_keep_the_linear_model():
     test, fitted = rows_of(400, 1), fit_baseline(rows_of(800, 0))
     shared = fitted.linear(test.inputs)

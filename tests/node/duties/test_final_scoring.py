@@ -16,6 +16,8 @@ import trio
 import bflnode
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.fl.data.samples import as_float, load_shard
+from bflnode.fl.serving import baseline
+from bflnode.fl.serving.baseline import fit_baseline
 from bflnode.node.api.comparison_text import lead_text, score_and_baseline, verdict_text
 from bflnode.node.api.errors import ForbiddenError, InspectionError, ParameterError
 from bflnode.node.api.pending.work import ALL_WORK
@@ -132,6 +134,18 @@ def test_each_score_belongs_to_the_model_that_its_command_gives(home):
         model = bflnode.load_model(home.root, which=score["kind"])
         loss = torch.nn.functional.cross_entropy(model(torch.tensor(as_float(test.inputs))), torch.tensor(test.labels))
         assert (loss.item(), score["id"] in model.origin) == (pytest.approx(score["metrics"]["loss"], abs=1e-5), True)
+
+
+@pytest.mark.parametrize("loss", ["scores", "model"])
+def test_evaluation_boosts_only_without_a_current_and_intact_baseline(home, monkeypatch, loss):
+    calls, tune = [], baseline.tuned_boosting
+    monkeypatch.setattr(baseline, "fit_baseline", fit_baseline)  # without the tests' cache
+    monkeypatch.setattr(baseline, "tuned_boosting", lambda folds: calls.append(folds) or tune(folds))
+    stored = read("model", "eval", "--which", "personalised")["comparison"]
+    assert (stored["best_alone"]["model"], len(calls)) == ("boosting", 0)
+    [path] = home.own_models.glob("*.scores") if loss == "scores" else [stored_models(home, "local-only")[0].path]
+    path.write_bytes(path.read_bytes()[:-1])
+    assert (read("model", "eval", "--which", "personalised")["comparison"], len(calls)) == (stored, 1)
 
 
 def test_the_global_model_has_its_own_verdict_and_counts_by_class(home):

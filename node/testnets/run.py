@@ -119,7 +119,7 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
 
     timings = Timings()
     view.step(f"{'encoding the data, ' if options.encoder else ''}creating homes, starting the launcher")
-    with launched(directory, make_homes, timings) as (testnet, client):
+    with launched(directory, make_homes, timings, defers_torch=True) as (testnet, client):
         return _run_to_report(testnet, client, view, timings)
 
 
@@ -138,7 +138,7 @@ def resume_testnet(testnet: Testnet, view: View) -> dict[str, Any]:
     view.step(f"resuming after {settled} of {testnet.options.rounds * testnet.options.tasks} rounds")
     view.step(require_space(testnet, "and run this command again", settled))
     view.step(_LOADING)
-    with _with_launcher(testnet.directory, lambda: testnet, timings) as (_, client):
+    with _with_launcher(testnet.directory, lambda: testnet, timings, defers_torch=True) as (_, client):
         return _run_to_report(testnet, client, view, timings)
 
 
@@ -196,26 +196,31 @@ def _run_to_report(testnet: Testnet, client: LauncherClient, view: View, timings
 
 @contextmanager
 def launched(
-    directory: Path, make_homes: Callable[[], Testnet], timings: Timings | None = None
+    directory: Path, make_homes: Callable[[], Testnet], timings: Timings | None = None, *, defers_torch: bool = False
 ) -> Iterator[tuple[Testnet, LauncherClient]]:
-    """Homes and a launcher; at the end no process of theirs is left."""
+    """Homes and a launcher; at the end no process of theirs is left.
+
+    With `defers_torch`, the launcher imports torch only if the task of the genesis needs it.
+    """
     require_unused(directory)
-    with _with_launcher(directory, make_homes, timings or Timings()) as started:
+    with _with_launcher(directory, make_homes, timings or Timings(), defers_torch=defers_torch) as started:
         yield started
 
 
 @contextmanager
 def _with_launcher(
-    directory: Path, make_homes: Callable[[], Testnet], timings: Timings
+    directory: Path, make_homes: Callable[[], Testnet], timings: Timings, *, defers_torch: bool
 ) -> Iterator[tuple[Testnet, LauncherClient]]:
     try:
-        starting = begin_launcher(directory / "run", is_tied=True)
+        starting = begin_launcher(directory / "run", is_tied=True, defers_torch=defers_torch)
     except OSError as error:
         raise HomeError(f"cannot make a testnet in {directory}: {error.strerror}: choose another folder") from error
     try:
         testnet = make_homes()
         timings.lap("homes")
         running = starting.wait()
+        if defers_torch and ((profile := _profile(testnet)).needs_torch or profile.torch_validation):
+            running.client.preload_torch()
         timings.lap("launcher")
     except BaseException:
         starting.kill()

@@ -35,6 +35,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from bflnode.fl import runtime
+from bflnode.fl.support.dependencies import unmet_dependency
 from bflnode.storage.home_lock import is_same_file
 
 from .code_stamp import code_stamp
@@ -49,6 +50,7 @@ from .launcher_messages import (
     LauncherRefused,
     LoadedCode,
     PreloadBoosting,
+    PreloadTorch,
     Started,
     StartProcess,
     Stop,
@@ -165,6 +167,8 @@ class _Server:
             case PreloadBoosting():
                 runtime.preload_boosting()
                 return request
+            case PreloadTorch():
+                return _preload_torch(request)
             case LoadedCode():
                 return self.code
             case Stop():
@@ -238,6 +242,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         "--tied", action="store_true", help="exit when standard input closes, as it does when the parent process dies"
     )
     parser.add_argument("--address-file", type=Path, help="file that names the socket; exit when it is deleted")
+    parser.add_argument("--defer-torch", action="store_true", help="import torch only on request")
     options = parser.parse_args(arguments)
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s", force=True)
 
@@ -248,7 +253,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         _log.error("%s", error)
         return 1
     code = LoadedCode(code_stamp())
-    runtime.preload()  # leaves the collector enabled
+    if not options.defer_torch:
+        runtime.preload()  # leaves the collector enabled
     gc.disable()  # importing makes little garbage, and looks for it again and again
     for name in PRELOADED_MODULES:
         importlib.import_module(name)
@@ -282,6 +288,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if has_socket_file():  # a new testnet may have taken the path
         options.socket.unlink(missing_ok=True)
     return 0
+
+
+def _preload_torch(request: PreloadTorch) -> LauncherMessage:
+    try:
+        runtime.preload()
+    except Exception as error:  # without its libraries, torch raises ImportError, OSError or ValueError
+        if not (needed := unmet_dependency(error)):
+            raise
+        return LauncherRefused(f"this task needs {needed}")
+    return request
 
 
 def _note_signal(_number: int, _frame: object) -> None:

@@ -27,6 +27,7 @@ from .launcher_messages import (
     LauncherRefused,
     LoadedCode,
     PreloadBoosting,
+    PreloadTorch,
     Started,
     StartProcess,
     Stop,
@@ -81,6 +82,12 @@ class LauncherClient:
     def preload_boosting(self) -> None:
         """Spare each later worker the import for a table's baseline; raises `LauncherError` if the launcher is gone."""
         self._ask(PreloadBoosting(), READY_DEADLINE_S)
+
+    def preload_torch(self) -> None:
+        """Have a launcher with `defers_torch` import torch now; raises `LauncherError` if that fails."""
+        answer = self._ask(PreloadTorch(), READY_DEADLINE_S)
+        if isinstance(answer, LauncherRefused):
+            raise LauncherError(answer.explanation)
 
     def has_installed_code(self) -> bool:
         """Whether the launcher runs the code that is installed here now; raises `LauncherError` if it is gone."""
@@ -176,7 +183,7 @@ class StartingLauncher:
         return self.process.wait()
 
 
-def begin_launcher(directory: Path, *, is_tied: bool = False) -> StartingLauncher:
+def begin_launcher(directory: Path, *, is_tied: bool = False, defers_torch: bool = False) -> StartingLauncher:
     """Start a launcher whose socket and log are in `directory`, and don't wait: importing takes seconds.
 
     Children find it if the caller hands `LAUNCHER_VARIABLE` on; those it forks itself have it set.
@@ -184,6 +191,7 @@ def begin_launcher(directory: Path, *, is_tied: bool = False) -> StartingLaunche
     Args:
         directory: made if it doesn't exist. If its disk cannot hold a socket, that is among the temporary files.
         is_tied: whether it ends, with all its children, when this process does, however that dies.
+        defers_torch: whether torch waits for `LauncherClient.preload_torch`, because the task may not need it.
     """
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)
     socket_path, log_path = new_launcher_socket(directory), directory.resolve() / "launcher.log"
@@ -199,6 +207,7 @@ def begin_launcher(directory: Path, *, is_tied: bool = False) -> StartingLaunche
                 "bflnode.node.workers.launcher",
                 os.fspath(socket_path),
                 *(["--tied"] if is_tied else []),
+                *(["--defer-torch"] if defers_torch else []),
                 *(["--address-file", os.fspath(log_path.with_name(ADDRESS_FILE))] if is_elsewhere else []),
             ],
             stdin=subprocess.PIPE if is_tied else subprocess.DEVNULL,

@@ -50,6 +50,11 @@ class PreloadBoosting:
 
 
 @dataclass(frozen=True, slots=True)
+class PreloadTorch:
+    """The same for torch, in a launcher that was started with `--defer-torch`."""
+
+
+@dataclass(frozen=True, slots=True)
 class LoadedCode:
     """The `code_stamp` of the sender. The launcher answers with the one that it had when it started."""
 
@@ -81,7 +86,9 @@ class LauncherRefused:
     explanation: str
 
 
-LauncherMessage = StartProcess | Stop | Started | Stopped | LauncherRefused | PreloadBoosting | LoadedCode
+LauncherMessage = (
+    StartProcess | Stop | Started | Stopped | LauncherRefused | PreloadBoosting | LoadedCode | PreloadTorch
+)
 
 LAUNCHER_MESSAGES: ProcessMessages[LauncherMessage] = ProcessMessages(*get_args(LauncherMessage))
 

@@ -17,6 +17,8 @@ from bflnode.node.testnets.homes import make_testnet
 from bflnode.node.testnets.running import disk
 from bflnode.node.testnets.running.resuming import advising_to_resume, earlier_trial_text
 from bflnode.node.testnets.task_series import published_tasks
+from bflnode.node.workers.launcher_messages import LauncherError
+from tests.node.testnets.auto.trials import created, write_table
 
 OPTIONS = folder.TestnetOptions(validators=2, rounds=20, samples=200)
 
@@ -32,6 +34,18 @@ def test_a_run_that_would_fill_the_disk_is_refused_and_can_be_repeated(short_pat
     with pytest.raises(HomeError, match=r"need about (\S+ MiB) of disk space, and 128.0 MiB are free .* free \1, give"):
         run.run_testnet(short_path / "net", OPTIONS, PlainView())
     folder.require_unused(short_path / "net")
+
+
+@pytest.mark.slow
+def test_a_trials_launcher_imports_torch_only_for_a_task_that_needs_it(short_path, monkeypatch):
+    (stand_in := short_path / "site" / "torch").mkdir(parents=True)
+    (stand_in / "__init__.py").write_text("raise OSError('no libcudnn.so.9')")
+    monkeypatch.setenv("PYTHONPATH", str(stand_in.parent))
+    monkeypatch.chdir(short_path)
+    monkeypatch.setattr(run, "_run_to_report", lambda _testnet, client, *_: client.is_alive())
+    assert run.resume_testnet(created(short_path / "table", *write_table("rows.csv", 300), "-v", 2), PlainView())
+    with pytest.raises(LauncherError, match=r"this task needs torch, which .* fails to import \(no libcudnn.so.9\)"):
+        run.run_testnet(short_path / "digits", OPTIONS, PlainView())
 
 
 def test_the_estimate_counts_only_remaining_rounds_and_all_copies_without_links(net, monkeypatch):

@@ -35,6 +35,8 @@ class QueryShare:
         self._queue = trio.StrictFIFOLock()
         self._next_turn_s = -math.inf
         self._is_timing = False
+        self._unlimited = trio.CapacityLimiter(math.inf)
+        """Replaces trio's default limiter, whose threads are left for the signer's log and the chain."""
 
     async def run(self, query: Callable[[], Awaitable[Answer]]) -> Answer:
         """Start a query in its turn, and charge its time on the event loop. A page's queries each wait for a turn."""
@@ -50,7 +52,11 @@ class QueryShare:
             await trio.sleep_until(self._next_turn_s)
 
     async def in_thread(self, work: Callable[[], Answer], limiter: trio.CapacityLimiter) -> Answer:
-        """Run a part of a query in a thread, and charge its CPU time."""
+        """Run a part of a query in a thread, and charge its CPU time.
+
+        The charge comes only at the end, so any number of such queries can pass the queue meanwhile. Each therefore
+        waits for the budget again, once the limiter has admitted it.
+        """
         cost_s = 0.0
 
         def timed() -> Answer:
@@ -61,10 +67,12 @@ class QueryShare:
             finally:
                 cost_s = time.thread_time() - began_s
 
-        try:
-            return await trio.to_thread.run_sync(timed, limiter=limiter)
-        finally:
-            self._charge(cost_s)
+        async with limiter:
+            await trio.sleep_until(self._next_turn_s)
+            try:
+                return await trio.to_thread.run_sync(timed, limiter=self._unlimited)
+            finally:
+                self._charge(cost_s, is_awaited=limiter.statistics().tasks_waiting > 0)
 
     @types.coroutine
     def _timed(self, query: Awaitable[Answer]) -> Generator[Any, Any, Answer]:
@@ -87,6 +95,6 @@ class QueryShare:
         finally:
             steps.close()
 
-    def _charge(self, cost_s: float) -> None:
-        share = SHARE if self._queue.locked() else SINGLE_SHARE
+    def _charge(self, cost_s: float, *, is_awaited: bool = False) -> None:
+        share = SHARE if is_awaited or self._queue.locked() else SINGLE_SHARE
         self._next_turn_s = max(self._next_turn_s, trio.current_time() - cost_s - BURST_S) + cost_s / share

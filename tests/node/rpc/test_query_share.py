@@ -1,11 +1,16 @@
 """The queue of queries, on a mock clock: a query computes by moving the clock."""
 
 from functools import partial
+from itertools import count
+from types import SimpleNamespace
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
+from bflnode.node.rpc import query_share
 from bflnode.node.rpc.query_share import BURST_S, SHARE, SINGLE_SHARE, QueryShare
+from tests.node.networks import eventually
 
 
 @pytest.fixture
@@ -103,3 +108,17 @@ async def test_errors_and_cancellations_reach_the_caller_and_a_failed_query_is_c
     await share.turn()
     assert (running.cancelled_caught, waiting.cancelled_caught) == (True, True)
     assert trio.current_time() == pytest.approx(1 + 10 / SINGLE_SHARE - BURST_S)
+
+
+async def test_queries_that_compute_in_threads_do_not_all_start_at_once(monkeypatch):
+    monkeypatch.setattr(query_share, "time", SimpleNamespace(thread_time=count(0, 3600).__next__))
+    share, threads, started = QueryShare(), trio.CapacityLimiter(1), []
+    async with trio.open_nursery() as nursery:
+        async with threads:
+            for number in range(8):
+                nursery.start_soon(share.run, partial(share.in_thread, partial(started.append, number), threads))
+            await wait_all_tasks_blocked()
+        await eventually(lambda: started)
+        await wait_all_tasks_blocked(0.1)
+        nursery.cancel_scope.cancel()
+    assert len(started) == 1

@@ -160,7 +160,7 @@ async def test_sites_that_learn_nothing_reveal_their_base_model_and_the_task_con
         async with going(nodes):
             await until_done(nodes)
         rounds = settled_rounds(nodes[0])
-    assert [[(one.is_unchanged, one.gross) for one in settled.clients] for settled in rounds] == [[(True, 0)] * 2] * 2
-    assert verified(homes[0]) == (True, [2])
+    assert [[(one.is_unchanged, one.gross) for one in settled.clients] for settled in rounds] == [[(True, 0)] * 2] * 3
+    assert verified(homes[0]) == (True, [3]), "the first output differs from the initial model by its class counts"
     assert "done (converged)" in run("task", "show", "0", "--home", homes[0].root).output
     assert run("reward", "audit", "--home", homes[0].root).exit_code == 0

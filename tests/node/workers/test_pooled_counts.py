@@ -127,6 +127,12 @@ def test_an_update_needs_counts_unless_it_is_its_base_model(blobs, tmp_path, ter
     assert stored_counts(outputs(blobs, tmp_path, updates, terms=terms)[-1]) == (1620 + 50, 80 + 50)
 
 
+def test_sites_that_all_reveal_one_model_keep_its_counts(blobs, tmp_path):
+    shared = update(blobs, 0, (7, 2))
+
+    assert stored_counts(outputs(blobs, tmp_path, [shared] * 4)[-1]) == (7, 2)
+
+
 def test_a_site_sends_noisy_counts_that_repeat_and_zeros_without_a_secret(tmp_path):
     model = task_model("linear/1x1x2/10")
     rows = LabelledData(np.ones((200, 1, 1, 2), np.float32), np.arange(200) % 10, numbered_classes(10))

@@ -22,7 +22,7 @@ BUILD_TIMEOUT_S = 3600
 
 FOUND = """
 bflnode data schema "$1" --target outcome -o schema.toml
-bflnode found --draft=schema.toml --founders north | sed -E 's/^rounds = [0-9]+/rounds = 3/' > network.toml
+bflnode found --draft=schema.toml --founders north | sed -E 's/^# rounds = .*/rounds = 3/' > network.toml
 bflnode init --network network.toml --name north --data "$@"
 bflnode found network.toml "$BFLNODE_HOME/north.member" -o genesis.json
 bflnode join genesis.json --yes

@@ -129,5 +129,5 @@ def test_a_model_is_ordered_from_strangers_learnt_valued_paid_and_checked_offlin
     predicted = logits(architecture("mlp/3x5x4/3").load(model.read_bytes()), inputs).argmax(axis=1)
     assert (predicted == labels).mean() > 0.9
     audited = json.loads(run_cli("reward", "audit", "--json", "--home", home(network, "node0")))
-    verified = json.loads(run_cli("chain", "verify", "--reexecute", "--json", "--home", home(network, "node4")))
+    verified = json.loads(run_cli("chain", "verify", "--reexecute", "--json", "--home", home(network, "node1")))
     assert (audited["fault"], verified["fault"]) == (None, None)

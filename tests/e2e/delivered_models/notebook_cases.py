@@ -31,7 +31,8 @@ Metrics = dict[str, float]
 def held_out_batch(site: str, task: str) -> Samples:
     """The site's test samples in the form of the user's own loader."""
     with connect(site) as node:
-        path = own_data(home(site), node.model(task=task))
+        found = node.model(task=task)
+    path = own_data(home(site), found)
     if stored := read_samples(path):
         collate = notebook(task).TRAIN.get("collate_fn", default_collate)
         batch = collate([stored.test[index] for index in range(len(stored.test))])

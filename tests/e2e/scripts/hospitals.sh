@@ -5,7 +5,7 @@ python ../examples/hospitals/tables.py hospitals
 bflnode data schema hospitals/cleveland.csv --outcome diagnosis --cut 1 --classes healthy,ill -o schema.toml
 for name in budapest zurich longbeach; do bflnode data check hospitals/$name.csv --accept; done
 bflnode found --draft=schema.toml --founders cleveland,budapest,zurich,longbeach > network.toml
-sed -i 's/^rounds = .*/rounds = 2/' network.toml
+sed -i 's/^# rounds = .*/rounds = 2/' network.toml
 for name in cleveland budapest zurich longbeach; do
   bflnode init --home homes/$name --network network.toml --name $name --data table:hospitals/$name.csv \
     --port $((port += 1)) --rpc-port $((port += 1))

@@ -183,8 +183,8 @@ def _decoded(
             sizes = [one for one in dict.fromkeys((size, (height, width))) if max(one) <= MAX_SIDE]
             shapes = (f"{len(image.pixels)}x{one[0]}x{one[1]}" for one in sizes or [(MODEL_SIDE, MODEL_SIDE)])
             error = _UnfitSizes(
-                f"{listing.path}: {cause}. To resize all images, import them with --task. Before the task is "
-                "published, give `data add` the task's channels, height and width instead, such as "
+                f"{listing.path}: {cause}. To resize all images, import them with --task. If the task states no "
+                "image size, or is not published yet, give the model's channels, height and width instead, such as "
                 f"--input-shape {' or '.join(shapes)}"
             )
             error.cause = cause

@@ -318,7 +318,8 @@ def next_step_text(step: NextStep, *, in_python: bool = False, sites: str = "") 
 def score_title(site: SiteModels) -> str:
     """The heading of the table of scores."""
     samples = max((one["samples"] for one in site["scores"]), default=0)
-    return f"Final scores on this site's {_test_split(samples)}"
+    start = "Scores so far" if site.get("baseline_rounds_left") else "Final scores"
+    return f"{start} on this site's {_test_split(samples)}"
 
 
 def score_headings(site: SiteModels) -> list[str]:

@@ -39,7 +39,10 @@ def missing_dataset_text(home: Home, task: TaskView) -> str:
         command = f"bflnode data add NAME SOURCE --task {task.key[:12]}"
         text = f"no dataset fits it: run `{command}`, then `bflnode recipe add`"
         if (count := task.specification.classes) > 1 and not (task.terms and task.terms.class_names):
-            text += f". A dataset with fewer than its {count} classes fits only if the recipe lists them all in CLASSES"
+            text += (
+                f". The task does not name its {count} classes, so a dataset with fewer cannot fit: the requester can "
+                "publish it again with --approve, or list them in the recipe's CLASSES"
+            )
         return text
     if not task.profile.defines_inputs:
         return "no dataset is prepared for it: run `bflnode data add NAME folder:PATH`, then `bflnode recipe add`"

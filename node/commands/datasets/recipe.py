@@ -440,6 +440,8 @@ def _trial_data(home: "Home", source: str, *, is_sandboxed: bool, is_default: bo
     if source in EXAMPLES and not is_registered:  # a recipe reads any format, so any other folder is data
         if is_default or is_node_folder(Path(source)):
             source = f"{PREFIX}{source}"
+            if is_default and home.configuration_file.is_file() and (names := DatasetStore.of(home).names()):
+                click.echo(f"using the built-in digits: for your own data, give --data {names[0]}", err=True)
         elif Path(source).is_dir():
             announce_own_data(source, Path(source).absolute())
     path = expanded(source.removeprefix("folder:"))

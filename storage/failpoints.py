@@ -38,7 +38,7 @@ class Operation(StrEnum):
     CHAIN_CREATE = "chain.create"
     """The batch that makes a chain at its genesis."""
     CHAIN_BATCH = "chain.batch"
-    """The batch that makes a block the tip."""
+    """The batch that makes a block, or the last of a run of old blocks, the tip."""
     BLOB_WRITE = "blob.write"
     BLOB_FSYNC = "blob.fsync"
     BLOB_RENAME = "blob.rename"

@@ -76,12 +76,13 @@ class BlockFeed:
 
     def publish(self, block: Block, commit: BlockCommit) -> None:
         """Push the block that has just become final to the subscribers that had no vote on it."""
-        if not self._subscribers:
+        waiting = [peer for peer, height in self._subscribers.items() if height < block.height]
+        if not waiting:
             return
         voters, accounts = previous_validators(self._chain.tree), self._peers.accounts()
         data = PushedBlock(block.height, FinalBlock(block, commit).to_bytes()).to_bytes()
-        for peer, height in self._subscribers.items():
-            if height < block.height and peer in accounts and accounts[peer] not in voters:
+        for peer in waiting:
+            if peer in accounts and accounts[peer] not in voters:
                 self._network.push(peer, FINALS, data)
 
     def forget(self, peer: PeerId) -> None:

@@ -147,6 +147,7 @@ def speed_steps() -> Iterator[Step]:
         line = command(f"network --nodes 4,8,20 --rounds 6 --transfers 3 --seed {seed} --json")
         yield step(f"network/{seed}", command=line, cpu_minutes=4, stdout="result.json")
     yield step("storage", command=command("storage"), cpu_minutes=2, stdout="result.json")
+    yield step("block-sync", command=command("block_sync --json"), cpu_minutes=2, stdout="result.json")
     step = partial(step, needs_namespace=True)
     for name, minutes in {"small-loopback": 3, "small": 3, "resnet-loopback": 6, "resnet": 6}.items():
         line = command(f"wide_area {name} --repeats 3 --results {FOLDER}/results.jsonl")

@@ -168,6 +168,7 @@ BLOCKS = {
     "wide-area": Block(["wide-area"], evidence_tables.wide_area),
     "nvflare": Block(["nvflare"], evidence_tables.nvflare),
     "network": Block(["network"], evidence_tables.network),
+    "block-sync": Block(["block-sync"], evidence_tables.block_sync),
     "footprint": Block(["network", "storage"], evidence_tables.footprint),
 }
 

@@ -191,6 +191,13 @@ def network(folders: Folders) -> str:
     return table(["nodes", "round, s", "CPU, s", "token transfer, s", "sent, MB"], lines)
 
 
+def block_sync(folders: Folders) -> str:
+    runs = pd.DataFrame(result(folders[0]))
+    shapes = {"wall_s": ".1f", "cpu_ms": ".2f", "peer_cpu_ms": ".2f", "peak_mib": ".0f"}
+    line = [f"{runs['blocks'][0]:,}", *(median_range(runs[name], shape) for name, shape in shapes.items())]
+    return table(["blocks", "time, s", "CPU per block, ms", "peer's CPU per block, ms", "peak memory, MiB"], [line])
+
+
 def footprint(folders: Folders) -> str:
     """From the steps `network` and, last, `storage`."""
     runs, chain = pd.DataFrame([run for folder in folders[:-1] for run in result(folder)]), result(folders[-1])

@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from benchmarks import clients_at_once, faulty_sites, frameworks, gpu, plain_app, storage
+from benchmarks import block_sync, clients_at_once, faulty_sites, frameworks, gpu, plain_app, storage
 from benchmarks.exercise import Exercise
 from benchmarks.round_times import Taken, run
 from bflnode.fl.data.samples import as_float
@@ -68,3 +68,16 @@ def test_the_storage_benchmark_times_every_operation_on_a_small_chain(tmp_path):
     harness, _ = storage.growth(4, 2)
 
     assert {"what pruning after a round reads", "chain import"} <= set(storage.times(harness, tmp_path)["seconds"])
+
+
+@pytest.mark.slow
+def test_the_block_sync_benchmark_times_a_real_node_on_a_short_chain(tmp_path):
+    block_sync.build_chain(tmp_path / "chain", 60, 2)
+
+    sync = block_sync.measure(Path(sys.executable).with_name("bflnode"), tmp_path / "chain", tmp_path)
+
+    assert (sync.blocks, sync.validators) == (60, 2)
+    assert sync.peak_mib > 10
+    assert block_sync.report(
+        [[replace(sync, cpu_ms=1, peer_cpu_ms=1)], [replace(sync, cpu_ms=4, peer_cpu_ms=2)]]
+    ).endswith("| ratio | 1.00 | 0.25 | 1.00 | 0.50 |")

@@ -263,3 +263,19 @@ def test_two_experiments_of_one_name_dont_share_a_report(tmp_path: Path) -> None
 
     with pytest.raises(ExperimentError, match="two experiments are called made: report them into folders of their own"):
         write_report([folder, folder], tmp_path / "report", with_plots=False)
+
+
+def test_a_model_that_a_crash_has_cut_short_is_written_again_and_a_checkpointed_one_stays(tmp_path):
+    old, new = "a" * 64, "b" * 64
+    folder, state = RunFolder(tmp_path / "run"), RunState(round=1, head="c" * 64, newcomers=old)
+    folder.prepare(None)
+    folder.put_model(old, b"whole")
+    folder.save(state)
+    folder.model_path(new).write_bytes(b"wh")
+
+    resumed = RunFolder(folder.path)
+    resumed.prepare(resumed.state())
+    resumed.put_model(new, b"whole too")
+    resumed.put_model(old, b"never written")
+
+    assert (resumed.model(old), resumed.model(new)) == (b"whole", b"whole too")

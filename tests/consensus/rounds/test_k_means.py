@@ -87,6 +87,11 @@ def test_labels_are_those_of_one_start_at_a_time_in_many_more_cases(sites):
     assert_same_labels(1, sites, 1000 // sites)
 
 
+def test_a_cluster_that_is_left_empty_keeps_its_centre():
+    points, centres = np.array([[0], [10], [11]]), np.array([[[5], [100]], [[0], [10]]])
+    assert clustering._lloyd(points, centres).tolist() == [[0, 0, 0], [0, 1, 1]]
+
+
 @pytest.mark.parametrize(("passes", "moves"), [(0, 0), (1, 0), (0, 3), (1, 1)])
 def test_each_run_stops_at_the_limits_of_passes_and_moves(monkeypatch, passes, moves):
     monkeypatch.setattr(clustering, "LLOYD_LIMIT", passes)

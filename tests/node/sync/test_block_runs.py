@@ -12,15 +12,15 @@ import pytest
 import trio
 
 from bflnode.consensus.codec.keys import SecretKey
-from bflnode.consensus.store.archive import archived_tasks
 from bflnode.node.p2p.messages import FinalBlock, FinalBlocks
 from bflnode.node.state import block_run
 from bflnode.node.state import chain as chain_module
 from bflnode.node.sync.chain_transfer import ImportFaultError
 from bflnode.storage.chain_store import ChainStore
-from tests.consensus.economy.contract_harness import network
+from bflnode.storage.task_archives import ARCHIVED
+from tests.consensus.economy.contract_harness import TERMS, cancel, network
 from tests.consensus.harness import Harness
-from tests.consensus.old_tasks import push_out, upgrade
+from tests.consensus.old_tasks import begin, push_out, upgrade
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, until
 from tests.node.stored_homes import home_with, store_chain
@@ -28,18 +28,20 @@ from tests.node.sync.test_chain_transfer import exported, forged, imported, with
 from tests.node.sync.test_synchroniser import score_of, telling
 from tests.waiting import DEADLINE_S
 
-UPGRADED, PUBLISHED, BONDED, TIP = 10, 14, 20, 100
+UPGRADED, PUSHED_OUT, BONDED, TIP = 10, 15, 20, 100
 OBSERVERS = (SecretKey(bytes([70]) * 32), SecretKey(bytes([71]) * 32))
 
 
 def grown():
-    """A chain with an upgrade, two tasks that are published and archived within a run, and a change of stake."""
+    """A chain with an upgrade, a task that is published and archived within one run, and a change of stake."""
     harness = network(edition=4)
     while harness.height < TIP:
         if harness.height + 1 == UPGRADED:
             upgrade(harness, 5)
-        elif harness.height + 1 == PUBLISHED:
-            push_out(harness, 66)
+            begin(harness, TERMS, clients=(0,))
+            cancel(harness)
+            push_out(harness)
+            assert harness.height == PUSHED_OUT
         elif harness.height + 1 == BONDED:
             harness.block(harness.bond(1, 5))
         else:
@@ -49,9 +51,7 @@ def grown():
 
 @pytest.fixture(scope="module")
 def harness():
-    made = grown()
-    assert archived_tasks(made.tree)
-    return made
+    return grown()
 
 
 @pytest.fixture(scope="module")
@@ -59,6 +59,7 @@ def one_by_one(harness, tmp_path_factory):
     """The chain's store, written block by block."""
     folder = tmp_path_factory.mktemp("one-by-one") / "chain"
     store_chain(harness, folder)
+    assert any(key.startswith(ARCHIVED) for key in contents(folder))
     return folder
 
 
@@ -228,11 +229,11 @@ def test_an_import_writes_runs(harness, one_by_one, archive, writes, tmp_path):
 
 
 def test_a_large_block_ends_its_run(harness, archive, writes, tmp_path, monkeypatch):
-    monkeypatch.setattr(block_run, "MAX_RUN_BYTES", len(harness.blocks[PUBLISHED - 1].encoded))
+    monkeypatch.setattr(block_run, "MAX_RUN_BYTES", len(harness.blocks[PUSHED_OUT - 1].encoded))
 
     imported(harness, tmp_path / "new", archive)
 
-    assert writes[:2] == [UPGRADED, PUBLISHED]
+    assert writes[:2] == [UPGRADED, PUSHED_OUT]
 
 
 def test_an_import_keeps_the_blocks_of_a_run_before_an_invalid_one(harness, writes, tmp_path):

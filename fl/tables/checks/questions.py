@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from bflnode.fl.tables.readers.gaps import CODE_QUESTION
 from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding
 from bflnode.fl.tables.schemas.derived import operands
-from bflnode.fl.tables.schemas.findings import Finding
+from bflnode.fl.tables.schemas.findings import Finding, UnitFinding
 from bflnode.fl.tables.values.table import Doubt, Table, name_key
 
 _log = logging.getLogger(__name__)
@@ -38,6 +38,8 @@ def _line(finding: Finding) -> str:
     answers = finding.answers
     if isinstance(finding, UnlistedFinding) and answers[1:]:
         answers = (answers[0], "…")
+    if isinstance(finding, UnitFinding) and answers:
+        return f"{finding.column} {finding.text} (to convert: {'; '.join(answers)})"
     return " ".join([finding.column, finding.text, "; ".join(answers)]).strip()
 
 

@@ -137,7 +137,7 @@ class LargeCipher:
 
 @cache
 def has_aes_instructions() -> bool:
-    """Whether the processor has them. Without them, as on a Raspberry Pi 4, Noise's cipher is several times faster."""
+    """Whether the processor has them. Without them, as on a Raspberry Pi 4, Noise's cipher is the faster one."""
     with suppress(OSError), Path("/proc/cpuinfo").open(encoding="ascii", errors="replace") as lines:
         return any("aes" in line.split() for line in lines)
     return False

@@ -55,7 +55,8 @@ BLOB_WRITERS = {
         "validation.store_validation"
     ),
     "other objects with such a method": "peers._welcome pool.__init__ message_filter._receive_late message_filter.end "
-    "following._append streams.push synchroniser._ask_in_turn synchroniser._use worker._watch",
+    "following._append streams.push synchroniser._ask_in_turn synchroniser._use worker._watch journal.__init__ "
+    "journal.write",
 }
 
 

@@ -119,7 +119,7 @@ def test_a_site_has_its_groups_model_in_every_round_unless_it_is_alone_or_never_
         site, result = reader.model(task="order")["site"], reader.result("order")
         assert (site["result"], site["cluster"]) == (outputs[4][-1], None)
         assert {"own_cluster", "refusal"}.isdisjoint(result)
-    outsider, groups = named_home(tmp_path, harness, 5), "cluster 0 (a, b) and cluster 1 (c, d). Score each"
+    outsider, groups = named_home(tmp_path, harness, 5), "cluster 0 (a, b) and cluster 1 (c, d). All of these"
     for command in ("model export --task 1", "model get --task 1", "model get --task 1 --round 3", "task result 1"):
         assert groups in complaint(run(*command.split(), "-o", tmp_path / "model", "--home", outsider.root), 1)
 

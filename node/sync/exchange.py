@@ -368,8 +368,12 @@ class Exchange:
         """
         download = await trio.to_thread.run_sync(self._blobs.begin_download, blob, manifest)
         holder, wanted, swarm = peers[0], self._wanted.get(blob, _Wanted()), None
+        is_first_attempt = wanted.progress is None
         wanted.progress = wanted.progress or Progress(manifest.size)
         wanted.progress.received_bytes = manifest.size - sum(map(manifest.chunk_size, download.missing()))
+        if is_first_attempt and wanted.is_large and (stored_bytes := wanted.progress.received_bytes):
+            text = "resuming the download of blob %s at %.1f of %.1f MB"
+            _log.info(text, blob.hex()[:12], stored_bytes / 1e6, manifest.size / 1e6)
         if wanted.sharing is not None:
             request_holdings = partial(self._request_holdings, blob)
             swarm = Swarm(wanted.sharing, len(manifest.chunks), request_holdings, self._is_uploading)

@@ -127,6 +127,19 @@ async def test_a_download_is_resumed_where_it_stopped(tmp_path: Path) -> None:
         assert here.network.statistics()["messages_out"][CHUNKS] == 2
 
 
+async def test_only_a_resumed_large_download_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO", limits.__name__)
+    resumed, fresh = DATA * 2, DATA * 3
+    manifest = manifest_of([resumed])
+    async with opened(homes_of(tmp_path, 2)) as [here, there]:
+        here.blobs.begin_download(manifest.id, manifest).write_chunk(0, resumed[:CHUNK_BYTES])
+        await connected(here, there)
+        for data in (resumed, fresh):
+            assert await fetch(here, there.blobs.put(data), max_bytes=len(data)) == data
+    lines = [line for line in caplog.messages if line.startswith("resuming")]
+    assert lines == [f"resuming the download of blob {manifest.id.hex()[:12]} at 0.3 of 2.1 MB"]
+
+
 async def test_a_blob_that_became_corrupt_at_its_holder_is_refused_and_comes_from_another(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

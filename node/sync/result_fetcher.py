@@ -7,7 +7,7 @@ from math import inf
 
 import trio
 
-from bflnode.consensus.chain.task import Task
+from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB, has_solver_state
 from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.consensus.codec.rejection import Rejection
@@ -135,7 +135,11 @@ class ResultFetcher:
                 max_bytes = model_bytes if is_model else max(MAX_MANIFEST_BYTES, MAX_SCHEMA_BYTES)
                 yield _Download(blob, max_bytes, spare_bytes=0 if result.is_own else model_bytes)
         elif task.status not in ENDED and self._account in current_validators(reader):
+            models = result_models(reader, task)
+            if task.status is TaskStatus.REGISTRATION and task.accepted and profile_of(task).has_model and not models:
+                # A quorum's acceptance cancels the other validators' duty to accept, and with it their download.
+                yield _Download(task.specification.initial_model, model_bytes, spare_bytes=model_bytes)
             # A new validator has computed neither the best nor the last round, and its predecessor may soon be gone.
             if has_solver_state(task.terms) and (state := state_after(previous_round(reader, task))) != NO_BLOB:
                 yield _Download(state, MAX_BLOB_BYTES)  # no site has an optimiser's moments; the id binds the size
-            yield from (_Download(blob, model_bytes) for blob in result_models(reader, task))
+            yield from (_Download(blob, model_bytes) for blob in models)

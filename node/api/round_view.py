@@ -243,6 +243,8 @@ def _approval_facts(view: RoundView) -> Iterator[Fact]:
         text += " so far"
     elif total is not None and count < total:
         text += " (over 2/3 of the stake)"
+    if count and count != total:
+        text += f": {_names(approval['approved'])}"
     if approval["rejected"]:
         text += f"; {_names(approval['rejected'])} rejected it"
     yield "signed", text

@@ -164,8 +164,19 @@ def _service_text(site: SiteModels) -> str:
     if site["status"] != "scored":
         return site.get("unscored_reason") or _STATUS_TEXTS[site["status"]]
     if site["served"] == site["default"]:
-        return f"In service: the {model_name(site['served'])}."
+        return f"In service: the {model_name(site['served'])}.{_small_lead_text(site)}"
     return f"In service: the {model_name(site['served'])}. {choice_text(site)}"
+
+
+def _small_lead_text(site: SiteModels) -> str:
+    """Why the default model is served although another has a higher accuracy or a lower loss; otherwise empty."""
+    served = next((one["metrics"] for one in site["scores"] if one["kind"] == site["served"]), {})
+    rivals = [one for one in site["scores"] if one["kind"] != site["served"] == site["best"]]
+    for one in rivals:
+        leads = {name: value - served[name] for name, value in one["metrics"].items() if name in served}
+        if one["kind"] in (GLOBAL, LOCAL_ONLY) and (leads.get("accuracy", 0) > 0 or leads.get("loss", 0) < 0):
+            return f" The {model_name(one['kind'])} has a better score, but its lead is too uncertain to replace it."
+    return ""
 
 
 def baseline_text(site: SiteModels) -> str:

@@ -69,6 +69,11 @@ class Applicant:
         self._client = None if invitation is None else JoinClient(network, invitation, key)
         self.obstacle = "" if invitation is None else "it is contacting the inviting node"
 
+    @property
+    def is_invited(self) -> bool:
+        """Whether the node started with an invitation and without an account."""
+        return self._client is not None
+
     def _is_member(self) -> bool:
         return ACCOUNTS.get(self._chain.tree, self._peers.own_account) is not None
 
@@ -81,7 +86,7 @@ class Applicant:
                 break
             await trio.sleep(POLL_S)
         self.obstacle = ""
-        _log.warning("the members now serve this node: it is catching up with the chain")
+        _log.info("the members now serve this node: it is catching up with the chain")
 
     async def delete_invitation(self) -> None:
         """Delete the used invitation once this node's own chain has the account."""

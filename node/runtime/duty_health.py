@@ -99,11 +99,18 @@ def failure_finding(state: StateReader, failure: Failure, *, is_owner: bool) -> 
 
 
 def account_findings(
-    genesis: Genesis, state: StateReader, account: AccountId, *, has_credential: bool, refusals: Sequence[str]
+    genesis: Genesis,
+    state: StateReader,
+    account: AccountId,
+    *,
+    has_credential: bool,
+    refusals: Sequence[str],
+    is_invited: bool = False,
 ) -> Iterator[Rated]:
     """A removed, unopened or tombstoned account.
 
     `refusals` are peers' reasons for not serving this node: a removed member may never get the block that removed it.
+    `is_invited` means that the node joins with an invitation, so its chain may lack the block that admitted it.
     """
     if is_removed(state, account):
         yield Rated(Finding(Cause.REMOVED, "this node", advice(genesis, state, account)), is_problem=True)
@@ -118,8 +125,12 @@ def account_findings(
             remedy = "ask a member for `bflnode invite NAME`, with --replace if you are a member and lost your home"
         is_refused = any(NOT_A_MEMBER in reason for reason in refusals)
         obstacle = admission_obstacle(genesis, state)
+        if is_invited:
+            remedy = "wait until the node has caught up with the block that admits it"
         if is_refused:
             text += ", and peers do not serve it"
+        elif is_invited or not genesis.has_admission_key:
+            pass  # credentials play no part
         elif obstacle is not None:
             text += f", and no credential can open it ({obstacle})"
         elif has_credential:

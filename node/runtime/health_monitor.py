@@ -249,7 +249,12 @@ class Watch:
         node, chain = self._node, self._node.chain
         has_credential = node.participant.credential is not None
         return account_findings(
-            chain.genesis, chain.tree, node.key.account, has_credential=has_credential, refusals=self._refusals()
+            chain.genesis,
+            chain.tree,
+            node.key.account,
+            has_credential=has_credential,
+            refusals=self._refusals(),
+            is_invited=node.applicant.is_invited,
         )
 
     def _is_shut_out(self) -> bool:

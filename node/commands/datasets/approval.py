@@ -289,7 +289,8 @@ def _report_approval(
     lines: list[tuple[str, object]] = [("approved", offer), *_choice_facts(answer)]
     if not is_shown:
         lines += offer_facts(answer)
-        lines += [*(("warning", one) for one in plan.warnings), *chain_facts(answer.get("on_chain"))]
+        lines += [("warning", one) for one in plan.warnings]
+        lines += [] if is_requester else chain_facts(answer.get("on_chain"))  # `task publish` has shown them
         lines += risk_facts(risks, plan.request.choices.accepted)
     lines += [("next", when), *[("waits for", missing)] * bool(missing)]
     emit({**answer, "risks": risks, "next": when}, as_json, lambda _: facts(lines))

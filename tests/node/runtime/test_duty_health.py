@@ -6,11 +6,13 @@ from dataclasses import replace
 import pytest
 import trio
 
+from bflnode.consensus.chain.genesis import NO_ADMISSION_KEY
 from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING, Phase, TaskStatus
 from bflnode.consensus.chain.transaction import Action, ActionKind
 from bflnode.consensus.rounds.duties import Aggregate
 from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.consensus.store.tree import StateView
+from bflnode.consensus.validators.staking import genesis_stakes
 from bflnode.node.duties import runner
 from bflnode.node.duties.failures import FailureLog
 from bflnode.node.privacy.outputs.label_warnings import LabelWarning
@@ -93,6 +95,25 @@ def test_a_node_without_an_account_is_ready_only_while_peers_serve_it(refusals, 
     harness = Harness()
     [found] = account_findings(harness.genesis, harness.tree, bytes(32), has_credential=False, refusals=refusals)
     assert (found.finding.cause, found.is_problem) == expected
+
+
+@pytest.mark.parametrize("refusals", [[], [NOT_A_MEMBER]])
+def test_an_invited_node_that_lacks_the_block_of_its_admission_is_told_to_wait(refusals):
+    harness = Harness()
+    genesis = replace(harness.genesis, admission_key=NO_ADMISSION_KEY, edition=12)
+    state = StateView(harness.tree)
+    genesis_stakes(state, genesis)
+
+    def finding(is_invited):
+        [one] = account_findings(
+            genesis, state, bytes(32), has_credential=False, refusals=refusals, is_invited=is_invited
+        )
+        return str(one.finding)
+
+    assert "wait until the node has caught up" in finding(True)
+    assert "--replace" not in finding(True)
+    assert "--replace" in finding(False)
+    assert "retired" not in finding(True) + finding(False)
 
 
 def test_a_task_without_clients_is_reported_as_cancelled_for_a_day():

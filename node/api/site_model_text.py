@@ -169,12 +169,13 @@ def _service_text(site: SiteModels) -> str:
 
 
 def _small_lead_text(site: SiteModels) -> str:
-    """Why the default model is served although another has a higher accuracy or a lower loss; otherwise empty."""
+    """Why the default model is served although another leads in accuracy and loss; otherwise empty."""
     served = next((one["metrics"] for one in site["scores"] if one["kind"] == site["served"]), {})
     rivals = [one for one in site["scores"] if one["kind"] != site["served"] == site["best"]]
     for one in rivals:
         leads = {name: value - served[name] for name, value in one["metrics"].items() if name in served}
-        if one["kind"] in (GLOBAL, LOCAL_ONLY) and (leads.get("accuracy", 0) > 0 or leads.get("loss", 0) < 0):
+        gains = leads.get("accuracy", 0), -leads.get("loss", 0)
+        if one["kind"] in (GLOBAL, LOCAL_ONLY) and min(gains) >= 0 and max(gains) > 0:
             return f" The {model_name(one['kind'])} has a better score, but its lead is too uncertain to replace it."
     return ""
 

@@ -11,6 +11,7 @@ from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.fl.scoring.verdict import Measured, compare_with_alone
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.site_model_text import (
+    _small_lead_text,
     absent_classes_text,
     against_alone_text,
     next_step_text,
@@ -330,6 +331,17 @@ def test_an_export_states_the_score_of_the_model_that_it_wrote():
     assert "shared model, not the global model: accuracy 93.4 %" in written_score_text(found, scores[1])
     assert written_score_text(found, scores[0]).startswith("This file has the global model: accuracy 34.2 % on")
     assert written_score_text(found, scores[1] | {"class_rates": "equal"}) == ""
+
+
+@pytest.mark.parametrize(
+    ("accuracy", "loss", "is_explained"), [(0.92, 0.5, True), (0.7, 0.5, False), (0.88, 0.8, False)]
+)
+def test_the_model_in_service_is_explained_if_another_leads_in_both_scores(accuracy, loss, is_explained):
+    scores = [{"kind": "global", "metrics": {"accuracy": accuracy, "loss": loss}}]
+    scores.append({"kind": "personalised", "metrics": {"accuracy": 0.88, "loss": 0.8}})
+    site = {"scores": scores, "served": "personalised", "best": "personalised"}
+
+    assert ("global model has a better score" in _small_lead_text(site)) == is_explained
 
 
 def test_an_export_during_a_task_states_the_latest_verdict_on_its_model():

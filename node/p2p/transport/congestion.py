@@ -29,6 +29,9 @@ UNSENT_S = 0.03
 RATE_BYTES, RATE_S = 2 * MAX_UNSENT_BYTES, 1.0
 """The rate is measured over this many bytes, of which the kernel's queue can absorb only a part, or this time."""
 
+TCP_NOTSENT_LOWAT = 25
+"""Linux's number of this option, which conda's build of the `socket` module lacks."""
+
 _NAME_BYTES = 16
 
 
@@ -63,9 +66,8 @@ def tune_socket(connection: trio.SocketStream) -> None:
 
 
 def _limit_unsent(connection: trio.socket.SocketType, limit_bytes: int) -> None:
-    if hasattr(socket, "TCP_NOTSENT_LOWAT"):  # conda's Python lacks it
-        with suppress(OSError):
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, limit_bytes)
+    with suppress(OSError):
+        connection.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, limit_bytes)
 
 
 def _algorithm(connection: trio.SocketStream) -> str:

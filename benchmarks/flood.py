@@ -285,7 +285,7 @@ async def attack(kind: str, chain_id: ChainId, blob: BlobId, addresses: tuple[st
                 try:
                     peer = await network.dial(address)
                     await network.request(peer, HELLO, attacker.hello(), timeout_s=10, max_response_bytes=20_000)
-                except (TransportError, Rejection):
+                except TransportError, Rejection:
                     continue
             if not network.peers():
                 await trio.sleep(0.2)

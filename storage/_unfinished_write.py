@@ -52,7 +52,7 @@ def _last_precommitted(signer_wal: Path) -> Header | None:
     """The header of a block in the WAL, if the WAL's last record is the precommit for that block."""
     try:
         records = [record for record, _ in read_log(signer_wal.read_bytes())]
-    except (FileNotFoundError, LogFault):
+    except FileNotFoundError, LogFault:
         return None
     last = records[-1] if records else None
     if not isinstance(last, Vote) or last.kind != VoteKind.PRECOMMIT:

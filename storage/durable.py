@@ -105,7 +105,7 @@ def is_present(path: Path) -> bool:
     """
     try:
         path.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         for place in (path, *path.parents):
             if os.access(place, os.F_OK):
                 break

@@ -139,7 +139,7 @@ def _status(process: int | str) -> str:
     """The status file of a process in /proc; empty if the process is gone."""
     try:
         return (_PROC / str(process) / "status").read_text(encoding="ascii", errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ""
 
 
@@ -170,7 +170,7 @@ def find_locker(path: Path, hint: int) -> KnownProcess | None:
     for pid in dict.fromkeys((hint, *(pid for pid, number, _ in _locks(_PROC / "locks") if number == file.st_ino))):
         try:
             process = _open_process(pid)
-        except (OSError, OverflowError):  # there is none, or no process can have this id
+        except OSError, OverflowError:  # there is none, or no process can have this id
             continue
         if _holds(process, file):
             return process
@@ -189,7 +189,7 @@ def _holds(process: KnownProcess, file: os.stat_result) -> bool:
         # Of another user, whose files we may not see. The kernel's list is for all, but some file systems (btrfs,
         # overlays) have another device there than in `stat`: then nothing is said for sure.
         return (int(folder.name), file.st_ino, file.st_dev) in _locks(_PROC / "locks")
-    except (FileNotFoundError, ProcessLookupError):  # it has ended
+    except FileNotFoundError, ProcessLookupError:  # it has ended
         pass
     return False
 

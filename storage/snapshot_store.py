@@ -248,5 +248,5 @@ def _read(path: Path) -> Snapshot | None:
     """A record; None where it has just been deleted or can't be read."""
     try:
         return parse_snapshot(path.read_bytes())
-    except (FileNotFoundError, Rejection):
+    except FileNotFoundError, Rejection:
         return None

@@ -5,7 +5,6 @@ import logging
 import os
 import pickle
 import sys
-import tarfile
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -22,9 +21,6 @@ pytest_plugins = ["tests.durations", "tests.required_tools", "tests.resuming", "
 
 if os.environ.get("https_proxy") or os.environ.get("HTTPS_PROXY"):
     os.environ["BFLNODE_P2P__PROXY"] = "none"  # tests dial made-up peers, which must not reach the machine's proxy
-
-if hasattr(tarfile, "data_filter"):  # Debian 12's Python 3.11.2 has none; the tests unpack only their own archives
-    tarfile.TarFile.extraction_filter = staticmethod(tarfile.data_filter)
 
 SHORT_NAMES = ("node", "consensus", "fl", "storage")
 

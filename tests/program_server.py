@@ -62,7 +62,7 @@ def serve(arguments: Sequence[str]) -> NoReturn:
                 caller, _ = listener.accept()
                 try:
                     program, files = _asked_for(caller)
-                except (EOFError, OSError):  # a test has killed it, and later tests still need this server
+                except EOFError, OSError:  # a test has killed it, and later tests still need this server
                     caller.close()
                     continue
                 process = os.fork()

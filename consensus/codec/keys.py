@@ -60,7 +60,7 @@ def is_signed(account: AccountId, message: bytes, signature: Signature) -> bool:
 def _judge(account: AccountId, message: bytes, signature: Signature) -> bool:
     try:
         VerifyKey(account).verify(message, signature)
-    except (BadSignatureError, ValueError):
+    except BadSignatureError, ValueError:
         return False
     return True
 

@@ -133,7 +133,7 @@ def stored_chain_names(home: Home) -> ChainNames:
     """The chain's names when the node last ran. The next start rewrites a missing or damaged copy."""
     try:
         return ChainNames.model_validate_json(home.chain_names_file.read_bytes())
-    except (OSError, ValidationError):
+    except OSError, ValidationError:
         return ChainNames()
 
 

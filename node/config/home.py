@@ -175,7 +175,7 @@ def _json_field(path: Path, key: str) -> object:
     """One field of a JSON file; None if the file is damaged, which its own parser reports."""
     try:
         return json.loads(path.read_bytes())[key]
-    except (OSError, ValueError, KeyError, TypeError, RecursionError):
+    except OSError, ValueError, KeyError, TypeError, RecursionError:
         return None
 
 
@@ -239,7 +239,7 @@ def _without_founding(text: str) -> tuple[str, object]:
         return text, None
     try:
         content = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text, None  # whoever reads the genesis says what is wrong
     founding = content.pop(FOUNDING, None) if isinstance(content, dict) else None
     return (text, None) if founding is None else (json.dumps(content), founding)

@@ -75,7 +75,7 @@ def _outcome(blobs: BlobStore, task: Task) -> tuple[object, ...] | None:
         return task.specification.classes, task.terms.class_names
     try:
         schema = Schema.from_bytes(blobs.path(task.terms.schema).read_bytes())
-    except (OSError, ValueError):  # `doctor` reports a damaged file
+    except OSError, ValueError:  # `doctor` reports a damaged file
         return None
     return schema.target, schema.classes, schema.numeric_target and schema.numeric_target.unit
 

@@ -323,7 +323,7 @@ class ValidatorWork(Work):
             if aggregation.opening is not None:
                 await self._fetch_samples(duty)
             misjudged = await self._misjudged(duty, scheme, inputs, None if known is None else known.body.triangle)
-        except (trio.TooSlowError, Rejection):
+        except trio.TooSlowError, Rejection:
             return Fault.PROBE_UNAVAILABLE, set()
         except JobError as error:
             # A probe cannot feign a lack of resources: its size is checked first, and no message decides the cause.

@@ -11,7 +11,6 @@ import multiprocessing
 import os
 import signal
 import socket
-import sys
 import threading
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
@@ -127,9 +126,6 @@ class ProcessPool(_Closing):
         """End the processes; what they are doing is lost."""
         for process in set(multiprocessing.active_children()) - self._others:
             process.terminate()
-        # Before Python 3.11.5, shutdown waits for ever while a large job is being written to dead workers (gh-94777).
-        if sys.version_info < (3, 11, 5) and (calls := getattr(self._executor, "_call_queue", None)) is not None:
-            calls._reader.close()
         self._executor.shutdown(cancel_futures=True)
 
 

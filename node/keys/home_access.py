@@ -88,5 +88,5 @@ def _is_for_group(status: os.stat_result) -> bool:
 def _status(path: Path) -> os.stat_result | None:
     try:
         return path.stat()
-    except (OSError, ValueError):  # the caller's own use of the path reports the cause
+    except OSError, ValueError:  # the caller's own use of the path reports the cause
         return None

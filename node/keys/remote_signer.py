@@ -127,7 +127,7 @@ class RemoteKey:
         if self._connection is not None:
             try:
                 return self._send(self._connection, request)
-            except (BrokenPipeError, ConnectionResetError):
+            except BrokenPipeError, ConnectionResetError:
                 self._hang_up()
         self._connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._connection.settimeout(TIMEOUT_S)

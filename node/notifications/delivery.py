@@ -196,7 +196,7 @@ class Sender:
         if name := self._settings.ca_file:
             try:
                 context.load_verify_locations(self.home.root / expanded(name))
-            except (OSError, HomeError):
+            except OSError, HomeError:
                 advice = "set notifications.ca_file to a readable PEM file"
                 raise DeliveryError(f"no certificate can be read from {name}", advice) from None
         return context

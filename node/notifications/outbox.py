@@ -97,6 +97,6 @@ def read_outbox(home: Home) -> Outbox:
         return _FORMAT.validate_json(outbox_file(home).read_bytes())
     except FileNotFoundError:
         return Outbox()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         _log.warning("%s cannot be read: notifications of waiting tasks may be repeated", outbox_file(home))
         return Outbox()

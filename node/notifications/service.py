@@ -69,7 +69,7 @@ class Courier:
                     if content != self._stored:
                         await trio.to_thread.run_sync(partial(write_durably, file, content, mode=KEY_MODE))
                     self._stored, self.storage_fault = content, ""
-                except (OSError, StorageError):
+                except OSError, StorageError:
                     self.storage_fault = f"{file} cannot be written, so a restart may repeat notifications"
 
     async def run(self, receiver: str) -> None:

@@ -252,7 +252,7 @@ def own_data(home: Home, found: Model) -> Path:
         task = reader.task(reference=found["task"])
     try:
         return task_dataset(home, task, name)
-    except (DatasetError, UnknownArchitecture):
+    except DatasetError, UnknownArchitecture:
         return dataset_file(home, name or FIRST)
 
 

@@ -94,7 +94,7 @@ def send(
         if answer is None:
             try:
                 answer = with_unused_nonce(reader, own["next_nonce"], attempt, (RpcError, Rejection, OperationError))
-            except (RpcError, Rejection):  # refused, and so in no mempool
+            except RpcError, Rejection:  # refused, and so in no mempool
                 if not attempts.earlier:
                     attempts.clear()
                 raise

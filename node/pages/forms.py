@@ -98,5 +98,5 @@ async def read_fields(request: Request) -> Fields:
                 if len(body) > MAX_FORM_BYTES:
                     raise FormError("the form has more than 1 MiB: send less at a time")
         return ImmutableMultiDict(parse_qsl(body.decode("ascii"), errors="strict", max_num_fields=MAX_FIELDS))
-    except (trio.TooSlowError, ClientDisconnect, ValueError):
+    except trio.TooSlowError, ClientDisconnect, ValueError:
         raise FormError("the form did not arrive intact: open the page again") from None

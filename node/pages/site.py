@@ -260,7 +260,7 @@ class Pages:
         """An answer, or None where there is none yet, or none without a login."""
         try:
             return await self._ask(question)
-        except (ForbiddenError, InspectionError, ParameterError, MissingArchiveError):
+        except ForbiddenError, InspectionError, ParameterError, MissingArchiveError:
             return None
 
     async def _home(self, _: Request) -> Context:

@@ -29,7 +29,7 @@ def stored_model(home: Home, specification: TaskSpecification, terms: Terms | No
     try:
         blobs = BlobStore(home.blobs, is_shared=True)
         return model_of(specification, terms, blobs.get) if blobs.size(blob) <= MAX_MANIFEST_BYTES else None
-    except (StorageError, UnknownArchitecture):
+    except StorageError, UnknownArchitecture:
         return None
 
 

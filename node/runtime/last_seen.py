@@ -32,7 +32,7 @@ def load_sightings(home: Home) -> dict[str, Sighting]:
         return _SIGHTINGS.validate_json(home.last_seen_file.read_bytes())
     except FileNotFoundError:
         return {}
-    except (OSError, ValidationError):
+    except OSError, ValidationError:
         _log.warning("%s is unreadable, so it is unknown when members were last seen", home.last_seen_file)
         return {}
 

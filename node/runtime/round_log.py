@@ -228,7 +228,7 @@ def _load_position(path: Path | None) -> _Position | None:
         return None if path is None else _POSITION.validate_json(path.read_bytes())
     except FileNotFoundError:
         return None
-    except (OSError, ValidationError):
+    except OSError, ValidationError:
         _log.warning("%s is unreadable, so the log omits the rounds before this start", path)
         return None
 

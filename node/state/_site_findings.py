@@ -161,7 +161,7 @@ def stored_findings(home: Home | None, task: Hash) -> tuple[SiteFinding, ...]:
     """The findings of `record_finding`, oldest first. A damaged file counts as none, and the next one replaces it."""
     try:
         stored = () if home is None else _FILE.validate_json(_path(home, task).read_bytes())
-    except (OSError, ValidationError):
+    except OSError, ValidationError:
         return ()
     return tuple(replace(one, is_private=True) for one in stored)
 

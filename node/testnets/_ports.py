@@ -25,7 +25,7 @@ def port_obstacle(homes: Sequence[Home]) -> str:
 def _taken_ports(home: Home) -> Iterator[int]:
     try:
         settings = load_configuration(home)
-    except (HomeError, TomlFileError):
+    except HomeError, TomlFileError:
         return  # the node reports it
     for host, port in ((settings.p2p.host, settings.p2p.port), (settings.rpc.host, settings.rpc.port)):
         if port and _is_taken(host, port):

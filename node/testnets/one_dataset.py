@@ -97,7 +97,7 @@ def trial_folder(inputs: Sequence[Path]) -> Iterator[Path]:
             folder.mkdir(mode=0o700)
         except FileExistsError:  # another trial was faster
             continue
-        except (HomeError, OSError):
+        except HomeError, OSError:
             folder = Path(mkdtemp(prefix=f"{stem}-"))
         break
     try:

@@ -76,7 +76,7 @@ def training_failure(home: Home, task: str) -> str:
     try:
         with open_reader(home) as reader:
             duties, found = reader.health().get("duties", ()), reader.task(reference=task)
-    except (UnreachableError, RpcError):
+    except UnreachableError, RpcError:
         return ""
     failing = {(one["duty"], one["task"], one["round"]) for one in duties if one["error_type"] in _RECIPE_ERRORS}
     if failing.isdisjoint({("Train", task, found["round"]), ("Register", task, 0)}):
@@ -99,5 +99,5 @@ def _training_obstacle(node: NodeStatus) -> str:
             failing = {(one["duty"], one["round"], one["error_type"]) for one in client.health().get("duties", ())}
             has_failed = failing & {("Train", node.status["round"], "JobError"), ("Register", 0, "RecipeUnusableError")}
             return client.tasks()[0]["obstacle"] if has_failed else ""
-    except (UnreachableError, RpcError):
+    except UnreachableError, RpcError:
         return ""

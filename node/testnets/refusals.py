@@ -28,5 +28,5 @@ def _refusal(node: NodeStatus) -> str:
     try:
         with client_at(Home(node.home), node.rpc) as client:
             return client.tasks()[0].get("obstacle") or ""
-    except (UnreachableError, RpcError):
+    except UnreachableError, RpcError:
         return ""

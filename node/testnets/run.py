@@ -308,7 +308,7 @@ def _has_ended(found: NodeStatus, tasks: int) -> bool:
         with client_at(Home(found.home), found.rpc) as client:
             known = client.tasks()
             return len(known) >= tasks and all(task["status"] in ENDED for task in known)
-    except (UnreachableError, RpcError):
+    except UnreachableError, RpcError:
         return False
 
 

@@ -48,7 +48,7 @@ def unresolved(paths):
     def is_missing(path):
         try:
             pkgutil.resolve_name(path)
-        except (ImportError, AttributeError):
+        except ImportError, AttributeError:
             return True
         return False
 

@@ -157,7 +157,7 @@ def _has_ended(home: Home) -> bool:
     try:
         with client_at(home, found.rpc) as client:
             return all(task["status"] in ENDED for task in client.call("tasks"))
-    except (UnreachableError, RpcError):
+    except UnreachableError, RpcError:
         return False
 
 

@@ -77,7 +77,7 @@ def change_value(data: bytes, number: int, donor: bytes) -> bytes:
         random = Random(number)
         changed = _changed(tree, random, _part(spare, random))
         packed: bytes = msgpack.packb(changed, use_bin_type=True)
-    except (ValueError, OverflowError, TypeError, msgpack.UnpackException):
+    except ValueError, OverflowError, TypeError, msgpack.UnpackException:
         return flip_bit(data, number, donor)
     return packed
 

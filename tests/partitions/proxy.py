@@ -135,7 +135,7 @@ class Proxies:
                         late = self.line.delay_s + self._random.uniform(0, self.line.jitter_s)
                         due = max(due, connection.stalled_until, trio.current_time() + late)
                         await send.send((due, data))
-        except* (trio.BrokenResourceError, trio.ClosedResourceError):
+        except* trio.BrokenResourceError, trio.ClosedResourceError:
             pass  # one end is gone: so is the line
         scope.cancel()
 

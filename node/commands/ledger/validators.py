@@ -232,7 +232,7 @@ def _automatic_unjail(reader: "Reader", home: "Home", *, is_jailed: bool) -> "ch
     try:
         found = reader.tx(reference=home.unjail_receipt.read_text("ascii", "replace"))
         home.unjail_receipt.unlink()
-    except (OSError, RpcError):
+    except OSError, RpcError:
         return None
     if is_jailed and found["status"] == "included" and reader.validator()["jailed"]:
         return None  # it ended an earlier jail period

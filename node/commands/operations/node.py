@@ -474,7 +474,7 @@ def _label_facts(home: "Home") -> list[tuple[str, str]]:
 
     try:
         names = ", ".join(dict.fromkeys(warning.dataset for _, warning in active_warnings(DatasetStore.of(home))))
-    except (HomeError, StorageError, OSError):  # another user's home, or damage that `doctor` reports
+    except HomeError, StorageError, OSError:  # another user's home, or damage that `doctor` reports
         return []
     return [("labels", f"may be wrong in {names}: see `bflnode data labels`")] if names else []
 

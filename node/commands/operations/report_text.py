@@ -141,7 +141,7 @@ def _has_one_stream() -> bool:
     """Whether the reader of the report also gets standard error, which has had the warnings."""
     try:
         return os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 

@@ -120,7 +120,7 @@ def _testnet_folder(target: str) -> Path | None:
     try:
         folder = Path(target).expanduser()
         return folder if target and (folder.name == DEFAULT_TESTNET or folder.is_dir()) else None
-    except (OSError, RuntimeError):  # an invitation's text is too long for a file name, or ~USER is unknown
+    except OSError, RuntimeError:  # an invitation's text is too long for a file name, or ~USER is unknown
         return None
 
 

@@ -111,5 +111,5 @@ def _equally_frequent_classes(found: "Model") -> int:
 
     try:
         return task_model_of(found).classes if assumes_equal_rates(found) else 0
-    except (InspectionError, OSError):  # the manifest has not arrived, or the node is on another machine
+    except InspectionError, OSError:  # the manifest has not arrived, or the node is on another machine
         return len(found["class_names"]) if found["omits_class_rates"] else 0

@@ -107,7 +107,7 @@ def own_classes_notes(home: Home, plan: Plan, dataset: str) -> list[str]:
         dataset = publishers_dataset(home, dataset, plan["name"])
         if not (names and dataset) or summary(DatasetStore.of(home).path(dataset)).class_names != names:
             return []
-    except (HomeError, DatasetError):  # the review reports it
+    except HomeError, DatasetError:  # the review reports it
         return []
     example = json.dumps([*(names if len(names) <= SHOWN_CLASSES else (names[0], "...")), "OTHER"], ensure_ascii=False)
     remedy = f"with --set {shlex.quote(f'classes={example}')}"
@@ -128,7 +128,7 @@ def _with_image_inputs(home: Home, table: dict[str, Any], dataset: str, *, is_ap
     try:
         name = publishers_dataset(home, dataset, str(table.get("name")))
         known = summary(path := DatasetStore.of(home).path(name)) if name else None
-    except (HomeError, DatasetError):  # the review reports it
+    except HomeError, DatasetError:  # the review reports it
         return table
     if known is None or any(known.schema) or known.preprocessing or min(known.input_shape[1:]) < 2:
         return table

@@ -73,5 +73,5 @@ def _limit_unsent(connection: trio.socket.SocketType, limit_bytes: int) -> None:
 def _algorithm(connection: trio.SocketStream) -> str:
     try:
         return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, _NAME_BYTES).rstrip(b"\0").decode()
-    except (AttributeError, OSError):  # only Linux has this option
+    except AttributeError, OSError:  # only Linux has this option
         return ""

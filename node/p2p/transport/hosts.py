@@ -50,7 +50,7 @@ def _has_only_ipv6(name: str) -> bool:
     """Loopback counts only if the name has nothing else: Debian lists the machine's own name as 127.0.1.1."""
     try:
         hosts = [str(target[0]) for *_, target in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)]
-    except (OSError, UnicodeError):  # perhaps only the peers know the name
+    except OSError, UnicodeError:  # perhaps only the peers know the name
         return False
     outward = [host for host in hosts if not is_loopback(host)]
     return all(":" in host for host in outward or hosts) and socket.has_dualstack_ipv6()

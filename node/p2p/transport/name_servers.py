@@ -22,7 +22,7 @@ def allow_missing_name_server() -> None:
     def initialise(resolver: Any) -> None:
         try:
             resolver._resolver = Resolver(str(RESOLVER_CONFIGURATION))
-        except (DNSException, ValueError):
+        except DNSException, ValueError:
             resolver._resolver = Resolver(configure=False)
 
     DNSResolver.__init__ = initialise

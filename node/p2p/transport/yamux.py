@@ -529,7 +529,7 @@ class YamuxConnection(IMuxedConn):
         stream = YamuxStream(stream_id, self, ACK)
         try:
             self._new.send_nowait(stream)
-        except (trio.WouldBlock, trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.WouldBlock, trio.BrokenResourceError, trio.ClosedResourceError:
             self.send(WINDOW_UPDATE, RST, stream_id, 0)
             return None
         self.streams[stream_id] = stream

@@ -295,7 +295,7 @@ def _is_reused(count: Entry, task: TaskView, store: DatasetStore | None) -> bool
         return False
     try:
         return count.encoding in ("", store.describe_view(Event.COUNT, count.dataset, task.terms).encoding)
-    except (DatasetError, NotDerivableError):
+    except DatasetError, NotDerivableError:
         return False
 
 

@@ -115,7 +115,7 @@ def image_source(store: _Store, name: str) -> ImageSource | None:
     """The source of one dataset, as in `image_sources`."""
     try:
         record = ImageSource.model_validate_json(_record_file(store, name).read_bytes())
-    except (OSError, ValidationError):
+    except OSError, ValidationError:
         return None
     is_current = [entry.time_ms for entry in _since_import(store, name)[:1]] == [record.added_ms]
     return record if is_current and store.owns(name) else None

@@ -184,6 +184,6 @@ def _load(store: DatasetStore, blob: str) -> SampleRecord | None:
     """None if it is missing, damaged or has another data key: the set's people are then unknown."""
     try:
         record = _RECORD.validate_json((store.home.sample_records / f"{blob}.json").read_bytes())
-    except (OSError, ValidationError):
+    except OSError, ValidationError:
         return None
     return record if record.key_check == key_check(store) else None

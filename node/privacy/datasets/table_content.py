@@ -33,7 +33,7 @@ def has_rows(view: Path, analysis: SumTask) -> bool:
 
     try:
         return len(Selection(analysis).rows(load_shard(view))) > 0
-    except (DatasetError, ValueError):
+    except DatasetError, ValueError:
         return True
 
 

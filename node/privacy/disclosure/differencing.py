@@ -124,7 +124,7 @@ def with_overlaps(
         subsets = engine.subset_check if step == "before" else None
         if subsets is not None and current.shared.rounds:
             pooled = current.shared[CHECKED]
-    except (ValueError, LookupError):
+    except ValueError, LookupError:
         return rules  # the engine reports the malformed state
     if step == "before" and subsets is None:
         return rules

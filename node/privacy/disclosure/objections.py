@@ -43,7 +43,7 @@ def own_objections(home: Home, task: str) -> list[str]:
     """Why this site objected to analyses of the task with this id. A damaged file counts as empty."""
     try:
         return [str(reason) for reason in parse_json(HeldFiles(home).read(_reasons_path(home, task)) or b"[]")]
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return []
 
 

@@ -80,7 +80,7 @@ class LabelWarning:
             if are_labels_confirmed(store, self.dataset, self.version):
                 return False
             return store.recipe_version(self.dataset) == self.version
-        except (DatasetError, HomeError, StorageError):
+        except DatasetError, HomeError, StorageError:
             return store.path(self.dataset).exists()
 
 

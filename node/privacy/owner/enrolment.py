@@ -109,7 +109,7 @@ def _further_classes_advice(gate: Gate, task: TaskView) -> str:
     for name in sorted(gate.store.names(), key=lambda name: name != task.specification.name):
         try:
             form, known = task_form(gate.store.home, task.specification, task.terms), summary(gate.store.path(name))
-        except (DatasetError, UnknownArchitecture):
+        except DatasetError, UnknownArchitecture:
             continue
         if misfit := form.class_misfit(known, is_named=True):
             if not task.profile.defines_inputs or task.is_founding or task.requester == gate.store.home.load_account():

@@ -108,7 +108,7 @@ def is_genuine(document: Any) -> bool:
         report, signature = document["report"], Signature(bytes.fromhex(document["signature"]))
         message = signed_message(KIND, ChainId(bytes.fromhex(report["chain_id"])), _payload(report))
         return is_signed(parse_account(report["account"]), message, signature)
-    except (KeyError, TypeError, ValueError, RecursionError):
+    except KeyError, TypeError, ValueError, RecursionError:
         return False
 
 

@@ -52,7 +52,7 @@ def with_chosen_model(options: TestnetOptions, progress: Progress) -> TestnetOpt
         return options
     try:
         facts = _facts(plain, stated, progress)
-    except (DatasetError, HomeError):
+    except DatasetError, HomeError:
         if is_auto:
             raise
         return options  # the trial's own reading reports it

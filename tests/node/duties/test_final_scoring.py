@@ -294,7 +294,7 @@ async def test_a_stranger_gets_only_the_public_fields(home):
         for name, kind in ANSWERS.items():
             try:
                 own = await methods.call(name, asked.get(name, {}))
-            except (InspectionError, ParameterError):  # it needs an argument, or another kind of task
+            except InspectionError, ParameterError:  # it needs an argument, or another kind of task
                 continue
             withheld |= withheld_values(own, kind)
             try:

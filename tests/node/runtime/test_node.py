@@ -275,7 +275,7 @@ async def test_no_message_of_a_peer_stops_a_node(tmp_path: Path) -> None:
                 for protocol in (HELLO, BLOCKS, MANIFESTS, CHUNKS, PENDING):
                     try:
                         await stranger.ask(protocol, junk)
-                    except (RemoteRefusal, TransportError):
+                    except RemoteRefusal, TransportError:
                         continue
                 await stranger.network.publish(transactions_topic(stranger.chain_id), junk)
         for number, (protocol, data) in enumerate(forged(target, stranger)):

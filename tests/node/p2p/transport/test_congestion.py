@@ -45,9 +45,9 @@ def test_both_ends_use_bbr_unless_the_kernel_refuses(route: str, expected: str) 
 
 async def test_the_kernel_may_hold_more_unsent_data_than_trio_allows() -> None:
     async with trio.SocketStream(trio.socket.socket()) as connection:
-        before = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT)
+        before = connection.getsockopt(socket.IPPROTO_TCP, tcp_options.TCP_NOTSENT_LOWAT)
         tune_socket(connection)
-        assert before < connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT) == 128 * 1024
+        assert before < connection.getsockopt(socket.IPPROTO_TCP, tcp_options.TCP_NOTSENT_LOWAT) == 128 * 1024
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,6 @@ def test_doctor_names_the_step_that_permits_bbr(tmp_path, monkeypatch, default, 
     assert text in check.text + check.advice
 
 
-@pytest.mark.skipif(not hasattr(socket, "TCP_NOTSENT_LOWAT"), reason="this Python lacks the option")
 def test_the_limit_on_unsent_data_follows_the_rate(monkeypatch):
     clock, limits = SimpleNamespace(now_s=0.0), []
     monkeypatch.setattr(tcp_options, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
@@ -79,6 +78,6 @@ def test_the_limit_on_unsent_data_follows_the_rate(monkeypatch):
         for size_bytes, seconds in [(2**22, 0.001), (2**21, 0.001), (2**21, 0.249), (1000, 0.5), (1000, 0.6)]:
             clock.now_s += seconds
             limit.note_written(size_bytes)
-            limits.append(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT))
+            limits.append(connection.getsockopt(socket.IPPROTO_TCP, tcp_options.TCP_NOTSENT_LOWAT))
 
     assert limits == [2**21, 2**21, int(2**24 * 0.03), int(2**24 * 0.03), 128 * 1024]

@@ -3,12 +3,12 @@
 // Reads from standard input {address, chain, seed, validators, credential, recipient, blob}, all bytes in hex, and joins the
 // network: says hello, takes part in gossip, opens an account, moves a token, reads all blocks and a blob, and checks each
 // hash and signature itself. Writes what it found as one JSON object; ends with 1 and the reason where something is wrong.
-import { noise } from '@chainsafe/libp2p-noise'
-import { yamux } from '@chainsafe/libp2p-yamux'
-import { gossipsub } from '@chainsafe/libp2p-gossipsub'
+import { gossipsub } from '@libp2p/gossipsub'
 import { identify } from '@libp2p/identify'
+import { noise } from '@libp2p/noise'
 import { ping } from '@libp2p/ping'
 import { tcp } from '@libp2p/tcp'
+import { yamux } from '@libp2p/yamux'
 import { createLibp2p } from 'libp2p'
 import { multiaddr } from '@multiformats/multiaddr'
 import assert from 'node:assert/strict'
@@ -16,13 +16,6 @@ import { readFileSync } from 'node:fs'
 import {
   blobId, blockId, decode, encode, isSigned, keyOf, leafHash, taggedHash, transactionId, transactionsRoot
 } from './canonical.mjs'
-
-// libp2p 2 calls what Node.js has from version 22 on.
-Promise.withResolvers ??= function () {
-  const parts = {}
-  parts.promise = new Promise((resolve, reject) => Object.assign(parts, { resolve, reject }))
-  return parts
-}
 
 const HELLO = '/bflnode/hello/2'
 const BLOCKS = '/bflnode/blocks/1'
@@ -41,27 +34,19 @@ const same = (left, right) => hex(left) === hex(right)
 
 /** Length-prefixed frames over a libp2p stream. */
 class Frames {
-  #waiting = []
-  #wake = () => {}
+  #stream
+  #source
   #buffer = Buffer.alloc(0)
 
   constructor (stream) {
-    this.source = stream.source[Symbol.asyncIterator]()
-    stream.sink(this.#outgoing()).catch(() => {})
-  }
-
-  async * #outgoing () {
-    while (true) {
-      while (this.#waiting.length > 0) yield this.#waiting.shift()
-      await new Promise(resolve => { this.#wake = resolve })
-    }
+    this.#stream = stream
+    this.#source = stream[Symbol.asyncIterator]()
   }
 
   send (payload) {
     const length = Buffer.alloc(4)
     length.writeUInt32BE(payload.length)
-    this.#waiting.push(Buffer.concat([length, payload]))
-    this.#wake()
+    this.#stream.send(Buffer.concat([length, payload]))
   }
 
   /** The next frame; null at the end of the stream. */
@@ -77,7 +62,7 @@ class Frames {
 
   async #fill (size) {
     while (this.#buffer.length < size) {
-      const { value, done } = await this.source.next()
+      const { value, done } = await this.#source.next()
       if (done) return false
       this.#buffer = Buffer.concat([this.#buffer, value.subarray()])
     }
@@ -105,9 +90,9 @@ class Client {
       services: { identify: identify(), ping: ping(), pubsub: gossipsub({ emitSelf: false }) }
     })
     // The node says hello to us as well, and hangs up on whoever doesn't answer. So this comes before the dial.
-    await this.host.handle(HELLO, ({ stream, connection }) => this.#answerHellos(new Frames(stream), connection))
+    await this.host.handle(HELLO, (stream, connection) => this.#answerHellos(new Frames(stream), connection))
     for (const protocol of PUSHES) {
-      await this.host.handle(protocol, ({ stream }) => this.#takePushes(protocol, new Frames(stream)))
+      await this.host.handle(protocol, stream => this.#takePushes(protocol, new Frames(stream)))
     }
     this.host.services.pubsub.addEventListener('message', ({ detail }) => this.#takeGossip(detail))
     for (const topic of this.topics) this.host.services.pubsub.subscribe(topic)
@@ -249,6 +234,7 @@ async function main () {
     peer: client.host.peerId.toString(),
     account: hex(client.key.account),
     protocols: (await client.host.peerStore.get(client.connection.remotePeer)).protocols,
+    multiplexer: client.connection.multiplexer,
     pings: pingMs >= 0,
     hello,
     admit: admit.id,

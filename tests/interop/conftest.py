@@ -7,7 +7,7 @@ import pytest
 
 from tests.waiting import DEADLINE_S
 
-OLDEST_NODE = 20
+OLDEST_NODE = 26
 
 
 @pytest.fixture(scope="session")

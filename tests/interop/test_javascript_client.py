@@ -1,6 +1,6 @@
 """js-libp2p against running nodes: docs/internals/wire.md is enough for an independent client.
 
-Skipped with the reason where Node.js 20, npm or its registry isn't there. The packages are installed once, from the
+Skipped with the reason where Node.js 26, npm or its registry isn't there. The packages are installed once, from the
 lock file, into `build/interop`.
 """
 
@@ -126,6 +126,7 @@ async def test_client_in_another_language_takes_part(client: list[str], tmp_path
     assert found["pushes"]["/bflnode/status/1"] >= 1
     assert found["blob"] == {"size": len(BLOB), "chunks": 3, "hash": tagged_hash("test", BLOB).hex()}
     assert found["refusal"].startswith("1 unknown-blob")
+    assert found["multiplexer"] == "/yamux/1.0.0"
     assert found["pings"]
     assert opened is not None
     assert (opened.balance, opened.nonce) == (genesis.parameters.admission_amount - TOKEN, 1)

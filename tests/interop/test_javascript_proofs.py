@@ -1,6 +1,6 @@
 """Proofs that a program in JavaScript checks, written from docs/how-to/proofs.md and docs/internals/wire.md alone.
 
-Skipped with the reason where Node.js 20 isn't there.
+Skipped with the reason where Node.js 26 isn't there.
 """
 
 import json

@@ -1,6 +1,6 @@
 """Round times of one NVFlare job on NVFlare's multi-process runtime and on a bflnode testnet.
 
-    python3 -m venv nvflare-env && nvflare-env/bin/pip install nvflare==2.8.1 torch
+    python3 -m venv nvflare-env && nvflare-env/bin/pip install nvflare==2.9.0 torch
     unshare -rn sh -c 'ip link set lo up && python -m benchmarks.nvflare_deployment --python nvflare-env'
 
 `unshare` confines NVFlare's server, which listens on all interfaces, to loopback. All sides share the job
@@ -164,7 +164,7 @@ def show(results: list[Measured]) -> None:
     "--python",
     required=True,
     type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="Virtual environment with nvflare 2.8.1, its dependencies and torch.",
+    help="Virtual environment with nvflare 2.9.0, its dependencies and torch.",
 )
 @click.option("--model", "models", type=click.Choice(["cnn", "resnet18"]), multiple=True, default=["cnn", "resnet18"])
 @click.option("--side", "sides", type=click.Choice(list(INTERVALS_S)), multiple=True, default=list(INTERVALS_S))

@@ -252,6 +252,7 @@ class FlareRecipe:
             start_round=job.start_round,
             current_round=job.start_round + max(config.round, 1) - 1,
             total_rounds=config.rounds or job.declaration["settings"]["rounds"],
+            meta=dict(job.training_meta) if is_training else {},
         )
         seed_call(config)
         os.environ.pop("PL_GLOBAL_SEED", None)  # Lightning would return to the script's public seed in every `fit`

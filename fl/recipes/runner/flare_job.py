@@ -1,4 +1,4 @@
-"""Reads an NVFlare job: job.py runs until it would deploy or export. Uses internals of nvflare 2.8.
+"""Reads an NVFlare job: job.py runs until it would deploy or export. Uses internals of nvflare 2.8 and 2.9.
 
 Components are judged by their class. One that is not known to be harmless may change the model in an event handler, so
 it is refused.
@@ -32,12 +32,16 @@ _HARMLESS = frozenset(
     {"ValidationJsonGenerator", "IntimeModelSelector", "ConvertToFedEvent", "PTFileModelLocator", "NPModelLocator"}
     | {"DecomposerRegister", "MetricRelay", "ExternalConfigurator", "SubprocessLauncher", "CellPipe", "FilePipe"}
     | {"TensorServerStreamer", "TensorClientStreamer", "JobLogStreamer", "JobLogReceiver", "NPValidator"}
-    | {"FullModelShareableGenerator", _AVERAGING, _FEDOPT, *_PERSISTORS}
+    | {"MetricsArtifactWriter", "JobStatsReporter", "FullModelShareableGenerator", _AVERAGING, _FEDOPT, *_PERSISTORS}
 )
 """NVFlare's components that only transport, store or report, and those that are read here."""
 
-_IN_PROCESS = ("InProcessClientAPIExecutor", "PTInProcessClientAPIExecutor")
-_EXTERNAL = ("ClientAPILauncherExecutor", "PTClientAPILauncherExecutor")
+_EXECUTOR = "ClientAPIExecutor"
+_LAUNCHER_EXECUTORS = ("ClientAPILauncherExecutor", "PTClientAPILauncherExecutor")
+_OLD_EXECUTORS = ("InProcessClientAPIExecutor", "PTInProcessClientAPIExecutor", *_LAUNCHER_EXECUTORS)
+"""Those of nvflare 2.8, which stored recipes may have in their environments."""
+
+_FORMATS = ("pytorch", "numpy", "raw")
 
 
 class _Intercepted(BaseException):
@@ -71,6 +75,7 @@ class Job:
         declaration: see `Adapter.declare`.
         initial: tensors or arrays; empty if the first round sends `hyperparameters` instead, as for scikit-learn.
         statistics: the names of the tensors that are not learned.
+        training_meta: the `FLModel.meta` of each training task.
     """
 
     scripts: dict[str, Script]
@@ -79,6 +84,7 @@ class Job:
     initial: Mapping[str, Any] = field(default_factory=dict)
     hyperparameters: Mapping[str, Any] = field(default_factory=dict)
     statistics: list[str] = field(default_factory=list)
+    training_meta: Mapping[str, Any] = field(default_factory=dict)
 
 
 def read_job(arguments: str) -> Job:
@@ -100,6 +106,8 @@ def read_job(arguments: str) -> Job:
         "refusal": refusal,
     }
     job = Job(scripts, start_round, declaration)
+    if mu := getattr(controller, "fedprox_mu", None):
+        job.training_meta = {"fedprox_mu": mu}
     _read_model(job, controller, server.components)
     _warn_of_server(controller, server.components.values())
     if any(app.additional_params for app in (server, *apps.values())):
@@ -113,7 +121,10 @@ def _run_job_script(arguments: str) -> tuple[str, dict[str, Any]]:
         raise Failure(Fault.INTERFACE, "An NVFlare client needs a job.py beside it, which names the initial model.")
 
     def of_recipe(recipe: Any, *_: Any, **__: Any) -> NoReturn:
-        raise _Intercepted(type(recipe).__name__, recipe.job)
+        if hasattr(recipe, "_ensure_client_apps_prepared"):  # since nvflare 2.9, `run` and `export` add the clients
+            recipe._ensure_client_apps_prepared()
+            recipe.finalize()
+        raise _Intercepted(type(recipe).__name__, _attribute(recipe, "job"))
 
     def of_job(job: Any, *_: Any, **__: Any) -> NoReturn:
         raise _Intercepted("", job)
@@ -153,22 +164,16 @@ def _controller(recipe: str, controllers: list[Any]) -> Any:
 
 def _script(app: Any) -> Script:
     executors = [one.executor for one in app.executors if _kind(one.executor) not in _HARMLESS]
-    if len(executors) != 1 or _kind(executors[0]) not in (*_IN_PROCESS, *_EXTERNAL):
+    if len(executors) != 1 or not _is_supported(executors[0]):
         _refuse(f"the executor {_names(executors)}", "a site runs one Client API script, with PyTorch or NumPy")
     if unknown := _unknown(app.components.values()):
         _refuse(f"the client component {unknown}", "it would not run. Do its work in the client script")
-    executor, is_kept = executors[0], True
-    if executor._from_nvflare_converter_id or executor._to_nvflare_converter_id:
+    executor = executors[0]
+    if _kind(executor) in _OLD_EXECUTORS and (executor._from_nvflare_converter_id or executor._to_nvflare_converter_id):
         _refuse("a ParamsConverter", "it would not run. Convert the parameters in the client script")
-    if _kind(executor) in _IN_PROCESS:
-        name, arguments = executor._task_script_path, (executor._task_script_args or "").split()
-    else:
-        launcher = app.components[executor._launcher_id]
-        program, *words = shlex.split(launcher._script)
-        words, is_kept = words[1:] if words[:1] == ["-u"] else words, bool(launcher._launch_once)
-        if not Path(program).name.startswith("python") or not words or not words[0].startswith("custom/"):
-            _refuse(f"the command `{launcher._script}`", "the script runs in one process. Remove the job's `command`")
-        name, arguments = words[0].removeprefix("custom/"), words[1:]
+    (name, *arguments), is_kept = _command_line(executor, app.components)
+    if any("${secret:" in word for word in arguments):
+        _refuse("secret references", "they would not be resolved. Give each site's value with --node-config args=...")
     path = Path(name).resolve()
     if not path.is_relative_to(Path.cwd()) or not path.is_file():
         raise Failure(Fault.INTERFACE, f"The script {name} is not among the recipe's files: move it there.")
@@ -181,6 +186,29 @@ def _script(app: Any) -> Script:
         "submit_model_task_name": executor._submit_model_task_name,
     }
     return Script(path, tuple(arguments), exchange, is_kept)
+
+
+def _is_supported(executor: Any) -> bool:
+    if _kind(executor) == _EXECUTOR:
+        return executor.execution_mode != "attach" and executor._params_exchange_format in _FORMATS
+    return _kind(executor) in _OLD_EXECUTORS
+
+
+def _command_line(executor: Any, components: Mapping[str, Any]) -> tuple[list[str], bool]:
+    """The script's name and arguments, and whether it is launched once for all rounds."""
+    if _kind(executor) in _LAUNCHER_EXECUTORS:
+        launcher = components[executor._launcher_id]
+        command, is_kept = launcher._script, launcher._launch_once
+    elif _kind(executor) == _EXECUTOR and executor.execution_mode == "external_process":
+        command, is_kept = executor._command, executor._launch_once
+    else:
+        return [executor._task_script_path, *(executor._task_script_args or "").split()], True
+    program, *words = shlex.split(command) if isinstance(command, str) else command
+    script = words[1:] if words[:1] == ["-u"] else words
+    if not Path(program).name.startswith("python") or not script or not script[0].startswith("custom/"):
+        subject = f"the command `{shlex.join([program, *words])}`"
+        _refuse(subject, "the script runs in one process. Remove the job's `command`")
+    return [script[0].removeprefix("custom/"), *script[1:]], bool(is_kept)
 
 
 def _aggregation(controller: Any, components: Mapping[str, Any]) -> tuple[dict[str, Any], str]:

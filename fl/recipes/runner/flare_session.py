@@ -1,4 +1,4 @@
-"""One run of an NVFlare client script, and the Client API that it calls. Uses internals of nvflare 2.8.
+"""One run of an NVFlare client script, and the Client API that it calls. Uses internals of nvflare 2.8 and 2.9.
 
 The script runs in a thread, but never at the same time as its caller: the caller waits until the script asks for its
 next task or ends. So the script's errors and output belong to the call, and nothing else draws random numbers.

@@ -1,6 +1,7 @@
 """Unchanged NVFlare jobs as recipes, with the real package in the environment that `make install-dev` creates.
 
 Imports dominate the time, so the tests share a process, and choose a job's variant by its command line.
+NVFLARE_PYTHON selects another environment. With nvflare 2.8.1, leave out the features of 2.9: `-k 'not since_2_9'`.
 """
 
 import json
@@ -54,6 +55,9 @@ class Median(ModelAggregator):
 def make(kind=FedAvgRecipe, **options):
     model = torch.nn.Sequential(torch.nn.Linear(2, 2), torch.nn.BatchNorm1d(2))
     return kind(**{"model": model, "min_clients": 2, "num_rounds": 4, "train_script": "client.py", **options})
+
+def fed_job(recipe):
+    return recipe.job if hasattr(recipe, "job") else recipe._job
 
 def sgd(**options):
     return {"path": "torch.optim.SGD", "args": options}
@@ -238,6 +242,13 @@ def test_an_external_script_is_launched_as_the_job_says(site, tmp_path, is_kept,
     assert found[1]["received/rounds_here"] == rounds_here
 
 
+def test_since_2_9_fedprox_sends_its_coefficient_with_each_training_task(site, tmp_path):
+    job = "from nvflare.app_opt.pt.recipes import FedProxRecipe; recipe = make(FedProxRecipe, fedprox_mu=0.25)"
+    learner, model = started(site(job, "metrics = {'mu': model.meta.pop('fedprox_mu')}"))
+    found = [learner.train(model, tmp_path, replace(NODE, round=number))[1] for number in (1, 2)]
+    assert found == [{"received/mu": 0.25}] * 2
+
+
 def test_scikit_learn_starts_from_hyperparameters(site, tmp_path):
     job = "recipe = SklearnFedAvgRecipe(min_clients=2, model_params={'loss': 'log'}, train_script='client.py')"
     learner, model = started(site(job, "if 'loss' in model.params: params = {'coef': np.full(3, 5.0)}"), tmp_path)
@@ -268,7 +279,7 @@ def test_lightning_trains_and_evaluates_through_patch(site, tmp_path):
         ("recipe = make(aggregator=Median())", {}, "it has its own aggregator, Median"),
         ("recipe = make(exclude_vars='bias')", {}, "it sets exclude_vars"),
         ("recipe = make(aggregation_weights={'site-1': 2})", {}, "it sets aggregation_weights"),
-        ("recipe.job.to_server(type('Noise', (FLComponent,), {})())", {}, "the server component Noise may"),
+        ("fed_job(recipe).to_server(type('Noise', (FLComponent,), {})())", {}, "the server component Noise may"),
         ("recipe = make(FedOptRecipe, optimizer_args=sgd(lr=1, nesterov=True))", {}, "its server optimiser is"),
         ("recipe = make(FedOptRecipe, lr_scheduler_args={'path': 'a'})", {}, "its server has a learning rate"),
         (
@@ -295,7 +306,7 @@ def test_fedopt_equals_nvflares_own_server_step(site, tmp_path):
     job = f"""
 net = torch.nn.Linear(3, 1, bias=False)
 recipe = make(FedOptRecipe, model=net, optimizer_args=sgd(lr=0.7, momentum=0.6))
-server = recipe.job._deploy_map["server"].app_config.components["shareable_generator"]
+server = fed_job(recipe)._deploy_map["server"].app_config.components["shareable_generator"]
 server.model, server.device = __import__("copy").deepcopy(net), "cpu"
 server.optimizer = torch.optim.SGD(server.model.parameters(), **server.optimizer_args["args"])
 steps = np.random.default_rng(1).normal(size=(4, 1, 3)).astype("f4")
@@ -330,17 +341,34 @@ recipe.add_client_config({"timeout": 1})
 
 
 def test_jobs_that_would_differ_are_refused_by_name(site):
-    """A failure ends the process, so job.py catches the refusals of all variants itself."""
     refused = {
         "recipe = make(CyclicRecipe)": "the workflow CyclicController of CyclicRecipe",
         "recipe = make(ScaffoldRecipe)": "the workflow Scaffold of ScaffoldRecipe",
         "recipe = make(SwarmLearningRecipe, name='a')": "the workflow SwarmServerController",
         "recipe.add_client_output_filter(PercentilePrivacy(), ['train'])": "the filter PercentilePrivacy",
         "recipe.add_server_input_filter(PercentilePrivacy(), ['train'])": "the filter PercentilePrivacy",
-        "recipe.job.to_clients(type('Noise', (FLComponent,), {})())": "the client component Noise",
+        "recipe._add_to_client_apps(type('Noise', (FLComponent,), {})())": "the client component Noise",
         "recipe = make(launch_external_process=True, command='torchrun')": "the command `torchrun custom/client.py",
         "recipe = make(initial_ckpt='/server/model.pt')": "the checkpoint /server/model.pt",
+        "recipe = make(train_args='--token ${secret:TOKEN}')": "secret references",
     }
+    assert_refused(site, refused)
+
+
+def test_since_2_9_one_executor_serves_all_scripts_and_its_other_modes_are_refused(site):
+    job = (
+        "from nvflare.app_common.executors.client_api_executor import ClientAPIExecutor; job = FedJob();"
+        "job.to_server(FedAvg(model={{'a': np.ones(2)}})); job.to_clients(ClientAPIExecutor({})); job.export_job('')"
+    )
+    modes = (
+        "'attach', attach_id='trainer'",
+        "'in_process', task_script_path='client.py', params_exchange_format='keras_layer_weights'",
+    )
+    assert_refused(site, dict.fromkeys(map(job.format, modes), "the executor ClientAPIExecutor"))
+
+
+def assert_refused(site, refused):
+    """A failure ends the process, so job.py catches the refusals of all variants itself."""
     job = f"""
 from bflnode_runner.flare_job import Failure, read_job
 for variant in {[shlex.quote(variant) for variant in refused]}:

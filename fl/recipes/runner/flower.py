@@ -1,4 +1,4 @@
-"""Runs an unchanged Flower client by calling its ClientApp directly. Uses internals of flwr 1.42."""
+"""Runs an unchanged Flower client by calling its ClientApp directly. Uses internals of flwr 1.42 to 1.47."""
 
 import json
 import re

@@ -202,6 +202,8 @@ def _watched_start(strategy: Any, start: Callable[..., Any]) -> Callable[..., An
         if given.arguments.get("evaluate_fn") and signature.parameters["evaluate_fn"].default is None:
             warn(_CENTRAL_EVALUATION)
             given.arguments["evaluate_fn"] = None
+        if given.arguments.get("should_stop"):
+            warn("should_stop does not run: to stop early, use the task's `select` and `patience`")
         if getattr(start, "__func__", None) is not Strategy.start:
             name = type(strategy).__name__
             warn(f"{name}.start stops before the first round: each round runs only the strategy's configure methods")

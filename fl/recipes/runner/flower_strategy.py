@@ -329,11 +329,14 @@ class _ReplyingGrid(Grid):
         return replies
 
     def push_messages(self, messages: Iterable[Any], **_: Any) -> list[str]:
-        """Keep the replies for `pull_messages`."""
-        self._waiting = self.send_and_receive(messages)
-        return [str(index) for index in range(len(self._waiting))]
+        """Give each message an id, as Flower's grid does, and keep the replies for `pull_messages`."""
+        sent = list(messages)
+        for index, message in enumerate(sent):
+            vars(message.metadata)["_message_id"] = str(index)
+        self._waiting = self.send_and_receive(sent)
+        return [reply.metadata.reply_to_message_id for reply in self._waiting]
 
-    def pull_messages(self, _ids: Iterable[str]) -> list[Any]:
+    def pull_messages(self, *_: Any, **__: Any) -> list[Any]:
         """The replies to the last `push_messages`."""
         return self._waiting
 

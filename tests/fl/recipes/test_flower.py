@@ -1,4 +1,7 @@
-"""Unchanged Flower code as a recipe, with the real flwr in the environment that `make install-dev` creates."""
+"""Unchanged Flower code as a recipe, with the real flwr in the environment that `make install-dev` creates.
+
+FLOWER_PYTHON selects another environment. With flwr 1.42.0, leave out the features of 1.47: `-k 'not since_1_47'`.
+"""
 
 import os
 import sys

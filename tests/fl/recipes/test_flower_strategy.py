@@ -201,6 +201,19 @@ def test_other_aggregation_code_is_probed(serve, code, expected):
     assert "its aggregation replaces that of" in replaced.notes[-1]
 
 
+def test_since_1_47_early_stopping_is_named_as_ignored(serve):
+    found = declare(serve("strategy.FedAvg().start(grid, model, should_stop=lambda *_: True)"), RecipeConfig())
+    assert found.settings == {"rounds": 3}
+    assert [note.partition(":")[0] for note in found.notes] == ["should_stop does not run"]
+
+
+@pytest.mark.slow
+def test_since_1_47_a_loop_that_polls_for_replies_by_their_ids_is_probed(serve):
+    polling = "strategy.strategy_utils.send_and_receive(grid, timeout=5, messages="
+    code = LOOP.format(rate=1, function="mean").replace("grid.send_and_receive(", polling)
+    assert declare(serve(code), RecipeConfig()).settings == {"weighting": "uniform"}
+
+
 def test_what_is_ignored_is_said(serve):
     code = subclass("FedAvg", "open('/missing')").replace(
         "Own()", "Own(fraction_train=0.5, evaluate_metrics_aggr_fn=max)"

@@ -121,9 +121,7 @@ def join(process_id: int, *kinds: str) -> None:
         if theirs.samefile(ours):
             continue
         with theirs.open("rb") as namespace:
-            # Python has this from 3.12 on, as `os.setns`.
-            if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), 0):
-                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), os.fspath(theirs))
+            os.setns(namespace)
 
 
 def _run(*program: Any) -> NoReturn:

@@ -1,6 +1,5 @@
 """Fixtures of `make deployment`. The checks take minutes, so their names keep them out of `make test`."""
 
-import ctypes
 import os
 import shutil
 import tarfile
@@ -11,7 +10,6 @@ import pytest
 from tests.deployment.containers import Image, build_image
 from tests.deployment.tools import BUILD_TIMEOUT_S, CONTRIB, require, run
 
-CLONE_NEWNET = 0x40000000
 SYSTEM_PYTHON = "/usr/bin/python3"
 """A container that shares only /usr must be able to run the bundle's interpreter."""
 
@@ -20,16 +18,17 @@ SYSTEM_PYTHON = "/usr/bin/python3"
 def no_network():
     """Move the test and the processes that it starts into a network namespace that has only loopback."""
     require("ip")
-    libc = ctypes.CDLL(None, use_errno=True)
     with Path("/proc/thread-self/ns/net").open() as original:
-        if libc.unshare(CLONE_NEWNET):
-            pytest.skip(f"cannot create a network namespace: {os.strerror(ctypes.get_errno())}")
+        try:
+            os.unshare(os.CLONE_NEWNET)
+        except OSError as error:
+            pytest.skip(f"cannot create a network namespace: {error.strerror}")
         try:
             run("ip", "link", "set", "lo", "up")
             assert run("ip", "route") == ""
             yield
         finally:
-            assert libc.setns(original.fileno(), CLONE_NEWNET) == 0
+            os.setns(original, os.CLONE_NEWNET)
 
 
 @pytest.fixture(scope="session")

@@ -133,10 +133,7 @@ def lax_authority(tmp_path):
     return context
 
 
-async def test_authority_that_strict_verification_refuses_must_be_reissued(tmp_path, monkeypatch, lax_authority):
-    strict = ssl.create_default_context()
-    strict.verify_flags |= ssl.VERIFY_X509_STRICT  # the default from Python 3.13 on
-    monkeypatch.setattr(ssl, "create_default_context", lambda: strict)
+async def test_authority_that_strict_verification_refuses_must_be_reissued(tmp_path, lax_authority):
     async with webhook(lax_authority) as hook:
         url = f"https://127.0.0.1:{hook.port}"
         error = await failure(sender(tmp_path, webhook_url=url, ca_file="ca.pem").send("webhook", NOTE))

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from functools import cached_property
 from math import prod
+from typing import cast
 
 import numpy as np
 
@@ -106,7 +107,7 @@ class PriorRowsAveraging(ClusterAveraging):
             parts = ({name: slice(row * width + columns.start, row * width + columns.stop)} for row in self._combines)
             rows = [self._stepped(part, parts_of(self.contributions, part)) for part in parts]
             result[columns] = mean(rows, [1] * len(rows))[name]
-        return result
+        return cast(Tensor, result)
 
     def _row(self, entry: Contribution, category: int) -> Contribution:
         sent, received = (row_of(model, self._widths, category) for model in (entry.sent, entry.received))

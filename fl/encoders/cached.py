@@ -33,7 +33,7 @@ def embed_texts(encoder: Encoder, texts: Sequence[str], progress: Progress = sil
     """Encode texts in batches of similar length; the result is in the given order."""
     encoder.require_modality("text")
     order = np.argsort([len(text) for text in texts], kind="stable")
-    records = ((sha256(texts[row].encode()).digest(), texts[row]) for row in order)
+    records = ((sha256(texts[row].encode()).digest(), texts[row]) for row in order.tolist())
     return _embed(encoder, records, len(texts), progress)[np.argsort(order)]
 
 

@@ -7,7 +7,7 @@ and run. So only the hyperparameters in `_SETTINGS` are passed on.
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import pairwise
-from typing import Any
+from typing import Any, cast
 
 import torch
 from safetensors.torch import load_file
@@ -113,7 +113,6 @@ def _transformer(checkpoint: Checkpoint) -> nn.Module:
     is_text = checkpoint.family == "bert"
     model_class: Any = transformers.BertModel if is_text else transformers.Dinov2Model
     settings = {key: value for key, value in checkpoint.config.items() if key in _SETTINGS}
-    model: nn.Module
     with _quiet(transformers.logging):
         model, report = model_class.from_pretrained(
             checkpoint.folder,
@@ -127,7 +126,7 @@ def _transformer(checkpoint: Checkpoint) -> nn.Module:
         )
     if report["missing_keys"]:  # transformers would fill them with random values, different at each site
         raise ValueError(f"{WEIGHTS} lacks {min(report['missing_keys'])}")
-    return model
+    return cast(nn.Module, model)
 
 
 @contextmanager

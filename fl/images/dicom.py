@@ -125,7 +125,7 @@ def _displayed(
     if versions_may_differ(dataset):
         try:
             others = other(dataset, stored, intensity, set())[0]
-            differs = (np.maximum(levels, others) - np.minimum(levels, others)).max() > ROUNDING_LEVELS
+            differs = bool((np.maximum(levels, others) - np.minimum(levels, others)).max() > ROUNDING_LEVELS)
         except MemoryError:
             raise
         except Exception:  # noqa: BLE001 - whatever pydicom raises, only the chosen version reads this file

@@ -111,7 +111,8 @@ def load_images(
         reader = ImageReader(listing, input_shape, intensity, version=version)
         # Each image goes straight into its row: stacking them afterwards would take twice the memory.
         places = {entry.path: place for place, entry in enumerate(listing.entries)}
-        pixels, rows = np.empty(0, np.uint8), dict[PurePosixPath, NDArray[np.uint8]]()
+        pixels: NDArray[np.uint8] = np.empty(0, np.uint8)
+        rows: dict[PurePosixPath, NDArray[np.uint8]] = {}
         for name, image in _decoded(listing, reader, progress, MAX_IMAGE_PIXELS):
             if not rows:
                 pixels = np.empty((len(listing.entries), *image.shape), np.uint8)

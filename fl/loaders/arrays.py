@@ -96,7 +96,7 @@ def is_pandas(value: object, kind: str) -> bool:
 
 def is_missing(cell: object) -> bool:
     """Whether this is None, NaN or pandas' NA."""
-    return cell is None or type(cell).__name__ == "NAType" or (isinstance(cell, float) and np.isnan(cell))
+    return cell is None or type(cell).__name__ == "NAType" or (isinstance(cell, float) and bool(np.isnan(cell)))
 
 
 def input_array(values: Any) -> NDArray[Any]:

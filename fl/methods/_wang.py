@@ -205,7 +205,7 @@ def shapley_values(
         permutation = generator.permutation(count)
         for order in (permutation, permutation[::-1]):
             total, before = nothing, initial
-            for client in order:
+            for client in order.tolist():
                 total = total + deltas[client]
                 after = loss(total)
                 values[client] += before - after

@@ -257,7 +257,8 @@ def _column_cells(column: Column, inputs: NDArray[np.float32]) -> NDArray[Any]:
         found = EDGES.searchsorted(inputs[:, 0], side="right")
         return np.where(inputs[:, 1] > 0, CELLS, found) if column.has_indicator else found
     is_set = np.hstack([inputs[:, :1] < 0, inputs[:, :1] > 0]) if column.levels == 2 else inputs[:, : column.levels] > 0
-    return np.where(is_set.any(axis=1), is_set.argmax(axis=1), column.levels)
+    cells: NDArray[np.intp] = np.where(is_set.any(axis=1), is_set.argmax(axis=1), column.levels)
+    return cells
 
 
 def _rows(inputs: Inputs) -> NDArray[np.float32]:

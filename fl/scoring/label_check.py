@@ -62,7 +62,7 @@ def checked_samples(labels: NDArray[np.int64], known: Collection[int]) -> NDArra
     limit = min(MAX_PER_CLASS, MAX_SAMPLES // len(classes))
     chosen = []
     for one in classes:
-        size = min(limit, counts[one])
+        size = min(limit, int(counts[one]))
         chosen.append(np.flatnonzero(labels == one)[np.arange(size) * counts[one] // size])
     return np.sort(np.concatenate(chosen))
 

@@ -101,4 +101,5 @@ def _loss(problem: Problem, logits: Array) -> float:
 
 
 def _apply(matrices: Array, vectors: Array) -> Array:
-    return (matrices @ vectors[:, :, None])[:, :, 0]
+    products: Array = (matrices @ vectors[:, :, None])[:, :, 0]
+    return products

@@ -115,7 +115,7 @@ def by_chunks(models: Sequence[Tensors], combine: Callable[[Sequence[Tensor]], T
     result: dict[str, Tensor] = {}
     for name, first in models[0].items():
         flat = [model[name].reshape(-1) for model in models]
-        combined = np.empty(first.size, dtype=first.dtype)
+        combined: NDArray[Any] = np.empty(first.size, dtype=first.dtype)
         for start in range(0, first.size, CHUNK_ELEMENTS):
             chunk = slice(start, start + CHUNK_ELEMENTS)
             combined[chunk] = combine([tensor[chunk] for tensor in flat])

@@ -107,6 +107,7 @@ def stored_samples(path: Path | None) -> Samples:
 def tried_network(network: OwnNetwork, data: LabelledData, device: str, warn: Warn) -> OwnNetwork:
     """The network after a trial on the training device, with any class scores; raises `OwnModelError`."""
     hooks, is_tree = network.hooks, isinstance(data.inputs, LazyInputs) and not data.inputs.has_pairs
+    inputs: Tree
     with seeded(0):
         if network.head is not None:
             network = network.checked(inputs := data.inputs[:2], device)

@@ -393,7 +393,7 @@ def _code_range(column: SchemaColumn, numbers: NDArray[np.float64]) -> tuple[int
         return ()
     lowest, highest, known = np.sum(numbers == codes[0]), np.sum(numbers == codes[-1]), np.sum(~np.isnan(numbers))
     if isinstance(column, CategoryColumn) and (
-        codes[0] or "2" not in column.levels or lowest < COMMON_SHARE * max(known, MIN_SITE_PERSONS)
+        codes[0] or "2" not in column.levels or lowest < COMMON_SHARE * max(int(known), MIN_SITE_PERSONS)
     ):
         return ()
     return (codes[0], codes[-1]) if min(lowest, highest) >= MIN_PERSONS else ()

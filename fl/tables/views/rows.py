@@ -83,7 +83,7 @@ class _Encoder:
         units, persons, keys = (
             None if one is None else one[kept] for one in (part.units, part.person_keys, part.row_keys)
         )
-        repeated = codes[kept, -1]
+        repeated: NDArray[np.integer[Any]] = codes[kept, -1]
         if units is not None:
             _, places, counts = np.unique(units, return_inverse=True, return_counts=True)
             repeated = REPEATED * (counts[places] > 1)

@@ -195,7 +195,7 @@ def pending_json(home: "Home", chain: "Decisions", connected: Collection[str] = 
 
     names, pending = member_names(home, chain), []
     for file in stored_decisions(home, chain).files:
-        entry = described(file) | {
+        entry: dict[str, Any] = described(file) | {
             "summary": named_summary(home, chain, file),
             "is_admission": only_admits(chain, file),
         }

@@ -233,7 +233,7 @@ class RepairedPubsub(Pubsub):
     async def _take(self, peer: ID, rpc: rpc_pb2.RPC) -> None:
         rpc.ClearField("senderRecord")
         control: Any = rpc.control  # mypy joins the kinds of its entries into one that has no fields
-        lists = (rpc.publish, rpc.subscriptions, control.ihave, control.iwant, control.graft, control.prune)
+        lists: Any = (rpc.publish, rpc.subscriptions, control.ihave, control.iwant, control.graft, control.prune)
         ids = (entry.messageIDs for entry in (*control.ihave, *control.iwant))
         if sum(map(len, (*lists, *ids))) > MAX_RPC_ENTRIES:
             self._complain(peer, "a gossip RPC with too many entries")

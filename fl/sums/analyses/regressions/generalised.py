@@ -88,7 +88,7 @@ class Poisson(Distribution):
 
 def linear_predictor(distribution: Distribution, sample: Sample, coefficients: Vector, start: float | None) -> Vector:
     """Each row's linear predictor: with `start` added, or without one, with the site's own best intercept."""
-    predictor = coefficients @ sample.design + sample.offset
+    predictor: Vector = coefficients @ sample.design + sample.offset
     if start is None:
         start = _mode(distribution, sample, predictor, distribution.rough_intercept(predictor, sample))
     return predictor + start

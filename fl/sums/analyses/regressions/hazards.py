@@ -128,7 +128,8 @@ class _Stratum:
         pairs = _lower_ranks(ranks, weights, self._starts, ranks[self.events])
         if self.sample.entry is not None:
             pairs -= _lower_ranks(ranks[self._by_entry], weights[self._by_entry], self._waiting, ranks[self.events])
-        return pairs @ weights[self.events]
+        totals: Vector = pairs @ weights[self.events]
+        return totals
 
     def _over_ties(self, values: Vector) -> Vector:
         """For each event, the sum of one value per event over the events at its time."""

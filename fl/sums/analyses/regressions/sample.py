@@ -77,4 +77,5 @@ def squared_scores(scores: Vector, persons: NDArray[np.uint64] | None) -> Vector
     if persons is not None:
         clusters = np.unique(persons, return_inverse=True)[1]
         scores = np.array([np.bincount(clusters, row) for row in scores])
-    return scores @ scores.T
+    products: Vector = scores @ scores.T
+    return products

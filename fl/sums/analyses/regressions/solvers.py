@@ -104,7 +104,11 @@ class LeastSquares(Solver):
             squares -= pooled.gradient[0] * pooled.gradient[0] / total_weight
         freedom = rows - (len(terms) + self.family.site_parameters(state))
         variance = residual / freedom * scale * scale
-        fit = {"degrees_of_freedom": freedom, "residual_sd": np.sqrt(variance), "r_squared": 1 - residual / squares}
+        fit: Parts = {
+            "degrees_of_freedom": freedom,
+            "residual_sd": np.sqrt(variance),
+            "r_squared": 1 - residual / squares,
+        }
         if self.family.is_robust:
             return state.updated({"coefficients": step.coefficients, **fit})
         return Solution(Fit(step.coefficients * scale, step.covariance * variance), fit)

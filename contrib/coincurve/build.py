@@ -1,7 +1,7 @@
 """Pack coincurve.py as the wheel that constraints.txt offers to pip. Run this after a change, and commit the wheel.
 
-The wheel has the version that libp2p pins, so pip keeps an installed coincurve. Its tag fits only CPython 3.14, and
-ranks below that of any compiled wheel, so pip takes it only in place of the source archive, whose build fails there.
+The wheel has the version that libp2p pins, so pip keeps an installed coincurve. Its tag fits Python 3.14 and later,
+and ranks below that of any compiled wheel, so pip takes it only in place of the source archive, whose build fails.
 """
 
 import base64
@@ -12,7 +12,7 @@ from pathlib import Path
 
 FOLDER = Path(__file__).resolve().parent
 VERSION = "21.0.0"
-TAG = "cp314-none-any"
+TAG = "py314-none-any"
 WHEEL = FOLDER / f"coincurve-{VERSION}-{TAG}.whl"
 METADATA = f"""\
 Metadata-Version: 2.1

@@ -1,4 +1,4 @@
-"""bflnode's stand-in for coincurve on Python 3.14, for which the real package has no build.
+"""bflnode's stand-in for coincurve on Python 3.14 and later, for which the real package has no build.
 
 libp2p imports coincurve for secp256k1 keys, but all of bflnode's keys are Ed25519. The stand-in refuses every key with
 the `ValueError` that the real package raises for an invalid one.
@@ -8,10 +8,7 @@ from typing import NoReturn
 
 
 def _refuse(*_arguments: object, **_options: object) -> NoReturn:
-    raise ValueError(
-        "secp256k1 keys are not supported, since this is bflnode's stand-in for coincurve: use an Ed25519 key, "
-        "or the real coincurve on Python 3.11 to 3.13"
-    )
+    raise ValueError("secp256k1 keys are not supported by bflnode's stand-in for coincurve: use an Ed25519 key")
 
 
 class PublicKey:
@@ -27,4 +24,4 @@ class PrivateKey:
 
 
 def __getattr__(name: str) -> NoReturn:
-    raise AttributeError(f"bflnode's stand-in for coincurve has no {name!r}: the real package has no Python 3.14 build")
+    raise AttributeError(f"bflnode's stand-in for coincurve has no {name!r}: the real one has no build for this Python")

@@ -2,11 +2,12 @@
 # With extras add:        --build-arg EXTRAS=dicom,stats
 # Without a GPU add:      --build-arg TORCH_INDEX=URL    (of PyTorch's builds for CPUs; see docs/how-to/installation.md)
 # Without torch add:      --build-arg VALIDATOR_ONLY=1
-ARG PYTHON_VERSION=3.12
-# Any Debian 12 image with `python`, its venv module and its headers.
+# For the extra ray add:  --build-arg PYTHON_VERSION=3.14
+ARG PYTHON_VERSION=3.15
+# Any Debian 12 image with `python` 3.14 or later, its venv module and its headers.
 ARG BASE_IMAGE=python:${PYTHON_VERSION}-slim-bookworm
 FROM ${BASE_IMAGE} AS build
-# plyvel has no wheel for ARM or for Python 3.13 and later, where it is compiled against Debian's LevelDB.
+# fastecdsa is compiled against Debian's GMP, and plyvel against its LevelDB.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends build-essential libgmp-dev libleveldb-dev
 RUN python -m venv /opt/bflnode

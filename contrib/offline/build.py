@@ -28,7 +28,7 @@ SHIPPED_FOLDERS = (
     "contrib/grafana",
     "docs",
 )
-SBOM_TOOL = "cyclonedx-bom==7.5.0"
+SBOM_TOOL = "cyclonedx-bom==9.0.2"
 SBOM_FILE = "sbom.cdx.json"
 PYTHON_VERSION = "{}.{}".format(*sys.version_info)
 

@@ -8,6 +8,7 @@ import pytest
 
 from tests.deployment.tools import (
     FOUND,
+    PYTHON,
     RESULT,
     ROOT,
     RPC_URL,
@@ -19,7 +20,7 @@ from tests.deployment.tools import (
     write_table,
 )
 
-BARE = {"PATH": "/usr/bin:/bin"}
+BARE = {"PATH": "/usr/bin:/bin", "PYTHON": PYTHON}
 
 
 def sha256(file):

@@ -10,7 +10,18 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.deployment.tools import CONTRIB, FOUND, PASSPHRASE, RESULT, attempt, require, run, running, write_table
+from tests.deployment.tools import (
+    CONTRIB,
+    FOUND,
+    PASSPHRASE,
+    PYTHON_PREFIX,
+    RESULT,
+    attempt,
+    require,
+    run,
+    running,
+    write_table,
+)
 from tests.fl.recipes.tiny import tiny_recipe
 from tests.waiting import eventually
 
@@ -156,7 +167,7 @@ def sandbox(machine):
     tiny_recipe(srv / "tiny", in_train=REPORT)
     script = Path(shutil.copy(CONTRIB / "recipes/sandboxed-python", srv))
     text = re.sub("(?m)^python=.*", "python=/opt/bflnode/bin/python", script.read_text())
-    script.write_text(re.sub("(?m)^readable=.*", "readable=(/opt/bflnode /srv/samples)", text))
+    script.write_text(re.sub("(?m)^readable=.*", f"readable=(/opt/bflnode {PYTHON_PREFIX} /srv/samples)", text))
     run("chmod", "-R", "a+rX", srv)
 
 

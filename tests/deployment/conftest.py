@@ -8,10 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.deployment.containers import Image, build_image
-from tests.deployment.tools import BUILD_TIMEOUT_S, CONTRIB, require, run
-
-SYSTEM_PYTHON = "/usr/bin/python3"
-"""A container that shares only /usr must be able to run the bundle's interpreter."""
+from tests.deployment.tools import BUILD_TIMEOUT_S, CONTRIB, PYTHON, PYTHON_PREFIX, require, run
 
 
 @pytest.fixture
@@ -43,9 +40,9 @@ def image(tmp_path_factory):
 @pytest.fixture(scope="session")
 def bundle(tmp_path_factory):
     """The unpacked bundle of the same variant; the variable BUNDLE names an archive that is already built."""
-    require(SYSTEM_PYTHON)
+    require(PYTHON)
     folder = tmp_path_factory.mktemp("bundle")
-    build = (SYSTEM_PYTHON, CONTRIB / "offline/build.py", "--validator-only", "--extras", "dicom", "--output", folder)
+    build = (PYTHON, CONTRIB / "offline/build.py", "--validator-only", "--extras", "dicom", "--output", folder)
     archive = Path(os.environ.get("BUNDLE") or run(*build, timeout=BUILD_TIMEOUT_S).splitlines()[-1])
     run("sha256sum", "--check", f"{archive.name}.sha256", cwd=archive.parent)
     with tarfile.open(archive) as tar:
@@ -60,8 +57,9 @@ def opt(bundle, tmp_path_factory):
     require("bwrap")
     folder = tmp_path_factory.mktemp("opt")
     folder.chmod(0o755)
+    shutil.copytree(PYTHON_PREFIX, folder / PYTHON_PREFIX.relative_to("/opt"), symlinks=True)
     isolated = ("bwrap", "--unshare-net", "--ro-bind", "/", "/", "--dev", "/dev", "--tmpfs", "/tmp")
     mounts = ("--bind", folder, "/opt", "--ro-bind", bundle, "/tmp/bundle")
-    run(*isolated, *mounts, "/tmp/bundle/install", "/opt/bflnode", env={"PATH": "/usr/bin:/bin"})
+    run(*isolated, *mounts, "/tmp/bundle/install", "/opt/bflnode", env={"PATH": "/usr/bin:/bin", "PYTHON": PYTHON})
     yield folder
     shutil.rmtree(folder)

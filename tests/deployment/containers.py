@@ -10,22 +10,23 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.deployment.tools import BUILD_TIMEOUT_S, CONTRIB, ROOT, attempt, require, run
+from tests.deployment.tools import BUILD_TIMEOUT_S, CONTRIB, PYTHON, PYTHON_PREFIX, ROOT, attempt, require, run
 
 PODMAN = ("podman", "--cgroup-manager", "cgroupfs", "--events-backend", "none")
 IMAGE = "localhost/bflnode-check"
-STAND_IN = "localhost/bflnode-check-base"
+STAND_IN = "localhost/bflnode-check-base:python3.15"
 VOLUME = "/home/node/bflnode"
 UNKNOWN_USER = 54321
 
 
 def stand_in_base(folder: Path) -> str:
-    """Debian 12 with its own Python, so that the build needs no image registry."""
+    """Debian 12 with conda-forge's Python, so that the build needs no image registry."""
     if attempt(*PODMAN, "image", "exists", STAND_IN).returncode:
-        require("mmdebstrap")
-        packages = "--include=apt,ca-certificates,python3,python3-venv,python3-dev,python-is-python3"
-        run("mmdebstrap", "--variant=essential", packages, "bookworm", folder / "base.tar", timeout=BUILD_TIMEOUT_S)
-        path = "ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+        require("mmdebstrap", PYTHON)
+        options = ["--variant=essential", "--include=apt,ca-certificates"]
+        options += [f'--customize-hook=mkdir -p "$1"{PYTHON_PREFIX} && cp -a {PYTHON_PREFIX}/. "$1"{PYTHON_PREFIX}']
+        run("mmdebstrap", *options, "bookworm", folder / "base.tar", timeout=BUILD_TIMEOUT_S)
+        path = f"ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:{PYTHON_PREFIX}/bin"
         run(*PODMAN, "import", "--change", path, folder / "base.tar", STAND_IN)
     return STAND_IN
 

@@ -20,6 +20,10 @@ RPC_URL = "http://127.0.0.1:26657"
 PASSPHRASE = "correct horse battery staple"
 BUILD_TIMEOUT_S = 3600
 
+PYTHON_PREFIX = Path("/opt/bflnode-tools/conda-python3.15")
+"""From `.ci/install-tools test`. Debian 12's Python is too old, and this one brings its libraries into a container."""
+PYTHON = str(PYTHON_PREFIX / "bin/python3.15")
+
 FOUND = """
 bflnode data schema "$1" --target outcome -o schema.toml
 bflnode found --draft=schema.toml --founders north | sed -E 's/^# rounds = .*/rounds = 3/' > network.toml

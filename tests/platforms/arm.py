@@ -1,42 +1,64 @@
 """Builds an arm64 Python with bflnode's dependencies, which runs under qemu-user. Nothing is installed system-wide."""
 
+import os
 import shutil
 import subprocess
 import sys
+import tarfile
 from pathlib import Path
 
 from tests.installation import ROOT, validator_requirements
 
-DEBIAN_PACKAGES = ("python3", "python3-plyvel")
-"""plyvel has no wheel for ARM."""
+VERSION = "3.14"
+"""Python comes from conda-forge, since that of Debian 12 is too old."""
 
-OMITTED = ("plyvel", "libp2p", "multiaddr", "zeroconf")
+SITE_PACKAGES = f"python/lib/python{VERSION}/site-packages"
+
+OMITTED = ("libp2p", "multiaddr", "zeroconf")
 """Verifying a chain needs no networking libraries, some of which would have to be cross-compiled."""
 
 
 def build_arm_python(folder: Path, wheel: Path) -> list[str]:
     """Install the wheel in a folder, and return the interpreter's command. Dependencies stay until a pin changes."""
-    root, emulator = folder / "root", folder / "emulator"
     pins, installed_pins = ROOT / "constraints.txt", folder / "constraints.txt"
     if not installed_pins.exists() or installed_pins.read_text() != pins.read_text():
         shutil.rmtree(folder, ignore_errors=True)
         native = subprocess.check_output(["dpkg", "--print-architecture"], text=True).strip()
-        _unpack_debian(native, ("qemu-user-static",), emulator)
-        _unpack_debian("arm64", DEBIAN_PACKAGES, root)
-        requirements = [str(one) for one in validator_requirements() if one.name not in OMITTED]
-        _pip_install(root, "--no-compile", "-c", pins, *requirements)
+        _unpack_debian(native, ("qemu-user-static", "g++-aarch64-linux-gnu"), folder / "tools")
+        _unpack_debian("arm64", ("libleveldb-dev",), folder / "root")
+        create = ["micromamba", "create", "--quiet", "--yes", "--no-pyc", "--prefix", folder / "python"]
+        create += ["--override-channels", "--channel", "conda-forge", "--platform", "linux-aarch64"]
+        subprocess.run([*create, f"python={VERSION}"], check=True)
+        requirements = [str(one) for one in validator_requirements() if one.name not in (*OMITTED, "plyvel")]
+        _pip_install(folder, "--no-compile", "-c", pins, *requirements)
+        _cross_compile_plyvel(folder, pins)
         shutil.copy(pins, installed_pins)
-    _pip_install(root, "--no-deps", "--upgrade", wheel)
-    qemu = [f"{emulator}/usr/bin/qemu-aarch64-static", "-cpu", "neoverse-n1", "-L", str(root)]
-    return [*qemu, f"{root}/usr/bin/python3", "-I"]
+    _pip_install(folder, "--no-deps", "--upgrade", wheel)
+    qemu = [f"{folder}/tools/usr/bin/qemu-aarch64-static", "-cpu", "neoverse-n1", "-L", f"{folder}/root"]
+    return [*qemu, f"{folder}/python/bin/python{VERSION}", "-I"]
 
 
-def _pip_install(root: Path, *arguments: str | Path) -> None:
-    version = (root / "usr/bin/python3").resolve().name.removeprefix("python")
+def _pip_install(folder: Path, *arguments: str | Path) -> None:
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-warn-conflicts", "--only-binary", ":all:"]
-    pip += ["--target", root / "usr/lib/python3/dist-packages", "--python-version", version]
+    pip += ["--target", folder / SITE_PACKAGES, "--python-version", VERSION]
     pip += [f"--platform=manylinux{glibc}_aarch64" for glibc in ("2014", "_2_26", "_2_28", "_2_34")]
     subprocess.run([*pip, *arguments], check=True)
+
+
+def _cross_compile_plyvel(folder: Path, pins: Path) -> None:
+    """Neither a wheel nor a conda-forge package of plyvel exists for ARM."""
+    download = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", "plyvel"]
+    subprocess.run([*download, "--dest", folder, "-c", pins, "plyvel"], check=True)
+    (archive,) = folder.glob("plyvel-*.tar.gz")
+    with tarfile.open(archive) as tar:
+        tar.extractall(folder)
+    (source,) = folder.glob("plyvel-*/plyvel")
+    package, tools = shutil.copytree(source, folder / SITE_PACKAGES / "plyvel"), folder / "tools"
+    command = [tools / "usr/bin/aarch64-linux-gnu-g++", f"--sysroot={tools}", "-shared", "-fPIC", "-std=c++11", "-w"]
+    command += [f"-I{folder}/python/include/python{VERSION}", f"-I{folder}/root/usr/include"]
+    command += [*package.glob("*.cpp"), folder / "root/usr/lib/aarch64-linux-gnu/libleveldb.so"]
+    libraries = {"LD_LIBRARY_PATH": f"{tools}/usr/lib/{os.uname().machine}-linux-gnu"}
+    subprocess.run([*command, "-o", package / "_plyvel.so"], env=os.environ | libraries, check=True)
 
 
 def _unpack_debian(architecture: str, packages: tuple[str, ...], target: Path) -> None:

@@ -22,8 +22,8 @@ print(*(f"{module}.{name}" for module in sys.argv[1].split("|") for name in dir(
 
 @pytest.fixture
 def conda_python():
-    if sys.version_info[:2] != (3, 11):
-        pytest.skip("conda-python is 3.11, and borrows this environment's compiled packages")
+    if sys.version_info[:2] != (3, 14):
+        pytest.skip("conda-python is 3.14, and borrows this environment's compiled packages")
     return os.path.realpath(shutil.which("conda-python") or pytest.skip("conda-python is not installed"))
 
 

@@ -87,17 +87,33 @@ def test_a_dependency_whose_setup_script_imports_its_own_module_is_installed(tmp
     assert list(prefix.glob("lib/*/site-packages/legacy.py"))
 
 
-def test_make_names_a_way_to_get_a_supported_python(tmp_path):
-    """Every candidate is this interpreter, posing as the first version that is too new."""
-    (tmp_path / "sitecustomize.py").write_text("import sys; sys.version_info = (3, 15, 0)")
-    for name in ("python3", "python3.11", "python3.12", "python3.13", "python3.14"):
-        (tmp_path / name).symlink_to(sys.executable)
-    variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "PYTHONPATH": str(tmp_path)}
+def make_with_python(folder, version, *arguments):
+    """Run `make` where every candidate is this interpreter, posing as a version."""
+    (folder / "sitecustomize.py").write_text(f"import sys; sys.version_info = {version}")
+    for name in ("python3", "python3.14", "python3.15"):
+        (folder / name).symlink_to(sys.executable)
+    variables = {"PATH": f"{folder}:{os.environ['PATH']}", "PYTHONPATH": str(folder)}
+    return run("env", "-u", "PYTHON", "make", *arguments, f"VENV={folder / 'venv'}", **variables)
 
-    result = run("env", "-u", "PYTHON", "make", "demo", f"VENV={tmp_path / 'venv'}", **variables)
 
-    assert (result.returncode, "needs Python 3.11 to 3.14" in result.stderr) == (2, True)
+@pytest.mark.parametrize(
+    ("version", "target", "reason"),
+    [((3, 13, 0), "demo", "needs Python 3.14 or later"), ((3, 15, 0), "install-dev", "tools need Python 3.14.")],
+)
+def test_make_names_a_way_to_get_a_supported_python(tmp_path, version, target, reason):
+    result = make_with_python(tmp_path, version, target)
+
+    assert (result.returncode, reason in result.stderr) == (2, True)
     assert [line.strip() for line in result.stderr.splitlines() if line.startswith("  ")] == [
         "micromamba create -y -p ~/python3.14 -c conda-forge python=3.14",
-        f"make demo VENV={tmp_path / 'venv'} PYTHON=~/python3.14/bin/python",
+        f"make {target} VENV={tmp_path / 'venv'} PYTHON=~/python3.14/bin/python",
     ]
+    assert not (tmp_path / "venv").exists()
+
+
+def test_the_targets_for_users_need_no_development_tools(tmp_path):
+    targets = ("demo", "test", "install", "install-small", "install-validator")
+
+    result = make_with_python(tmp_path, (3, 15, 0), "--dry-run", *targets)
+
+    assert (result.returncode, "-m venv" in result.stdout, "ONNX Runtime" in result.stdout) == (0, True, False)

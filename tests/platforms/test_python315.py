@@ -1,4 +1,4 @@
-"""A node on Python 3.14 works in a network of this interpreter's nodes, and judges names and code as they do."""
+"""A node on Python 3.15 works in a network of this interpreter's nodes, and judges names and code as they do."""
 
 import os
 import runpy
@@ -8,10 +8,15 @@ import sys
 import tempfile
 import zipfile
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from libp2p.crypto import secp256k1
+from libp2p.crypto.keys import KeyPair
 
 from bflnode.node.p2p.adapters import libp2p_repairs
 from bflnode.node.p2p.network import TransportError, open_network
@@ -66,7 +71,7 @@ inspect.getsource(edited)
 file.write_text("def build():\n    return Linear(64, 20)\n")
 print(_source_of(importlib.reload(edited).build))
 """
-"""Python 3.14 keeps integers below 256 in its instructions, and not among a function's constants."""
+"""Python keeps integers below 256 in its instructions, and not among a function's constants."""
 
 RECIPE = """
 import multiprocessing, sys
@@ -93,31 +98,43 @@ print(multiprocessing.get_start_method())
 """
 
 
+def secp256k1_key_pair(_seed):
+    """A real key from `cryptography`, since this interpreter has the stand-in for coincurve too."""
+    key = ec.generate_private_key(ec.SECP256K1())
+    point = key.public_key().public_bytes(Encoding.X962, PublicFormat.CompressedPoint)
+    public = secp256k1.Secp256k1PublicKey(SimpleNamespace(format=lambda: point))
+    private = secp256k1.Secp256k1PrivateKey(
+        SimpleNamespace(sign=lambda data: key.sign(data, ec.ECDSA(hashes.SHA256())))
+    )
+    private.get_public_key = lambda: public
+    return KeyPair(private, public)
+
+
 def empty_environment(python, prefix):
     subprocess.run([python, "-m", "venv", prefix], check=True)
     return Installation(prefix)
 
 
 def pip_install(installation, *arguments, cwd=None):
-    """With the environment's own pip, since an older one cannot run on Python 3.14, and without a deadline."""
+    """With the environment's own pip, as a user would, and without a deadline."""
     command = [installation.python, "-m", "pip", "install", "--quiet", "--no-compile", *arguments]
     subprocess.run(command, cwd=cwd, env=installation.environment(), check=True)
 
 
 @pytest.fixture(scope="module")
-def python314():
-    if sys.version_info >= (3, 14):
-        pytest.skip("this compares Python 3.14 with an older version")
-    return os.path.realpath(shutil.which("conda-python3.14") or pytest.skip("conda-python3.14 is not installed"))
+def python315():
+    if sys.version_info >= (3, 15):
+        pytest.skip("this compares Python 3.15 with an older version")
+    return os.path.realpath(shutil.which("conda-python3.15") or pytest.skip("conda-python3.15 is not installed"))
 
 
 @pytest.fixture(scope="module")
-def small(python314, wheel, tmp_path_factory):
+def small(python315, wheel, tmp_path_factory):
     """The manual's installation from a wheel without torch, away from the checkout."""
-    folder = tmp_path_factory.mktemp("python314")
+    folder = tmp_path_factory.mktemp("python315")
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(folder)
-    installation = empty_environment(python314, folder / "venv")
+    installation = empty_environment(python315, folder / "venv")
     pip_install(installation, "-c", "bflnode/constraints.txt", "-r", f"bflnode/{VALIDATOR_FILE}", cwd=folder)
     pip_install(installation, "--no-deps", wheel)
     return installation
@@ -131,7 +148,7 @@ def folder():
 
 @pytest.fixture(scope="module")
 def network(small, folder):
-    """Three validators that have trained `gam`. Each is needed for every quorum, and node2 runs on Python 3.14."""
+    """Three validators that have trained `gam`. Each is needed for every quorum, and node2 runs on Python 3.15."""
     save_patients(str(folder / "patients"), 3000)
     table = ("--data", str(folder / "patients.csv"), "--outcome", "ill", "--unit", "patient", "--architecture", "gam")
     made = make_network(folder / "net", "-v", "3", "--rounds", str(ROUNDS), "--no-control", *table)
@@ -151,15 +168,15 @@ def test_the_stand_in_wheel_is_built_from_its_source():
 
 
 @pytest.mark.slow
-def test_pip_prefers_a_real_coincurve_and_never_replaces_one(python314, tmp_path):
+def test_pip_prefers_a_real_coincurve_and_never_replaces_one(python315, tmp_path):
     info = f"coincurve-{STAND_IN['VERSION']}.dist-info"
-    tag = f"cp314-cp314-linux_{os.uname().machine}"
+    tag = f"cp315-cp315-linux_{os.uname().machine}"
     with zipfile.ZipFile(tmp_path / f"coincurve-{STAND_IN['VERSION']}-{tag}.whl", "w") as real:
         real.writestr("coincurve/__init__.py", "print('real')")
         real.writestr(f"{info}/METADATA", f"Metadata-Version: 2.1\nName: coincurve\nVersion: {STAND_IN['VERSION']}\n")
         real.writestr(f"{info}/WHEEL", f"Wheel-Version: 1.0\nRoot-Is-Purelib: false\nTag: {tag}\n")
         real.writestr(f"{info}/RECORD", "")
-    installation = empty_environment(python314, tmp_path / "venv")
+    installation = empty_environment(python315, tmp_path / "venv")
 
     for options in (("--find-links", tmp_path), ("--upgrade",)):
         pip_install(installation, "--no-index", "-c", ROOT / "constraints.txt", *options, "coincurve")
@@ -194,7 +211,7 @@ async def test_a_peer_with_a_secp256k1_key_is_refused_and_harms_nothing(small, n
     wait_for = trio.to_thread.run_sync
 
     with monkeypatch.context() as patch:
-        patch.setattr(libp2p_repairs, "create_new_key_pair", secp256k1.create_new_key_pair)
+        patch.setattr(libp2p_repairs, "create_new_key_pair", secp256k1_key_pair)
         async with open_network(settings, Recorder()) as peer:
             start = ("start", "--background", "--log-level", "debug", "--peer", peer.addresses[0])
             for command in (("stop",), start):
@@ -202,12 +219,13 @@ async def test_a_peer_with_a_secp256k1_key_is_refused_and_harms_nothing(small, n
             await wait_for(eventually, "the node has dialled the peer", lambda: REFUSAL in home.log_file.read_text())
             older, newer = network.status("node0"), network.status("node2")
 
-            assert await peer.dial(older["addresses"][0]) == older["node_id"]
-            with pytest.raises(TransportError):
-                await peer.dial(newer["addresses"][0])
+            for node in (older, newer):
+                with pytest.raises(TransportError):
+                    await peer.dial(node["addresses"][0])
 
     async with open_network(settings, Recorder()) as peer:
-        assert await peer.dial(newer["addresses"][0]) == newer["node_id"]
+        for node in (older, newer):
+            assert await peer.dial(node["addresses"][0]) == node["node_id"]
     small.run("bflnode", "transfer", older["account"], "0.25", "--home", home.root)
     after = network.status("node2")
     assert (after["pid"], after["height"] > newer["height"]) == (newer["pid"], True)

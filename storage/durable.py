@@ -1,15 +1,21 @@
 """Small files that must last, and folders whose entries must: written whole or not at all, on disk when it returns.
 
 Models, the chain and the signer's log have their own ways; here are keys, settings and notes.
+
+`Path.exists`, `is_file` and `glob` report an unreadable file as missing. Where a missing file has consequences, use
+`is_present`, `is_regular_file` and `matching_paths`, which raise the error.
 """
 
 import errno
 import os
+import stat
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import BinaryIO
 
+from .errors import disk_errors
 from .failpoints import Operation, after, before
 
 TEMPORARY_SUFFIX = ".new"
@@ -113,6 +119,34 @@ def is_present(path: Path) -> bool:
                 raise OSError(errno.ENOLINK, f"{place} is a broken link to {place.readlink()}", str(path)) from None
         return False
     return True
+
+
+def is_regular_file(path: Path) -> bool:
+    """Whether a path is a regular file or a link to one. Unlike in `is_present`, a broken link counts as missing.
+
+    Raises:
+        OSError: the disk cannot tell.
+    """
+    try:
+        return stat.S_ISREG(path.stat().st_mode)
+    except FileNotFoundError, NotADirectoryError, ValueError:  # no name has a null byte
+        return False
+
+
+def matching_paths(folder: Path, pattern: str) -> list[Path]:
+    """The sorted paths that match a relative glob pattern without `**`. A missing folder has none.
+
+    Raises:
+        StorageError: a folder cannot be listed.
+    """
+    first, _, rest = pattern.partition("/")
+    with disk_errors(folder, "listing the folder"):
+        try:
+            names = os.listdir(folder)  # noqa: PTH208 - a `Path` for each entry is slow in a large folder
+        except FileNotFoundError, NotADirectoryError:
+            return []
+    found = [folder / name for name in sorted(names) if fnmatchcase(name, first)]
+    return [path for parent in found for path in matching_paths(parent, rest)] if rest else found
 
 
 def sync_files(paths: Iterable[Path]) -> None:

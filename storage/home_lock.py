@@ -16,6 +16,7 @@ from itertools import count
 from pathlib import Path
 from typing import Self
 
+from .durable import is_present
 from .errors import InUseError, StorageError, disk_errors, from_os_error
 from .known_process import KnownProcess, find_locker
 
@@ -141,7 +142,7 @@ def lock_to_read(home: Path) -> Iterator[None]:
     with ExitStack() as stack:
         if not is_read_only(home):
             stack.enter_context(HomeLock(home))
-        elif path.exists():
+        elif is_present(path):
             with disk_errors(path, "reading the lock of this home"):
                 file = stack.enter_context(path.open("rb"))
                 is_ours = _try_lock(file.fileno(), fcntl.LOCK_SH)

@@ -34,6 +34,7 @@ from bflnode.consensus.store.snapshot import (
 
 from .blob_files import stage
 from .blob_store import BlobStore
+from .durable import matching_paths
 from .errors import disk_errors
 
 RECORD_SUFFIX, BLOBS, TEMPORARY = ".snapshot", "blobs", "temporary"
@@ -124,7 +125,7 @@ class SnapshotStore:
     def _found(self) -> dict[Path, Snapshot]:
         """Records that can be read and whose file is here."""
         with disk_errors(self.root, "listing the snapshots"):
-            read = {path: _read(path) for path in self.root.glob(f"*{RECORD_SUFFIX}")}
+            read = {path: _read(path) for path in matching_paths(self.root, f"*{RECORD_SUFFIX}")}
         return {path: found for path, found in read.items() if found is not None and self._has_file(found)}
 
     def _has_file(self, snapshot: Snapshot) -> bool:

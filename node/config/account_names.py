@@ -17,7 +17,7 @@ from pydantic import BaseModel, TypeAdapter, ValidationError
 from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.node.formatting import MIN_PREFIX, SHORT_ID, hex_digits
-from bflnode.storage.durable import write_durably
+from bflnode.storage.durable import is_present, write_durably
 
 from .account_labels import ACCOUNT
 from .home import KEY_MODE, Home, HomeError
@@ -54,7 +54,7 @@ def add_names(home: Home, names: Mapping[str, str]) -> None:
         HomeError: the file that is there can't be read.
         StorageError: the disk is at fault.
     """
-    known = read_names(home.names_file) if home.names_file.exists() else {}
+    known = read_names(home.names_file) if is_present(home.names_file) else {}
     write_durably(home.names_file, tomli_w.dumps({**known, **names}).encode(), mode=KEY_MODE)
 
 

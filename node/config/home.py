@@ -25,7 +25,7 @@ from bflnode.node.keys.private_files import (
     make_private_folder,
     refused_mode,
 )
-from bflnode.storage.durable import is_present, write_durably
+from bflnode.storage.durable import is_present, is_regular_file, write_durably
 
 from ._testnet_homes import is_testnet_home, is_testnet_key
 from .home_layout import HomeLayout
@@ -59,7 +59,7 @@ class Home(HomeLayout):
         try:
             return self.withdrawal_stamp_file.read_bytes() == self.withdrawal_stamp()
         except FileNotFoundError:
-            return not self.withdrawal_file.exists() and not self.withdrawal_stamp_file.exists()
+            return not is_present(self.withdrawal_file) and not is_present(self.withdrawal_stamp_file)
 
     def confirm_withdrawals(self) -> None:
         """Record that the withdrawal list is complete, and create an empty list if there is none. Raises `OSError`."""
@@ -93,7 +93,7 @@ class Home(HomeLayout):
             HomeError: it is not.
         """
         require_owner(self.root)
-        if not self.genesis_file.is_file():
+        if not is_regular_file(self.genesis_file):
             if self.network_file.is_file():
                 raise HomeError(
                     f"{self.root} is waiting for its network's genesis: run `bflnode join genesis.json --home "
@@ -320,7 +320,7 @@ def make_home(root: Path, *, account_seed: bytes | None = None, remote_key: "Rem
 
     home = Home(root)
     require_owner(root)
-    if home.genesis_file.exists():
+    if is_present(home.genesis_file):
         raise HomeError(f"{root} already holds a node's keys: use another --home, or continue with this one")
     require_private_disk(root)
     try:
@@ -328,18 +328,18 @@ def make_home(root: Path, *, account_seed: bytes | None = None, remote_key: "Rem
         for folder in (home.configuration_file.parent, home.rounds.parent, home.run):
             make_private_folder(folder)
         home.rounds.mkdir(exist_ok=True)
-        if not home.account_key_file.exists():
+        if not is_present(home.account_key_file):
             write_durably(home.first_start_file, b"", mode=KEY_MODE)
-        if not home.withdrawal_file.exists() and not home.data_key_file.exists():
+        if not is_present(home.withdrawal_file) and not is_present(home.data_key_file):
             home.confirm_withdrawals()
-        if remote_key is not None and not home.account_key_file.exists():
+        if remote_key is not None and not is_present(home.account_key_file):
             write_durably(home.account_key_file, remote_key.to_text().encode(), mode=KEY_MODE)
         for path, seed in (
             (home.account_key_file, account_seed),
             (home.peer_key_file, None),
             (home.data_key_file, None),
         ):
-            if not path.exists():
+            if not is_present(path):
                 write_seed(path, seed or secrets.token_bytes(32))
         given = remote_key if account_seed is None else SecretKey.from_seed(account_seed)
         if given is not None and read_account(home.account_key_file) != given.account:

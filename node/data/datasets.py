@@ -41,6 +41,7 @@ from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.tables.readers.formats import is_table
 from bflnode.node.config.home import expanded
 from bflnode.node.task_profile import task_profile
+from bflnode.storage.durable import is_regular_file, matching_paths
 
 from ._class_order import is_reordered
 from ._examples import EXAMPLES, PREFIX, explicit_source
@@ -235,8 +236,8 @@ class DataSets:
 
     def files(self) -> tuple[Path, ...]:
         """All data sets in order; the first may be missing."""
-        further = () if self._folder is None else self._folder.glob(f"*{SUFFIX}")
-        return (self._first, *sorted(further))
+        further = () if self._folder is None else matching_paths(self._folder, f"*{SUFFIX}")
+        return (self._first, *further)
 
     def state(self) -> tuple[tuple[Path, int], ...]:
         """Changes when a data set comes, goes or is written anew."""
@@ -280,7 +281,7 @@ class DataSets:
     def _there(self) -> Iterator[Path]:
         """The data sets, without the first where there are only others."""
         files = self.files()
-        return (path for path in files if path.is_file() or len(files) == 1)
+        return (path for path in files if is_regular_file(path) or len(files) == 1)
 
 
 def kind_of(path: Path) -> str:

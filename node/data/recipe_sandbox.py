@@ -15,6 +15,7 @@ from bflnode.fl.recipes.runner.channel import MISSING_PREFIX
 from bflnode.fl.recipes.sandbox import require_sandbox
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.settings import load_configuration, shard_path
+from bflnode.storage.durable import matching_paths
 
 from .datasets import SUFFIX, summary
 
@@ -58,7 +59,7 @@ def _may_be_read(path: str, sandbox: Sandbox) -> bool:
 def home_sandbox(home: Home, readable: Iterable[str] = ()) -> Sandbox:
     """The sandbox for code that runs on behalf of a home. Raises `HomeError` if its settings cannot be read."""
     settings = load_configuration(home)
-    files = [shard_path(home, settings), *sorted(home.data_sets.glob(f"*{SUFFIX}"))]
+    files = [shard_path(home, settings), *matching_paths(home.data_sets, f"*{SUFFIX}")]
     folders: list[Path] = []
     for file in files:
         with suppress(DatasetError):

@@ -42,7 +42,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration, shard_path
 from bflnode.node.config.testnet_file import owner_homes
 from bflnode.node.keys.private_files import make_private_folder
-from bflnode.storage.durable import sync_folder, sync_tree, write_durably
+from bflnode.storage.durable import is_present, matching_paths, sync_folder, sync_tree, write_durably
 from bflnode.storage.errors import disk_errors
 
 from ._recipe_errors import UnapprovedRecipeError
@@ -240,7 +240,9 @@ class RecipeStore:
 
     def approvals(self) -> list[Approval]:
         """All approved recipes, by name."""
-        found = [self._approval(RECIPE_PREFIX + path.parent.name) for path in self._root.glob(f"*/{_APPROVAL}")]
+        found = [
+            self._approval(RECIPE_PREFIX + path.parent.name) for path in matching_paths(self._root, f"*/{_APPROVAL}")
+        ]
         return sorted(found, key=lambda approval: (approval.name, approval.digest))
 
     def earlier_versions(self, name: str, digest: str) -> list[Approval]:
@@ -404,7 +406,7 @@ class RecipeStore:
         The author chooses the name. So a known name never lifts `training.sandbox`, and an unknown one, which may be a
         renamed version, gets the sandbox if any recipe has it.
         """
-        if (self.place(recipe_architecture(digest)) / _APPROVAL).exists():
+        if is_present(self.place(recipe_architecture(digest)) / _APPROVAL):
             return self._approval(recipe_architecture(digest))
         versions = self.earlier_versions(name, digest)[:1]
         is_inherited = any(one.sandbox for one in versions or self.approvals())

@@ -51,6 +51,7 @@ from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.trainer import JOB_TASK, Trainer, TrainerStatus
 from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, TrainJob, TrainResult
 from bflnode.node.workers.worker_start import set_idle_priority
+from bflnode.storage.durable import is_present, matching_paths
 from bflnode.storage.errors import MissingError
 
 from ._failure_policy import Action, SiteJob, choose_action, with_retries
@@ -330,7 +331,7 @@ class Controls:
     def _previous_model(self, slot: Slot) -> Path | None:
         """The baseline before a round. Up to version 0.6.0, its name had no round."""
         folder, own = self._tools.journal.directory, self._model_file(slot)
-        earlier = [path for path in folder.glob(f"{_prefix(slot.task)}.*.safetensors") if path < own]
+        earlier = [path for path in matching_paths(folder, f"{_prefix(slot.task)}.*.safetensors") if path < own]
         unnumbered = folder / f"{_prefix(slot.task)}.safetensors"
         return max(earlier, default=unnumbered if unnumbered.exists() else None)
 
@@ -387,7 +388,7 @@ def baseline_job(job: TrainJob, terms: Terms | None, *, is_first: bool, is_priva
     training = baseline_training(terms, is_first=is_first)
     personal, average = (Path(job.output_path).with_suffix(suffix) for suffix in (".personal", ".average"))
     previous = Path(job.base_path).with_suffix(".average")
-    files = PersonalFiles(str(personal), str(average), str(previous) if previous.exists() and not is_first else "")
+    files = PersonalFiles(str(personal), str(average), str(previous) if is_present(previous) and not is_first else "")
     return replace(job, training=training, personal=files if training.personalises else None)
 
 

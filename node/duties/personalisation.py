@@ -215,7 +215,7 @@ class Personaliser(Work):
             if not store.path(pending.dataset).is_file():
                 return not is_awaited(store, pending.dataset)
             return store.version(pending.dataset) != pending.version
-        except DatasetError, HomeError:  # an unreadable file can be repaired
+        except DatasetError, HomeError, OSError:  # an unreadable file can be repaired
             return False
 
     async def _personalise(self, task: TaskView, pending: PendingPersonalisation) -> None:

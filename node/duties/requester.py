@@ -14,6 +14,7 @@ from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.rounds.duties import UnsealData
 from bflnode.node.config.home import HomeError, read_seed, write_seed
 from bflnode.node.keys.private_files import make_private_folder
+from bflnode.storage.durable import is_present
 
 from .errors import CannotFulfilError
 
@@ -41,6 +42,14 @@ class SealKeys:
             CannotFulfilError: it isn't in this home.
         """
         path = self._file(duty.seal)
+        try:
+            if is_present(path.with_suffix(".withheld")):  # `is_withheld` takes an unreadable marker for a missing one
+                raise CannotFulfilError("the validation set stays sealed: its key is marked as withheld")
+        except OSError as error:
+            raise CannotFulfilError(
+                f"the validation set stays sealed: cannot check {error.filename} ({error.strerror}): check its "
+                "permissions and its disk"
+            ) from error
         try:
             return TaskUnseal(duty.task, Hash(read_seed(path)))
         except HomeError as error:

@@ -15,7 +15,7 @@ from bflnode.fl import runtime
 from bflnode.fl.simulation._rule_file import NO_RULES, RuleFile, RuleFileError, load_rule_file
 from bflnode.fl.support.extensions import RULE_MODULE_PREFIX
 from bflnode.node.config.home import expanded
-from bflnode.storage.durable import write_durably
+from bflnode.storage.durable import is_present, write_durably
 
 from .file import Experiment, ExperimentError, RunPlan
 from .store import ExperimentFolder
@@ -68,7 +68,7 @@ class CodePins:
         folder, stale = self._folder, dict[RunPlan, str]()
         for plan in folder.plans:
             pin = folder.run(plan).path / PIN_FILE
-            if pin.exists() and folder.run(plan).state():
+            if is_present(pin) and folder.run(plan).state():
                 lines = pin.read_text(encoding="utf-8", errors="replace").splitlines()
                 if changed := set(lines).symmetric_difference(self._lines(plan)):
                     stale[plan] = min(line.partition("  ")[2] for line in changed)

@@ -36,7 +36,7 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.served_task import choice_file
 from bflnode.node.state.stored_chain import open_store
-from bflnode.storage.durable import sync_folder, write_durably
+from bflnode.storage.durable import is_present, sync_folder, write_durably
 from bflnode.storage.errors import disk_errors
 from bflnode.storage.signer_wal import SignerWal
 
@@ -191,9 +191,9 @@ def switch_chain(home: Home, continuation: Continuation) -> Home:
         if home.load_genesis().chain_id != continuation.genesis.chain_id:
             _close_old_chain(home, previous)
             write_durably(home.genesis_file, continuation.to_bytes())
-        if previous.root.exists() and not previous.chain.exists():
+        if is_present(previous.root) and not is_present(previous.chain):
             write_durably(home.first_start_file, b"")
-            for path in filter(Path.exists, _chain_files(home)):
+            for path in filter(is_present, _chain_files(home)):
                 target = previous.root / path.relative_to(home.root)
                 shutil.move(path, target)
                 sync_folder(target.parent)

@@ -40,7 +40,7 @@ from bflnode.node.privacy.owner.setup import founding_context, member_rows, set_
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.tasks.publish import Draft
 from bflnode.storage.blob_store import BlobStore
-from bflnode.storage.durable import sync_tree, write_durably
+from bflnode.storage.durable import is_present, is_regular_file, sync_tree, write_durably
 
 from .member import SUFFIX, Member, SignedMember, read_members
 from .network_file import Agreement, NetworkFile, kept_copy, read_agreement
@@ -282,7 +282,7 @@ def _addresses(wanted: NewFounder) -> tuple[dict[str, Any], str]:
 
 def _begin_again(home: Home) -> None:
     """Take back a founder's joining as long as its node has no chain, since founders may have to change something."""
-    if home.network_file.is_file() and not (home.chain.exists() or home.signer_wal.exists()):
+    if is_regular_file(home.network_file) and not (is_present(home.chain) or is_present(home.signer_wal)):
         home.genesis_file.unlink(missing_ok=True)
         home.dictionary_file.unlink(missing_ok=True)
 

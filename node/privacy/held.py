@@ -11,7 +11,7 @@ from pathlib import Path
 from bflnode.consensus.codec.types import Hash
 from bflnode.node.config.home import KEY_MODE, Home
 from bflnode.node.keys.private_files import make_private_folder
-from bflnode.storage.durable import TEMPORARY_SUFFIX, atomic_file, sync_folder
+from bflnode.storage.durable import TEMPORARY_SUFFIX, atomic_file, matching_paths, sync_folder
 from bflnode.storage.errors import disk_errors
 
 from .context import Context
@@ -50,7 +50,7 @@ class HeldFiles:
 
     def find(self, task: Hash, number: int, suffix: str) -> list[Path]:
         """A round's files with this suffix."""
-        return sorted(self.folder.glob(f"{task.hex()}-{number}-*{suffix}"))
+        return matching_paths(self.folder, f"{task.hex()}-{number}-*{suffix}")
 
     def read(self, path: Path) -> bytes:
         """The content of a file; empty if it is missing."""

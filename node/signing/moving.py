@@ -25,7 +25,7 @@ from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.p2p.messages import hello_payload
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
-from bflnode.storage.durable import sync_tree, write_durably
+from bflnode.storage.durable import is_present, sync_tree, write_durably
 from bflnode.storage.home_lock import HomeLock
 from bflnode.storage.signer_wal import SignerWal
 
@@ -52,7 +52,7 @@ def move_key(node: Home, signer: Home, socket: Path | None = None) -> RemoteKey:
         StorageError: the node runs, or the disk is at fault.
     """
     genesis = node.require().load_genesis()
-    if signer.genesis_file.exists():
+    if is_present(signer.genesis_file):
         raise HomeError(f"{signer.root} is already a home: use another --home")
     if not is_testnet_home(node.root):
         require_private_disk(signer.root)
@@ -61,7 +61,7 @@ def move_key(node: Home, signer: Home, socket: Path | None = None) -> RemoteKey:
     place = socket_path(signer) if socket is None else socket.absolute()
     remote = RemoteKey(key.account, place, key.sign("hello", genesis.chain_id, greeting))
     with HomeLock(node.root), SignerWal(node.signer_wal, key, genesis.chain_id) as wal:
-        if wal.is_new and node.chain.exists():
+        if wal.is_new and is_present(node.chain):
             raise HomeError(f"{node.signer_wal} is missing: start the node, which creates a new one, and stop it again")
         try:
             make_top_folder(signer.root)

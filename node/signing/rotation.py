@@ -13,7 +13,7 @@ from bflnode.consensus.store.membership import lineage
 from bflnode.node.config.home import Home, HomeError, read_secret_key, replace_key_file
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.state.stored_chain import open_store, stopped
-from bflnode.storage.durable import sync_folder
+from bflnode.storage.durable import is_present, sync_folder
 from bflnode.storage.errors import disk_errors
 from bflnode.storage.signer_wal import SignerWal
 
@@ -46,7 +46,7 @@ def switch_key(home: Home, *, is_forced: bool, renews_peer_key: bool) -> tuple[A
             make_private_folder(retired.parent)
             make_private_folder(retired)
             for path in (home.account_key_file, home.admission_file, home.signer_wal):  # without a key nothing signs
-                if path.exists() and not (retired / path.name).exists():
+                if is_present(path) and not is_present(retired / path.name):
                     shutil.move(path, retired / path.name)
                     sync_folder(retired)
                     sync_folder(path.parent)

@@ -22,6 +22,7 @@ from bflnode.node.config.home import Home, HomeError, read_secret_key
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.signer_messages import LENGTH, MAX_REQUEST_BYTES, Answer, Outcome, frame
 from bflnode.node.stop_signals import stop_signals
+from bflnode.storage.durable import is_present
 from bflnode.storage.home_lock import HomeLock
 from bflnode.storage.signer_wal import SignerWal
 
@@ -55,7 +56,7 @@ def _require_signer(home: Home) -> Genesis:
     """The genesis in a signer's home; raises HomeError if it is none."""
     if not home.genesis_file.is_file():
         raise HomeError(f"{home.root} is not the home of a signer: make one with `bflnode signer init --from HOME`")
-    if home.peer_key_file.exists():
+    if is_present(home.peer_key_file):
         raise HomeError(
             f"{home.root} is a node's home: `bflnode signer init --from {shlex.quote(str(home.root))}` moves its key"
         )

@@ -22,7 +22,7 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.fl.scoring.comparison import Comparison
 from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.fl.scoring.metrics import Metrics, metrics_of
-from bflnode.storage.durable import write_durably
+from bflnode.storage.durable import matching_paths, write_durably
 from bflnode.storage.errors import disk_errors
 
 _log = logging.getLogger(__name__)
@@ -233,7 +233,7 @@ class Journal:
 
     def _read_all(self) -> dict[Path, RoundEntry]:
         with disk_errors(self.directory, "listing the journal"):
-            paths = sorted(self.directory.glob("*.json"), key=lambda path: path.stat().st_mtime_ns)
+            paths = sorted(matching_paths(self.directory, "*.json"), key=lambda path: path.stat().st_mtime_ns)
         entries = ((path, self._read(path)) for path in paths)
         return {path: entry for path, entry in entries if entry is not None}
 

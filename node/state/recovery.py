@@ -16,7 +16,7 @@ from bflnode.consensus.tendermint.messages import MAX_HEIGHT, Step
 from bflnode.node.config.home import Home
 from bflnode.storage._unfinished_write import drop_unfinished_write
 from bflnode.storage.chain_store import ChainStore
-from bflnode.storage.durable import sync_folder, write_durably
+from bflnode.storage.durable import is_present, matching_paths, sync_folder, write_durably
 from bflnode.storage.errors import CorruptStore, disk_errors, from_os_error
 from bflnode.storage.signer_wal import SignerWal
 
@@ -74,7 +74,7 @@ def _open_checked(home: Home) -> ChainStore:
 def _require_others(home: Home, account: AccountId, damage: CorruptStore) -> None:
     """Refuse to begin anew where no other validator has the chain, once it was whole: then the log was begun."""
     validators = [entry.account for entry in home.load_genesis().validators]
-    has_begun = home.signer_wal.exists() and home.signer_wal.stat().st_size > 0
+    has_begun = is_present(home.signer_wal) and home.signer_wal.stat().st_size > 0
     if validators == [account] and has_begun:
         remedy = (
             "This node is the chain's only validator, so there may be no other copy: restore this folder from a "
@@ -148,8 +148,12 @@ def mark_unstarted_home(home: Home) -> None:
     Raises:
         StorageError: the disk is at fault.
     """
-    traces = (*home.signer_wal.parent.glob(f"{home.signer_wal.name}*"), home.address_book_file, home.first_start_file)
-    if any(path.exists() for path in traces) or not home.rounds.is_dir():
+    traces = (
+        *matching_paths(home.signer_wal.parent, f"{home.signer_wal.name}*"),
+        home.address_book_file,
+        home.first_start_file,
+    )
+    if any(map(is_present, traces)) or not home.rounds.is_dir():
         return
     with disk_errors(home.first_start_file, "marking a new home"):
         if home.rounds.stat().st_mtime_ns < home.genesis_file.stat().st_mtime_ns:
@@ -172,7 +176,7 @@ def resume_signing(
     is_lost = wal.mark == (0, 0, Step.PROPOSE) and not (is_new or votes_anyway)
     if not is_lost:
         begin_log(wal, chain, account, votes_anyway=votes_anyway)
-    if home.first_start_file.exists():
+    if is_present(home.first_start_file):
         with disk_errors(home.first_start_file, "recording the first start"):
             home.first_start_file.unlink()
             sync_folder(home.first_start_file.parent)

@@ -21,7 +21,7 @@ from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import ChainId
 from bflnode.node.config.home import Home
-from bflnode.storage.durable import sync_folder
+from bflnode.storage.durable import matching_paths, sync_folder
 from bflnode.storage.errors import disk_errors
 
 PAYMENTS = (Transfer, Bond, Unbond, TaskPublish)
@@ -115,7 +115,7 @@ def _folder(home: Home) -> Path:
 
 def _stored(home: Home, chain_id: str) -> Iterator[tuple[Path, Transaction]]:
     """The stored transactions with their files, except those signed by another key or for another chain."""
-    for path in (path for kind in PAYMENTS for path in sorted(_folder(home).glob(f"{kind.__name__.lower()}-*"))):
+    for path in (path for kind in PAYMENTS for path in matching_paths(_folder(home), f"{kind.__name__.lower()}-*")):
         content = b""
         with disk_errors(path, "reading an unconfirmed payment"), suppress(FileNotFoundError):  # confirmed just now
             content = path.read_bytes()

@@ -10,7 +10,7 @@ from bflnode.consensus.codec.record_json import RecordJsonError, format_record, 
 from bflnode.consensus.codec.records import Record
 from bflnode.node.config.home import KEY_MODE
 from bflnode.node.keys.private_files import locked_folder
-from bflnode.storage.durable import write_durably
+from bflnode.storage.durable import matching_paths, write_durably
 from bflnode.storage.errors import disk_errors
 
 _log = logging.getLogger(__name__)
@@ -55,7 +55,7 @@ class RecordFolder(Generic[Stored]):
 
     def all(self) -> dict[str, Stored]:
         """The records by key."""
-        keys = sorted(path.stem for path in self._folder.glob("*.json"))
+        keys = sorted(path.stem for path in matching_paths(self._folder, "*.json"))
         return {key: record for key in keys if (record := self.get(key)) is not None}
 
     def save(self, key: str, record: Stored) -> None:

@@ -17,7 +17,7 @@ from bflnode.node.api.decision_types import Decision, Decisions
 from bflnode.node.config.home import Home
 from bflnode.node.state.decision_file import DecisionFile, read_decision
 from bflnode.node.state.unconfirmed import payment_file
-from bflnode.storage.durable import write_durably
+from bflnode.storage.durable import is_present, write_durably
 from bflnode.storage.errors import disk_errors
 
 from .decisions import applied_as, described, next_steps
@@ -34,14 +34,14 @@ class UnconfirmedDraft:
         )
         for number in count(1):
             following = first.with_suffix(f".{number}")
-            if not (self._path if is_new else following).exists():
+            if not is_present(self._path if is_new else following):
                 break
             self._path = following
         self._sent_ms: int | None = None
 
     def earlier(self) -> DecisionFile | None:
         """Its latest version, if that is pending or applied."""
-        if not self._path.exists():
+        if not is_present(self._path):
             return None
         file = read_decision([self._path], ChainId(bytes.fromhex(self._chain["chain_id"])))
         sent = self._sent.get(sent_key(file))

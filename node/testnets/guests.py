@@ -25,6 +25,7 @@ from bflnode.node.founding.initialisation import Initialised, NewHome, initialis
 from bflnode.node.founding.network_file import file_name_fault
 from bflnode.node.keys.private_files import exclusive_lock
 from bflnode.node.task_profile import task_profile
+from bflnode.storage.durable import is_present
 from bflnode.storage.errors import disk_errors
 
 from ._reachable import invite_locally, limit_requesters
@@ -65,7 +66,7 @@ def add_guest(testnet: Testnet, wanted: NewHome, progress: Progress = silent) ->
         first, setup = testnet.homes[0], setup_from_testnet(testnet)
         name = _free_name(wanted.name, {*setup.names, *known_names(first)})
         spare = None if wanted.data else spare_shard(testnet)
-        network_key = read_seed(first.network_key_file) if first.network_key_file.exists() else None
+        network_key = read_seed(first.network_key_file) if is_present(first.network_key_file) else None
         complete = replace(
             wanted,
             name=name,

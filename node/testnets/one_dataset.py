@@ -35,6 +35,7 @@ from bflnode.node.founding.sites import NETWORK_FILE, Site, Wish, agreed_by, dra
 from bflnode.node.tasks.inputs import drafted_intensity
 from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings
 from bflnode.node.wait_notices import Notify
+from bflnode.storage.durable import is_present
 
 from ._reachable import awaiting_guest
 from .folder import SampleCounts, Testnet, TestnetOptions, require_unused, save_testnet
@@ -103,7 +104,7 @@ def trial_folder(inputs: Sequence[Path]) -> Iterator[Path]:
     try:
         yield folder
     finally:
-        if not (folder / "testnet.json").exists():
+        if not is_present(folder / "testnet.json"):
             shutil.rmtree(folder, ignore_errors=True)
 
 

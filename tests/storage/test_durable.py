@@ -1,13 +1,25 @@
 """Small files: the old content or the new, whole, and with the permissions that were asked for."""
 
+import os
 import stat
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from bflnode.storage import failpoints
-from bflnode.storage.durable import atomic_file, sync_files, sync_folder, sync_tree, write_durably, write_for_now
+from bflnode.storage.durable import (
+    atomic_file,
+    is_regular_file,
+    matching_paths,
+    sync_files,
+    sync_folder,
+    sync_tree,
+    write_durably,
+    write_for_now,
+)
 
 
 @pytest.fixture(autouse=True)
@@ -94,3 +106,36 @@ def test_a_replaced_file_keeps_its_mode_within_the_limit(tmp_path: Path, before:
     with atomic_file(path, mode=limit) as file:
         assert stat.S_IMODE(Path(file.name).stat().st_mode) == after
     assert stat.S_IMODE(path.stat().st_mode) == after
+
+
+def test_matching_paths_agrees_with_glob(tmp_path: Path) -> None:
+    for name in "b/state.json", "a/state.json", "a/.hidden.json", "a/other", "file":
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    (tmp_path / "link").symlink_to("a")
+    (tmp_path / "broken").symlink_to("nowhere")
+    for pattern in "*", "*/state.json", "a/*.json", "[ab]/*", "file", "file/*", "missing/*":
+        assert matching_paths(tmp_path, pattern) == sorted(tmp_path.glob(pattern)), pattern
+
+
+def test_only_a_file_or_a_link_to_one_is_a_regular_file(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    (tmp_path / "link").symlink_to("file")
+    (tmp_path / "broken").symlink_to("nowhere")
+    names = "file", "link", "broken", "missing", "file/below", ".", "null\0"
+    assert [name for name in names if is_regular_file(tmp_path / name)] == ["file", "link"]
+
+
+@pytest.mark.parametrize("call", ["is_present(file)", "is_regular_file(file)", "matching_paths(file.parent, '*')"])
+def test_a_file_in_a_closed_folder_does_not_count_as_missing(tmp_path: Path, call: str) -> None:
+    (folder := tmp_path / "closed").mkdir()
+    (folder / "file").touch()
+    text = f"import sys; from bflnode.storage.durable import *; file = Path(sys.argv[1]); {call}"
+    unprivileged = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"] if os.geteuid() == 0 else []
+    folder.chmod(0)
+    try:
+        program = [*unprivileged, sys.executable, "-P", "-c", text, str(folder / "file")]
+        result = subprocess.run(program, capture_output=True, text=True, check=False)
+    finally:
+        folder.chmod(0o700)
+    assert "Permission denied" in result.stderr.splitlines()[-1]

@@ -8,8 +8,10 @@ import pytest
 from bflnode.consensus.chain.block import BlockCommit, Header
 from bflnode.consensus.store.snapshot import read_state
 from bflnode.consensus.store.tree import StateTree
+from bflnode.storage.errors import StorageError
 from bflnode.storage.snapshot_store import SnapshotStore
 from tests.consensus.harness import Harness
+from tests.unreadable import failing_disk
 
 
 @pytest.fixture(scope="module")
@@ -103,3 +105,10 @@ def test_a_snapshot_that_was_interrupted_leaves_nothing(store: SnapshotStore, st
     assert store.list() == ()
     assert store.blobs.list() == ()
     assert list((store.root / "temporary").iterdir()) == []
+
+
+def test_pruning_deletes_no_file_if_the_records_cannot_be_listed(store: SnapshotStore, states: States) -> None:
+    store.create(*states[0])
+    with failing_disk(store.root), pytest.raises(StorageError, match="Input/output error"):
+        store.prune(1)
+    assert heights(store) == [1]

@@ -102,11 +102,20 @@ def require_free(target: Path, is_forced: bool) -> None:
     What is written takes the place of what was there, so a device would be gone.
 
     Raises:
-        CommandError: it is taken, or its folder doesn't exist.
+        CommandError: it is taken, its folder doesn't exist, or the disk cannot tell.
+        PermissionError: this user cannot open its folder.
     """
+    from bflnode.storage.durable import is_present
+
+    try:
+        is_taken = is_present(target)
+    except PermissionError:
+        raise  # `_denied_access` names the cause
+    except OSError as error:
+        raise CommandError(f"cannot write {target} ({error.strerror}): choose another path") from error
     if not target.parent.is_dir():
         raise CommandError(f"{target.parent} is not a folder: create it, or choose another")
-    if not target.exists():
+    if not is_taken:
         return
     if not target.is_file():
         kind = "a folder" if target.is_dir() else "not a regular file"

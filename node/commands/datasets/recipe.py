@@ -435,6 +435,7 @@ def _trial_data(home: "Home", source: str, *, is_sandboxed: bool, is_default: bo
     from bflnode.node.data.datasets import SUFFIX, read_data, recipe_input, summary
     from bflnode.node.operations.datasets import require_code_access
     from bflnode.node.privacy.datasets.store import DatasetStore
+    from bflnode.storage.durable import is_regular_file
 
     is_registered = home.configuration_file.is_file() and source in DatasetStore.of(home).names()
     if source in EXAMPLES and not is_registered:  # a recipe reads any format, so any other folder is data
@@ -448,14 +449,14 @@ def _trial_data(home: "Home", source: str, *, is_sandboxed: bool, is_default: bo
     if is_registered:
         path = recipe_input(DatasetStore.of(home).path(source))
     place = path if path.exists() or source.startswith(PREFIX) else expanded(source.partition(":")[2] or source)
-    if not is_sandboxed and home.configuration_file.is_file() and place.exists():
+    if not is_sandboxed and is_regular_file(home.configuration_file) and place.exists():
         require_code_access(home, place, is_published=False)
     if is_registered and path.is_file() and summary(path).is_table:
         raise CommandError(
             f"dataset {source} is a registered table, which recipes cannot use: import its file under another name "
             "with `bflnode data add NAME FILE --outcome COLUMN`, or give a folder that the recipe reads"
         )
-    if not is_registered and path.is_dir() and home.configuration_file.is_file():
+    if not is_registered and path.is_dir() and is_regular_file(home.configuration_file):
         DatasetStore.of(home).check_folder(FolderDataset(path.resolve()))
     if is_registered or path.is_dir():
         yield path
@@ -470,7 +471,9 @@ def _trial_data(home: "Home", source: str, *, is_sandboxed: bool, is_default: bo
 
 def _require_no_privacy(home: "Home", name: str) -> None:
     """Refuse an approval that the gate would not honour. Before a founder has the genesis, only the gate decides."""
-    if not home.genesis_file.is_file():
+    from bflnode.storage.durable import is_regular_file
+
+    if not is_regular_file(home.genesis_file):
         return
     with reading(home) as reader:
         gate, context = open_gate(home, reader, is_writing=False)

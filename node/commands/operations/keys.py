@@ -73,10 +73,11 @@ def keys_new(home: "Home", as_json: bool) -> None:
     from bflnode.node.config.home import read_account, read_key_file, replace_key_file
     from bflnode.node.keys.keystore import is_protected
     from bflnode.node.signing.rotation import next_key_file
+    from bflnode.storage.durable import is_present
 
     path, current = next_key_file(home.require()), home.account_key_file
-    if not path.exists():
-        seed, has_passphrase = secrets.token_bytes(32), current.exists() and is_protected(read_key_file(current))
+    if not is_present(path):
+        seed, has_passphrase = secrets.token_bytes(32), is_present(current) and is_protected(read_key_file(current))
         replace_key_file(path, _protected(seed, path) if has_passphrase else f"{seed.hex()}\n")
     account = account_text(read_account(path))
     old = account_text(home.load_account()) if current.exists() else "MEMBER"

@@ -7,6 +7,7 @@ from contextlib import suppress
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.data.splitting import held_out
 from bflnode.node.privacy.held import site_model_patterns
+from bflnode.storage.durable import is_regular_file, matching_paths
 
 from .store import DatasetStore
 from .used_data import tasks_with_files
@@ -18,7 +19,7 @@ def fitted_models(store: DatasetStore, names: Collection[str]) -> dict[str, list
     found = {}
     for task in tasks_with_files(store, names):
         patterns = (str(pattern.relative_to(root)) for pattern in site_model_patterns(store.home, task))
-        if matching := [pattern for pattern in patterns if any(root.glob(pattern))]:
+        if matching := [pattern for pattern in patterns if any(matching_paths(root, pattern))]:
             found[task] = matching
     return found
 
@@ -26,7 +27,7 @@ def fitted_models(store: DatasetStore, names: Collection[str]) -> dict[str, list
 def fitted_persons(store: DatasetStore, name: str) -> set[int] | None:
     """The persons of a dataset to which models were fitted; None without such models, or without identifiers."""
     with suppress(DatasetError):
-        if store.path(name).is_file() and fitted_models(store, [name]):
+        if is_regular_file(store.path(name)) and fitted_models(store, [name]):
             shard = store.load(name, exact=False)
             parts = (shard.train.units, held_out(shard).units)
             if shard.unit and shard.train.units is not None:

@@ -8,7 +8,7 @@ from pydantic import TypeAdapter, ValidationError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
-from bflnode.storage.durable import is_present, write_durably
+from bflnode.storage.durable import is_present, is_regular_file, write_durably
 from bflnode.storage.errors import disk_errors
 
 _OFFERS = TypeAdapter(dict[str, tuple[str, ...]])
@@ -28,7 +28,7 @@ def withheld_columns(home: Home, name: str, schema: Schema | None) -> set[str]:
     """The columns that all tables except `name` withhold, of the network's dictionary or of `schema` if it is one."""
     offers = [columns for other, columns in load_offers(home).items() if other != name]
     dictionaries = [schema] if schema is not None and schema.is_dictionary else []
-    if offers and home.dictionary_file.is_file():
+    if offers and is_regular_file(home.dictionary_file):
         dictionaries.append(read_schema(home.dictionary_file))
     withheld: set[str] = set()
     for dictionary in dictionaries:

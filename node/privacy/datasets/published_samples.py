@@ -23,7 +23,7 @@ from bflnode.node.config.home import KEY_MODE
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.held import ensure_folder
 from bflnode.node.state.privacy_ledger import Event
-from bflnode.storage.durable import write_durably
+from bflnode.storage.durable import is_regular_file, matching_paths, write_durably
 from bflnode.storage.errors import disk_errors
 
 from .store import DatasetStore
@@ -103,7 +103,7 @@ def sample_effects(
     """
     if not people:
         return
-    blobs = {path.stem for path in store.home.sample_records.glob("*.json")}
+    blobs = {path.stem for path in matching_paths(store.home.sample_records, "*.json")}
     records = {blob: record for blob in sorted(blobs) if (record := _load(store, blob))}
     published = (one for one in store.ledger.entries() if (one.event, one.note) == (Event.PUBLISHED, SAMPLES))
     from_datasets = {one.task for one in published if one.dataset in datasets}
@@ -124,7 +124,7 @@ def sample_effects(
             key, name, seal = task.key, task.specification.name, task.terms.seal.hex() if task.terms else ""
         key_file = store.home.seals.absolute() / f"{seal}.key"
         is_awaited = task is None or task.is_open or task.status is TaskStatus.VALUING
-        can_withhold = setting == _VALIDATION and is_awaited and key_file.is_file()
+        can_withhold = setting == _VALIDATION and is_awaited and is_regular_file(key_file)
         is_unknown = record is None or not record.people
         if is_certain or (is_unknown and can_withhold) or (key in from_datasets and is_unknown):
             subject = f"task {name!r} ({key[:12] or 'not on the chain so far'})"
@@ -136,7 +136,7 @@ def sample_effects(
 
 def sampled_keys(store: DatasetStore, keys: Sequence[int], unit: str) -> list[bool]:
     """Whether each person key is recorded for one of this home's sample sets, in the column `unit` if given."""
-    records = {path.stem: _load(store, path.stem) for path in store.home.sample_records.glob("*.json")}
+    records = {path.stem: _load(store, path.stem) for path in matching_paths(store.home.sample_records, "*.json")}
     people = [Identifier(key=key, column=name_key(unit)) for key in keys]
     return [any(record and _has_any(record, blob, [one]) for blob, record in records.items()) for one in people]
 

@@ -12,6 +12,7 @@ from bflnode.fl.tables.schemas.mapping import NO_UNIT, declares_no_unit
 from bflnode.node.data.datasets import MAX_REMEMBERED
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Entry
+from bflnode.storage.durable import is_regular_file
 
 
 def check_repeated_persons(path: Path, entry: Entry) -> None:
@@ -21,7 +22,7 @@ def check_repeated_persons(path: Path, entry: Entry) -> None:
         PolicyError: an identifier repeated in the table's file.
         DatasetError: the dataset at `path` is damaged.
     """
-    if entry.version and not entry.unit and path.is_file() and _has_repeated_persons(path, entry.version):
+    if entry.version and not entry.unit and is_regular_file(path) and _has_repeated_persons(path, entry.version):
         raise PolicyError(
             f"an identifier repeats in dataset {entry.dataset}, whose privacy unit is the row, so the epsilon would "
             f"not hold for a person: import its file again with `bflnode data add {entry.dataset} FILE --force`, which "

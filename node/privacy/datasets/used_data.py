@@ -17,6 +17,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
+from bflnode.storage.durable import is_regular_file, matching_paths
 
 from .rebuilt_home import load_origin
 from .store import DatasetStore
@@ -154,7 +155,7 @@ def used_data(store: DatasetStore, task: TaskView) -> UsedData:
 
 def is_awaited(store: DatasetStore, name: str) -> bool:
     """Whether a dataset's file is missing although the owner has not removed it, as after a restore."""
-    if store.path(name).is_file():
+    if is_regular_file(store.path(name)):
         return False
     events = (one.event for one in reversed(store.ledger.entries("")) if one.dataset == name)
     return next((event for event in events if event in (Event.ADDED, Event.REMOVED)), None) is not Event.REMOVED
@@ -174,7 +175,7 @@ def tasks_with_files(store: DatasetStore, names: Collection[str]) -> list[str]:
     if not names:
         return []
     entries = store.ledger.entries()
-    stored = {path.name.partition(".")[0] for path in store.home.own_models.glob(f"{'[0-9a-f]' * 64}.*")}
+    stored = {path.name.partition(".")[0] for path in matching_paths(store.home.own_models, f"{'[0-9a-f]' * 64}.*")}
     unrecorded = stored - {entry.task for entry in entries}
     return sorted(unrecorded | {entry.task for entry in entries if entry.task and entry.dataset in (*names, "")})
 

@@ -23,6 +23,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import MAX_REMEMBERED, NEEDS_SCHEMA, SUFFIX
 from bflnode.node.keys.private_files import locked_folder, make_private_folder
 from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.durable import is_present, matching_paths
 from bflnode.storage.errors import MissingError, disk_errors
 
 MAX_VIEWS = 16
@@ -76,7 +77,7 @@ class ViewCache:
 
     def files(self, name: str) -> list[Path]:
         """A dataset's cached views."""
-        return sorted((self.folder / name).glob(f"*{SUFFIX}"))
+        return matching_paths(self.folder / name, f"*{SUFFIX}")
 
     def use(self, path: Path) -> bool:
         """Whether a view is cached; marks it as recently used."""
@@ -104,10 +105,10 @@ class ViewCache:
 
     def clear(self, name: str) -> None:
         """Delete a dataset's views, and anything that an interrupted derivation has left."""
-        if not self.folder.exists():
+        if not is_present(self.folder):
             return
         with self.locked(), disk_errors(self.folder, "removing the views of a dataset"):
-            for path in (self.folder / name).glob("*"):
+            for path in matching_paths(self.folder / name, "*"):
                 path.unlink()
             with suppress(FileNotFoundError):
                 (self.folder / name).rmdir()

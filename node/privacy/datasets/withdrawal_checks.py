@@ -22,7 +22,7 @@ from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import MAX_REMEMBERED, summary
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import _WITHDRAWAL_NOTE, Entry, Event, Ledger
-from bflnode.storage.durable import sync_folder
+from bflnode.storage.durable import is_present, is_regular_file, matching_paths, sync_folder
 from bflnode.storage.errors import disk_errors
 
 from .withdrawal_list import WithdrawalList, load_withdrawals, save_withdrawals
@@ -173,7 +173,7 @@ def _list_pseudonyms(store: Datasets, listed: WithdrawalList, pseudonyms: dict[i
 def check_withdrawals(store: Datasets, entry: Entry) -> None:
     """Raise `PolicyError` if an output may contain a person who has withdrawn."""
     listed, name, path = withdrawals(store), entry.dataset, store.path(entry.dataset)
-    if not entry.version or not path.is_file():
+    if not entry.version or not is_regular_file(path):
         return
     if fault := lost_list_text(store):
         raise PolicyError(fault)
@@ -254,17 +254,17 @@ def finish_withdrawal(store: Datasets) -> None:
     for name, version in listed.pending.datasets.items():
         path = store.path(name)
         with disk_errors(path, "replacing a dataset"):
-            if path.is_file() and staged_path(path).exists() and store.version(name) == version:
+            if is_regular_file(path) and is_present(staged_path(path)) and store.version(name) == version:
                 staged_path(path).replace(path)
                 sync_folder(path.parent)
         store.drop_copies(name)
-        if path.is_file():
+        if is_regular_file(path):
             entry = replace(store.describe(Event.ADDED, name), note=_WITHDRAWAL_NOTE)
             last = next((one for one in reversed(store.ledger.entries("")) if one.dataset == name), None)
             if entry.version != version and (last is None or last.version != entry.version):
                 store.ledger.append(entry)
     with disk_errors(store.home.root, "deleting files of withdrawn people"):
-        files = [path for pattern in listed.pending.files for path in store.home.root.glob(pattern)]
+        files = [path for pattern in listed.pending.files for path in matching_paths(store.home.root, pattern)]
         for path in files:
             path.unlink(missing_ok=True)
         for folder in {path.parent for path in files}:
@@ -280,7 +280,10 @@ def discard_unfinished_files(store: Datasets) -> None:
     """Delete staged datasets, and those that a crash left half written; the caller holds the ledger's lock."""
     home = store.home
     with disk_errors(home.root, "deleting unfinished datasets"):
-        for path in (*home.shard.parent.glob(f"{home.shard.name}.*"), *home.data_sets.glob("*.npz.*")):
+        for path in (
+            *matching_paths(home.shard.parent, f"{home.shard.name}.*"),
+            *matching_paths(home.data_sets, "*.npz.*"),
+        ):
             if path.suffix in (STAGED_SUFFIX, ".partial"):
                 path.unlink(missing_ok=True)
 
@@ -288,7 +291,7 @@ def discard_unfinished_files(store: Datasets) -> None:
 def discard_drafted_samples(home: Home) -> None:
     """Delete the copies of a program's probe and validation sets that versions up to 0.7.0 kept. No task needs them."""
     with disk_errors(home.drafts, "deleting copies of samples"):
-        for path in (*home.drafts.glob("*/probe.npz*"), *home.drafts.glob("*/validation.npz*")):
+        for path in (*matching_paths(home.drafts, "*/probe.npz*"), *matching_paths(home.drafts, "*/validation.npz*")):
             path.unlink(missing_ok=True)
             sync_folder(path.parent)
 

@@ -13,6 +13,7 @@ from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Entry
+from bflnode.storage.durable import is_regular_file
 
 from .requests import analysis_task
 
@@ -24,7 +25,7 @@ def analysed_rows(store: DatasetStore, task: TaskView, entry: Entry) -> int:
     assert task.terms is not None, "an analysis has terms"
     path = store.path(entry.dataset)
     with suppress(DatasetError, PolicyError, ValueError):
-        if path.is_file() and version_of(path) == entry.version:
+        if is_regular_file(path) and version_of(path) == entry.version:
             shard = load_shard(store.view(entry.dataset, task.terms))
             whole = analysis_task(store, task)
             if whole.analysis.evaluates_model:

@@ -19,6 +19,7 @@ from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import PIN, Event
+from bflnode.storage.durable import is_present
 
 from .cohorts import has_registered_content
 from .pin_files import load_pin
@@ -151,7 +152,7 @@ def _use_key(store: DatasetStore, task: TaskView, name: str) -> tuple[Hashable, 
 def _salt(store: DatasetStore) -> bytes:
     """A secret of the home. Without a data key there are no row keys either; `store.keyed` creates it."""
     path = store.home.data_key_file
-    return b"pins/" + read_seed(path) if path.exists() else b""
+    return b"pins/" + read_seed(path) if is_present(path) else b""
 
 
 def _read_use(store: DatasetStore, task: TaskView, name: str) -> Use:

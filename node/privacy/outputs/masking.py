@@ -37,6 +37,7 @@ from bflnode.node.privacy.guarantee import update_share
 from bflnode.node.privacy.held import HeldFiles
 from bflnode.node.state.privacy_ledger import Entry, Event
 from bflnode.storage.blob_files import read_pieces
+from bflnode.storage.durable import is_present
 from bflnode.storage.errors import disk_errors
 
 from .masks import KEY_BYTES, masked, public_key, view_of
@@ -82,7 +83,7 @@ class MaskingClient:
         if len(secret) != KEY_BYTES:
             for earlier in range(slot.attempt):
                 paths = (self._path(replace(slot, attempt=earlier), suffix) for suffix in (".key", ".masked", ".json"))
-                self.held.delete(*filter(Path.exists, paths))
+                self.held.delete(*filter(is_present, paths))
             secret = secrets.token_bytes(KEY_BYTES)
             self.held.write(path, secret)
         return public_key(secret)
@@ -164,14 +165,14 @@ class MaskingClient:
         for entry in reversed(self._gate.ledger.entries(task.key)):
             if (entry.event, entry.round) == (Event.MODEL, number):
                 is_outdated = load_withdrawals(self._gate.store.home).forbids(entry.version)
-                return entry if self._update_path(task, entry).exists() and not is_outdated else None
+                return entry if is_present(self._update_path(task, entry)) and not is_outdated else None
             if entry.event is Event.REGISTRATION:
                 break
         return None
 
     def _masked_entry(self, path: Path) -> Entry | None:
         try:
-            return _ENTRY.validate_json(self.held.read(path)) if path.with_suffix(".masked").exists() else None
+            return _ENTRY.validate_json(self.held.read(path)) if is_present(path.with_suffix(".masked")) else None
         except ValidationError:
             return None
 

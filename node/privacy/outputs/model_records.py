@@ -16,7 +16,7 @@ from pydantic import ConfigDict, TypeAdapter, ValidationError
 from bflnode.fl.tensors.fingerprints import Fingerprint, differs_only_in_bias
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
 from bflnode.node.privacy.held import ensure_folder
-from bflnode.storage.durable import write_durably
+from bflnode.storage.durable import is_present, matching_paths, write_durably
 from bflnode.storage.errors import disk_errors
 
 
@@ -56,7 +56,7 @@ _RECORDS = TypeAdapter(list[ModelRecord], config=ConfigDict(ser_json_bytes="hex"
 
 def has_records(home: Home, key: str) -> bool:
     """Whether `save_records` has been called with this key."""
-    return _path(home, key).exists()
+    return is_present(_path(home, key))
 
 
 def save_records(home: Home, key: str, records: list[ModelRecord]) -> None:
@@ -71,7 +71,7 @@ def save_records(home: Home, key: str, records: list[ModelRecord]) -> None:
 def load_records(home: Home) -> list[ModelRecord]:
     """All records, starting with those of the oldest data. Raises `HomeError`."""
     records = []
-    for path in sorted(home.model_records.glob("*.json")):
+    for path in matching_paths(home.model_records, "*.json"):
         try:
             records += _RECORDS.validate_json(path.read_bytes())
         except (OSError, ValidationError) as error:

@@ -26,7 +26,7 @@ from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
 from bflnode.node.privacy.held import ensure_folder
 from bflnode.node.state.privacy_ledger import Entry, Event
 from bflnode.node.workers.job_files import remove_results, repeat_result
-from bflnode.storage.durable import write_durably
+from bflnode.storage.durable import is_regular_file, write_durably
 from bflnode.storage.errors import disk_errors
 
 from .postponement import is_postponed, postpone, resume
@@ -86,7 +86,7 @@ def load_pending(home: Home, task: Hash) -> PendingPersonalisation | None:
         found = _RECORD.validate_json(path.read_bytes())
         latest = latest_model(home, PERSONALISED, task.hex())
         is_superseded = latest is not None and (latest.round or 0) > found.number
-        return found if pending_file(home, task, "trained").is_file() and not is_superseded else None
+        return found if is_regular_file(pending_file(home, task, "trained")) and not is_superseded else None
     return None
 
 
@@ -129,7 +129,7 @@ def store_pending(
         discard_pending(home, task)
         ensure_folder(home.own_models)
         for name, source in inputs.items():
-            if source.is_file():
+            if is_regular_file(source):
                 repeat_result(source, pending_file(home, task, name))
         with disk_errors(home.own_models, "noting a pending personalisation"):
             write_durably(_record_path(home, task), _RECORD.dump_json(pending), mode=KEY_MODE)

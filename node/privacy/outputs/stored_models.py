@@ -8,6 +8,7 @@ from pathlib import Path
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
 from bflnode.node.config.home import Home
+from bflnode.storage.durable import matching_paths
 from bflnode.storage.errors import disk_errors
 
 _SUFFIXES: dict[str, str] = {PERSONALISED: "personal", LOCAL_ONLY: "local"}
@@ -47,7 +48,7 @@ class StoredModel:
 def stored_models(home: Home, kind: str, task: str = "") -> list[StoredModel]:
     """The unchecked models of one kind, of a task or of all, by round."""
     with disk_errors(home.own_models, f"looking for {kind} models"):
-        paths = sorted(home.own_models.absolute().glob(f"{task}*.{_SUFFIXES[kind]}"))
+        paths = matching_paths(home.own_models.absolute(), f"{task}*.{_SUFFIXES[kind]}")
     found = []
     for path in paths:
         if name := _NAME.fullmatch(path.name):

@@ -22,7 +22,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data._examples import PREFIX, split_source
 from bflnode.node.tasks.task_file import flatten
-from bflnode.storage.durable import sync_folder
+from bflnode.storage.durable import is_present, sync_folder
 from bflnode.storage.errors import disk_errors
 
 _SAMPLE_KEYS = ("probe", "validation")
@@ -127,7 +127,7 @@ class RequestLog:
         """All requests, oldest first."""
         entries = []
         with disk_errors(self._path, "reading the earlier requests"):
-            lines = self._path.read_bytes().splitlines() if self._path.exists() else []
+            lines = self._path.read_bytes().splitlines() if is_present(self._path) else []
         for line in lines:
             with suppress(ValueError, TypeError):  # cut off by a crash, and so never sent
                 entries.append(LoggedRequest(**parse_json(line)))

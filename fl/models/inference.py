@@ -31,7 +31,10 @@ SURELY_FINITE = 2.0**100
 
 float32 ends at 2^128; in models trained on digits no such sum is beyond 2^4."""
 
-_determinism = "error"
+_WARN, _ERROR = 1, 2
+"""Modes of `torch.get_deterministic_debug_mode`."""
+
+_determinism = _ERROR
 
 _keeps_kernels = ContextVar("keeps_kernels", default=False)
 
@@ -39,7 +42,12 @@ _keeps_kernels = ContextVar("keeps_kernels", default=False)
 def allow_nondeterministic_kernels() -> None:
     """From now on, only warn of a kernel without a deterministic form: users' models may need one."""
     global _determinism
-    _determinism = "warn"
+    _determinism = _WARN
+
+
+def _set_determinism(mode: int) -> None:
+    """`torch.set_deterministic_debug_mode`, without its import of torch's compiler, which takes 2 s."""
+    torch._C._set_deterministic_algorithms(mode > 0, warn_only=mode == _WARN)
 
 
 @contextmanager
@@ -67,20 +75,19 @@ def repeatable_torch(threads: int) -> Iterator[None]:
         threads: of the CPU kernels; results differ in the last bits between numbers of threads.
     """
     threads_before = torch.get_num_threads()
-    # Another interface of `use_deterministic_algorithms`, which imports torch's compiler: 2 s.
     deterministic_before = torch.get_deterministic_debug_mode()
     filling: Any = torch.utils.deterministic  # a module with a property, which types can't say
     fill_before = filling.fill_uninitialized_memory
     os.environ.setdefault("CUBLAS_WORKSPACE_CONFIG", ":4096:8")  # without it deterministic CUDA refuses to run
     torch.set_num_threads(threads)
     if not _keeps_kernels.get():
-        torch.set_deterministic_debug_mode(_determinism)
+        _set_determinism(_determinism)
     filling.fill_uninitialized_memory = False
     try:
         yield
     finally:
         torch.set_num_threads(threads_before)
-        torch.set_deterministic_debug_mode(deterministic_before)
+        _set_determinism(deterministic_before)
         filling.fill_uninitialized_memory = fill_before
 
 

@@ -7,7 +7,7 @@ from torch import nn
 from bflnode.fl.tensors.weights import Tensors
 
 from ._gam import CELLS, EDGES, FUNCTIONS, Column, Gam, spans
-from .networks import Classifier
+from .networks import Classifier, empty_layers
 
 _BLOCK_VALUES = 2**24
 """Bound on the temporary arrays of one batch outside an export."""
@@ -71,7 +71,8 @@ class GamCode(nn.Module):
 def load_gam(model: Tensors) -> Classifier:
     """The module of a model's tensors."""
     (classes, width), scores = model["decision.weight"].shape, model["curves"].shape[1]
-    decision = nn.Linear(width, classes, device="meta")
+    with empty_layers():
+        decision = nn.Linear(width, classes)
     decision.weight = nn.Parameter(torch.tensor(model["decision.weight"]))
     decision.bias = nn.Parameter(torch.tensor(model["decision.bias"]))
     return Classifier(GamCode(Gam.of(model), width - scores, scores), decision)

@@ -7,7 +7,7 @@ from torch import nn
 from bflnode.fl.tensors.weights import Tensors
 
 from .forest import BINS, Forest
-from .networks import Classifier
+from .networks import Classifier, empty_layers
 
 _BLOCK_VALUES = 2**24
 """Bound on the temporary arrays of one batch outside an export."""
@@ -62,7 +62,8 @@ def _at(table: torch.Tensor, indices: torch.Tensor) -> torch.Tensor:
 def load_forest(model: Tensors) -> Classifier:
     """The module of a model's tensors. Its representation is the sum of the leaves."""
     classes, scores = model["decision.weight"].shape
-    decision = nn.Linear(scores, classes, device="meta")
+    with empty_layers():
+        decision = nn.Linear(scores, classes)
     decision.weight = nn.Parameter(torch.tensor(model["decision.weight"]))
     decision.bias = nn.Parameter(torch.tensor(model["decision.bias"]))
     return Classifier(SummedLeaves(Forest.of(model)), decision)

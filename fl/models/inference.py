@@ -31,10 +31,10 @@ SURELY_FINITE = 2.0**100
 
 float32 ends at 2^128; in models trained on digits no such sum is beyond 2^4."""
 
-_WARN, _ERROR = 1, 2
-"""Modes of `torch.get_deterministic_debug_mode`."""
+_DEBUG_MODES = ("default", "warn", "error")
+"""By the number that `torch.get_deterministic_debug_mode` gives."""
 
-_determinism = _ERROR
+_determinism = "error"
 
 _keeps_kernels = ContextVar("keeps_kernels", default=False)
 
@@ -42,12 +42,12 @@ _keeps_kernels = ContextVar("keeps_kernels", default=False)
 def allow_nondeterministic_kernels() -> None:
     """From now on, only warn of a kernel without a deterministic form: users' models may need one."""
     global _determinism
-    _determinism = _WARN
+    _determinism = "warn"
 
 
-def _set_determinism(mode: int) -> None:
+def _set_determinism(mode: str) -> None:
     """`torch.set_deterministic_debug_mode`, without its import of torch's compiler, which takes 2 s."""
-    torch._C._set_deterministic_algorithms(mode > 0, warn_only=mode == _WARN)
+    torch._C._set_deterministic_algorithms(mode != "default", warn_only=mode == "warn")
 
 
 @contextmanager
@@ -75,7 +75,7 @@ def repeatable_torch(threads: int) -> Iterator[None]:
         threads: of the CPU kernels; results differ in the last bits between numbers of threads.
     """
     threads_before = torch.get_num_threads()
-    deterministic_before = torch.get_deterministic_debug_mode()
+    deterministic_before = _DEBUG_MODES[torch.get_deterministic_debug_mode()]
     filling: Any = torch.utils.deterministic  # a module with a property, which types can't say
     fill_before = filling.fill_uninitialized_memory
     os.environ.setdefault("CUBLAS_WORKSPACE_CONFIG", ":4096:8")  # without it deterministic CUDA refuses to run

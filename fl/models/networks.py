@@ -10,11 +10,12 @@ from contextlib import ExitStack, contextmanager
 from functools import lru_cache
 from itertools import pairwise
 from math import ceil, prod
-from typing import TypeVar, cast
+from typing import Any, TypeVar, cast
 
 import numpy as np
 import torch
 from torch import nn
+from torch.overrides import TorchFunctionMode
 
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
@@ -227,13 +228,27 @@ def _copied(module: Module, tensor: Callable[[str, torch.Tensor], torch.Tensor],
     return result
 
 
+class _SkipInitialisers(TorchFunctionMode):
+    def __torch_function__(self, func: Any, _types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        if getattr(func, "__module__", "") == nn.init.__name__:
+            return args[0] if args else kwargs["tensor"]
+        return func(*args, **(kwargs or {}))
+
+
+@contextmanager
+def empty_layers() -> Iterator[None]:
+    """Make layers on the meta device, and skip their random initialisers, which import sympy there."""
+    with torch.device("meta"), _SkipInitialisers():
+        yield
+
+
 @lru_cache(maxsize=8)
 def _template(architecture: Dimensions) -> Classifier:
     """A module to copy, which takes a fraction of the time of making it.
 
     `Module.to_empty` does the same for the tensors, and imports sympy for it: 0.7 s.
     """
-    with torch.device("meta"):
+    with empty_layers():
         decision = nn.Linear(architecture.code_length, architecture.classes)
         classifier = Classifier(_representation(architecture), decision)
     for module in classifier.modules():

@@ -218,7 +218,7 @@ def test_a_compressed_model_that_is_all_class_rows_is_not_decoded_whole(tmp_path
     model = task_model("linear/3x256x256/10")
     clients(tmp_path, model, True)
     job = aggregation(tmp_path, model, RuleSettings("prior-rows", combination, step_permille=1250, shared_permille=300))
-    assert peak_bytes(job) < model.size_bytes
+    assert peak_bytes(job) < 1.5 * model.size_bytes, "the pieces take 8 MB, and one decoded model would add as much"
 
 
 def test_a_site_writes_its_update_for_secure_fedavg_in_pieces(tmp_path):

@@ -188,7 +188,7 @@ OTHERS = {
     "unused labels": (partial(mlp, 4), (X, Y), {"step": lambda net, batch: (net(batch[0]) - batch[0]).square().mean()}),
     "regression on 0 and 1": (partial(mlp, 1), (X, Y[:, None].float()), {"loss": nn.MSELoss()}),
     "siamese": (Siamese, (X, X.abs(), 2 * Y - 1), {"loss": nn.CosineEmbeddingLoss()}),
-    "scripted": (lambda: torch.jit._script.script(mlp(4)), (X, X), {"loss": nn.MSELoss()}),  # public before 2.16
+    "scripted": (lambda: torch.jit.script(mlp(4)), (X, X), {"loss": nn.MSELoss()}),
     "loss in forward": (NextWord, (IDS, IDS), {}),
     "view in the loss": (
         lambda: nn.Sequential(nn.Conv2d(1, 2, 1), nn.Conv2d(2, 2, 3, padding=1)),

@@ -53,13 +53,23 @@ def parse(path: str, wanted: str | None) -> Iterator[Any]:
             "shape": (scan.height, scan.width),
             "is_sparse": _is_sparse(scan),
             "formats": scan.formats + (scanner.ods_formats(name) if scanner else []),
-            "merged": [] if sheet is None else sheet.merged_cell_ranges or [],
+            "merged": [] if sheet is None else _merged_ranges(sheet),
             "has_formats": scanner is not None and scanner.has_formats,
             "is_malformed": scanner is not None and scanner.is_malformed and scanner.has_percentages,
         }
     if sheet is not None and not _is_sparse(scan):
         rows = sheet.to_python(skip_empty_area=False)
         yield from (rows[start : start + BATCH_ROWS] for start in range(0, len(rows), BATCH_ROWS))
+
+
+def _merged_ranges(sheet: Any) -> list[Any]:
+    """None are known in an ODS file."""
+    from python_calamine import MergedCellsNotSupported
+
+    try:
+        return list(sheet.merged_cell_ranges)
+    except MergedCellsNotSupported:
+        return []
 
 
 def _is_sparse(scan: SheetScan) -> bool:

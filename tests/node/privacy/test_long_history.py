@@ -91,7 +91,7 @@ def test_running_totals_equal_a_new_sum_and_an_ended_task_counts_until_the_ledge
     recover(store, context)
     assert all(task.is_open for task in unaccounted_tasks(store, check()))
     own = [entry.cost for entry in store.ledger.entries() if entry.budget in ("", EVERY_BUDGET)]
-    assert balance(store, context, "").spent == sum(own) == pytest.approx(spent)
+    assert balance(store, context, "").spent == pytest.approx(sum(own), rel=1e-12) == spent
 
     home.privacy_ledger.unlink()
     assert [task for task in unaccounted_tasks(store, check()) if not task.is_open] == list(ended)

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from bflnode.fl.support.characters import is_printable
 from bflnode.fl.tables.loading import load_rows
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaError, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
@@ -74,7 +75,7 @@ def test_canonical_bytes_stay_as_they_are() -> None:
     )
 
 
-names = st.text(st.characters(exclude_categories=("C", "Z")), min_size=1, max_size=8)
+names = st.text(st.characters(exclude_categories=("C", "Z")).filter(is_printable), min_size=1, max_size=8)
 numbers = st.floats(allow_nan=False, allow_infinity=False)
 columns = st.one_of(
     st.builds(

@@ -25,7 +25,8 @@ def run_nvflare(
     """
     port, python = free_ports(0, 1)[0], str(environment / "bin" / "python")
     names = [f"site-{site + 1}" for site in range(sites)]
-    host_of = dict(zip((*names, "localhost"), hosts, strict=False))
+    server = "server" if hosts else "localhost"  # NVFlare binds a server with the second name to loopback
+    host_of = dict(zip((*names, server), hosts, strict=False))
     address = {"default_host": hosts[-1].address} if hosts else {}
     variables = {
         **dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"), "1"),
@@ -38,7 +39,7 @@ def run_nvflare(
         "name": "bench",
         "description": "A benchmark",
         "participants": [
-            {"name": "localhost", "type": "server", "org": "bench", "fed_learn_port": port, **address},
+            {"name": server, "type": "server", "org": "bench", "fed_learn_port": port, **address},
             *({"name": name, "type": "client", "org": "bench"} for name in names),
             {"name": ADMIN, "type": "admin", "org": "bench", "role": "project_admin"},
         ],
@@ -48,7 +49,7 @@ def run_nvflare(
     provision = [python, "-m", "nvflare.lighter.provision", "-p", "project.yml", "-w", "kits"]
     subprocess.run(provision, cwd=folder, env=variables, check=True, stdout=subprocess.DEVNULL)
     kits = folder / "kits" / "bench" / "prod_00"
-    for name in ("localhost", *names):  # the job's store would be shared by all runs, in /tmp
+    for name in (server, *names):  # the job's store would be shared by all runs, in /tmp
         resources = kits / name / "local" / "resources.json.default"
         resources.write_text(resources.read_text().replace("/tmp/nvflare", str(folder / "store")))
     with ExitStack() as stack:
@@ -62,7 +63,7 @@ def run_nvflare(
                 command = host_of[name].command(*command)
             running.append(stack.enter_context(supervised(command, home, variables)))
 
-        start("localhost", "server")
+        start(server, "server")
         wait_until(lambda: is_listening(port, hosts[-1].address if hosts else HOST), running, kits)
         for name in names:
             start(name, "client", f"uid={name}")

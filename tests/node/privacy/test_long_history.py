@@ -2,6 +2,8 @@
 
 import random
 from dataclasses import replace
+from functools import reduce
+from operator import add
 
 import pytest
 
@@ -91,7 +93,7 @@ def test_running_totals_equal_a_new_sum_and_an_ended_task_counts_until_the_ledge
     recover(store, context)
     assert all(task.is_open for task in unaccounted_tasks(store, check()))
     own = [entry.cost for entry in store.ledger.entries() if entry.budget in ("", EVERY_BUDGET)]
-    assert balance(store, context, "").spent == pytest.approx(sum(own), rel=1e-12) == spent
+    assert balance(store, context, "").spent == reduce(add, own) == pytest.approx(spent), "`sum` rounds differently"
 
     home.privacy_ledger.unlink()
     assert [task for task in unaccounted_tasks(store, check()) if not task.is_open] == list(ended)

@@ -25,7 +25,7 @@ import click
 
 from benchmarks.process_usage import ProcessUsage
 from benchmarks.result_tables import median_range, table
-from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.node.api.client import RpcClient
@@ -75,7 +75,7 @@ def build_chain(path: Path, blocks: int, validators: int) -> None:
         stakes=(10,) * validators,
         edition=EDITION,
         founding_terms=BFLN_TERMS,
-        rule=Rule.PRIOR_ROWS,
+        rule=StrategyId.PRIOR_ROWS,
         rounds=TASK_ROUNDS,
         deadlines={"reveal_ms": 60_000, "available_ms": 60_000},
         proposes_blocks=True,

@@ -21,7 +21,7 @@ from sklearn.metrics import adjusted_rand_score
 from bflnode.consensus.rounds.clustering import SIMILARITY_ONE, cluster
 from bflnode.fl.aggregate.prototypes import choose_probe
 from bflnode.fl.aggregate.robust import RobustRule
-from bflnode.fl.methods.method import Gathered, Local, Sent
+from bflnode.fl.methods.method import AggregationInput, ClientContext, ClientUpdate
 from bflnode.fl.methods.paa import Paa
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.inference import repeatable_torch
@@ -100,7 +100,7 @@ def learned_matrices(clusters: int, seed: int) -> Iterator[npt.NDArray[np.int64]
         sent = []
         for client, shard in enumerate(shards):
             config = TrainingConfig(epochs=3, learning_rate=0.005, seed=100 * number + client, device="cpu")
-            local = Local(
+            local = ClientContext(
                 client=client,
                 round=number,
                 architecture=chosen,
@@ -111,7 +111,7 @@ def learned_matrices(clusters: int, seed: int) -> Iterator[npt.NDArray[np.int64]
             tensors = method.train(local).sent
             histogram = shard.train.histogram()
             sent.append(
-                Sent(
+                ClientUpdate(
                     client=client,
                     samples=len(shard.train),
                     histogram=histogram,
@@ -119,7 +119,7 @@ def learned_matrices(clusters: int, seed: int) -> Iterator[npt.NDArray[np.int64]
                     tensors=tensors,
                 )
             )
-        gathered = Gathered(
+        gathered = AggregationInput(
             round=number,
             seed=number,
             architecture=chosen,

@@ -39,7 +39,7 @@ from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.chain.transaction import AggregateBody
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.fl.data.samples import LabelledData, Shard, as_float
-from bflnode.fl.methods.method import Sent
+from bflnode.fl.methods.method import ClientUpdate
 from bflnode.fl.models.networks import load_classifier
 from bflnode.fl.simulation.client_round import ClientResult, read_tensors
 from bflnode.fl.simulation.population import MAX_GROUPS, Population, PopulationOptions, load_data, make_population
@@ -178,7 +178,7 @@ class ScoredRun(Run):
         setup = super()._chain_setup()
         return replace(setup, task=setup.task.model_copy(update={"participants": len(self._clients(1))}))
 
-    def _gather(self, number: int, results: Mapping[int, ClientResult]) -> dict[int, Sent]:
+    def _gather(self, number: int, results: Mapping[int, ClientResult]) -> dict[int, ClientUpdate]:
         sent = super()._gather(number, results)
         if number >= self._schedule.start:
             return sent

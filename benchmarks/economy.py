@@ -35,14 +35,20 @@ from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.terms import LOSS_BYTES, SHAPLEY_TERMS, terms_in_force
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.contribution import Coalition, coalitions, packed, size_allowances, worth
+from bflnode.consensus.economy.contribution import (
+    Coalition,
+    approximate_shapley_values,
+    coalitions,
+    packed,
+    size_allowances,
+)
 from bflnode.consensus.economy.payment import in_proportion
 from bflnode.fl.aggregate.coalitions import Coalitions, coalition_loss
 from bflnode.fl.aggregate.robust import RobustRule
 from bflnode.fl.data.partition import Spread, dirichlet, hold_out, shards_of
 from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes, split_by_class
 from bflnode.fl.loaders.datasets import load_digits
-from bflnode.fl.methods.method import Gathered, Local, Method, Sent, load
+from bflnode.fl.methods.method import AggregationInput, ClientContext, ClientUpdate, Method, load
 from bflnode.fl.methods.paa import Paa
 from bflnode.fl.methods.prior_rows import PriorRows
 from bflnode.fl.models.architectures import Architecture, architecture
@@ -292,10 +298,12 @@ def starting_points(
     return [made[id(now), id(last)] for now, last in zip(received, before, strict=True)]
 
 
-def local(chosen: Architecture, turn: tuple[int, int, int], shard: Shard, received: Tensors, kept: Tensors) -> Local:
+def local(
+    chosen: Architecture, turn: tuple[int, int, int], shard: Shard, received: Tensors, kept: Tensors
+) -> ClientContext:
     seed, number, client = turn
     config = TrainingConfig(learning_rate=0.005, seed=10**6 * seed + 1000 * number + client, device="cpu")
-    return Local(
+    return ClientContext(
         client=client, round=number, architecture=chosen, shard=shard, config=config, received=received, kept=kept
     )
 
@@ -306,16 +314,16 @@ def gather(
     own: Sequence[Shard],
     models: Sequence[tuple[Tensors, Tensors]],
     probe: LabelledData,
-) -> Gathered:
+) -> AggregationInput:
     """What the aggregator has; the probe is of one class, another each round."""
     category = number % probe.classes
-    return Gathered(
+    return AggregationInput(
         round=number,
         seed=number,
         architecture=chosen,
         clients=len(own),
         sent=tuple(
-            Sent(
+            ClientUpdate(
                 client=client,
                 samples=len(own[client].train),
                 histogram=own[client].train.histogram(),
@@ -343,7 +351,7 @@ def values(seeds: int) -> list[Row]:
         for seed in range(1, seeds + 1):
             task = learn(setting, seed)
             rounds, losses = [task.players] * ROUNDS, task.task_value()
-            found = list(worth(rounds, losses).values())
+            found = list(approximate_shapley_values(rounds, losses).values())
             counted = sorted({one.round for one in coalitions(rounds, losses)[2 * ROUNDS :]})
             true = [round(sum(own)) for own in zip(*map(task.shapley_values, counted), strict=True)]
             wrong.append(100 * misdirected(found, true))
@@ -404,7 +412,7 @@ def cheats(seeds: int) -> list[Row]:
             incomes, accuracies = [], []
             for seed in range(1, seeds + 1):
                 task = learn(setting, seed, cheat)
-                shares = pay(list(worth([task.players] * ROUNDS, task.task_value()).values()))
+                shares = pay(list(approximate_shapley_values([task.players] * ROUNDS, task.task_value()).values()))
                 honest = shares[: -cheat.accounts]
                 incomes.append(sum(shares[-cheat.accounts :]) / mean(honest))
                 accuracies.append(task.accuracy)

@@ -22,12 +22,12 @@ from benchmarks.scorecard.grouped_cases import _reduced
 from benchmarks.scorecard.nodes import model_inputs
 from bflnode.consensus.chain.task import Exclusion, SettledRound
 from bflnode.consensus.chain.terms import Terms
-from bflnode.consensus.economy.contribution import Coalition, coalitions, gains, packed, worth
+from bflnode.consensus.economy.contribution import Coalition, approximate_shapley_values, coalitions, gains, packed
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.data.manifest import Preprocessing
 from bflnode.fl.data.samples import LabelledData, Shard, concatenated
 from bflnode.fl.encoders import resolve_encoder
-from bflnode.fl.methods.method import Sent
+from bflnode.fl.methods.method import ClientUpdate
 from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.fl.simulation.client_round import ClientResult
 from bflnode.fl.simulation.population import population_of_sites
@@ -161,7 +161,7 @@ class _Run(Run):
         true, factor = super()._registration(client), self._scenario.count if client == LAST else 1
         return Registration(factor * true.samples, tuple(factor * count for count in true.histogram))
 
-    def _gather(self, number: int, results: Mapping[int, ClientResult]) -> dict[int, Sent]:
+    def _gather(self, number: int, results: Mapping[int, ClientResult]) -> dict[int, ClientUpdate]:
         sent = super()._gather(number, results)
         if self._scenario.scale == 1:
             return sent
@@ -197,7 +197,7 @@ def _contributions(players: Sequence[Any], losses: Losses) -> tuple[list[int], l
         for index in dict.fromkeys(one.round for one in wanted):
             found += packed(losses(index, [one.members for one in wanted if one.round == index]))
         known += len(wanted)
-    values = worth(players, found)
+    values = approximate_shapley_values(players, found)
     return [values.get(site, 0) for site in SITES], sorted({gain.round for gain in gains(players, found)})
 
 

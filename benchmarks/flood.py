@@ -33,7 +33,7 @@ from bflnode.consensus.chain.transaction import Transaction, Transfer, sign_tran
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId, ChainId
-from bflnode.consensus.tendermint.messages import AgreementStatus, Step
+from bflnode.consensus.tendermint.messages import ConsensusStatus, Step
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import read_genesis
 from bflnode.node.config.settings import load_configuration
@@ -151,7 +151,7 @@ async def statuses(attacker: Attacker) -> None:
     height = 1
     while attacker.network.peers():
         height += 1
-        await attacker.push_all(STATUS, AgreementStatus(height % 50 + 1, 0, Step.PROPOSE, ()).to_bytes())
+        await attacker.push_all(STATUS, ConsensusStatus(height % 50 + 1, 0, Step.PROPOSE, ()).to_bytes())
 
 
 async def chunk_requests(attacker: Attacker) -> None:

@@ -48,7 +48,7 @@ from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, write_seed
 from bflnode.node.founding.network_file import NetworkFile, founding_task
-from bflnode.node.privacy.context import NO_TASK, Context, TaskView
+from bflnode.node.privacy.context import NO_TASK, GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner.enrolment import register
@@ -185,7 +185,7 @@ def trial(home: Path, task: TaskView, fault: Fault, epsilon: float) -> Observati
     """Take part in the task with a fresh copy of a home, and read what it publishes."""
     with TemporaryDirectory() as name:
         folder = Path(shutil.copytree(home, Path(name) / "home"))
-        gate, context = Gate(DatasetStore(Home(folder))), Context(tasks=(task,), limit=epsilon)
+        gate, context = Gate(DatasetStore(Home(folder))), GateContext(tasks=(task,), limit=epsilon)
         if fault is Fault.RELEASED:
             path = gate.store.path(FIRST)
             count = len(load_shard(path).train)
@@ -201,7 +201,7 @@ def trial(home: Path, task: TaskView, fault: Fault, epsilon: float) -> Observati
     return Observation(count, count * np.stack(steps))
 
 
-def release_model(gate: Gate, context: Context, task: TaskView, number: int, fault: Fault) -> bytes:
+def release_model(gate: Gate, context: GateContext, task: TaskView, number: int, fault: Fault) -> bytes:
     """Plan, train and release the model of a round."""
     plan = gate.plan_model(context, task, number)
     assert plan.noise is not None, "the task is private"

@@ -84,7 +84,7 @@ from bflnode.fl.tensors.weights import serialize
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, read_seed, write_seed
 from bflnode.node.founding.network_file import NetworkFile, founding_task
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.outputs.masking import MaskingClient
@@ -283,7 +283,7 @@ def trial(home: Path, tasks: Sequence[Task]) -> tuple[Observation, Observation]:
     with TemporaryDirectory() as name:
         gate = Gate(DatasetStore(Home(Path(shutil.copytree(home, Path(name) / "home")))))
         promised = sum(task.view.cost(0).models + task.view.cost(0).count for task in tasks)
-        context = Context(tasks=tuple(task.view for task in tasks), limit=epsilon_at(promised, DELTA) + 1e-6)
+        context = GateContext(tasks=tuple(task.view for task in tasks), limit=epsilon_at(promised, DELTA) + 1e-6)
         counts, vectors = np.zeros(2, np.int64), []
         for task in tasks:
             count = register(gate, context, task.view, FIRST, Approval.MANUAL).samples
@@ -298,7 +298,7 @@ def trial(home: Path, tasks: Sequence[Task]) -> tuple[Observation, Observation]:
     return Observation(int(counts[0]), seen), Observation(int(counts[1]), noiseless)
 
 
-def release_round(gate: Gate, context: Context, task: TaskView, current: SumRound) -> tuple[Vector, Statistic, int]:
+def release_round(gate: Gate, context: GateContext, task: TaskView, current: SumRound) -> tuple[Vector, Statistic, int]:
     """A round at the site: the vector that the colluders unmask, the site's statistic, and its training patients."""
     assert task.terms is not None, "a task on sums has terms"
     client, slot = MaskingClient(gate, CHAIN, SITE), Slot(task.id, current.number, 0)
@@ -369,7 +369,7 @@ def split_as(home: Home, shard: Shard) -> Shard:
 def node_trial(site: Home, attacker: Home, task_id: str, shards: Sequence[Shard]) -> list[Observation]:
     """A site's count and vectors as another node has them, then each file's without noise; scaled as in `trial`."""
     with open_reader(site) as reader:
-        task = Context.from_json(reader.privacy_context()).task(task_id)
+        task = GateContext.from_json(reader.privacy_context()).task(task_id)
         files = reader.models(task=task_id)
     assert task is not None and task.terms is not None and task.participant is not None  # noqa: PT018
     blobs, account = BlobStore(attacker.blobs, is_shared=True), account_text(site.load_account())

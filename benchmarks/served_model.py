@@ -35,12 +35,12 @@ from bflnode.fl.models.inference import logits
 from bflnode.fl.models.networks import load_classifier
 from bflnode.fl.scoring.model_choice import choose_between
 from bflnode.fl.scoring.verdict import Measured
-from bflnode.fl.simulation.client_round import ClientJob, ClientResult, Player
+from bflnode.fl.simulation.client_round import ClientJob, ClientResult, ClientRunner
 from bflnode.fl.simulation.population import Population, population_of_sites
 from bflnode.fl.train.prior import with_prior
 from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import parse_experiment
-from bflnode.node.experiments.pool import SamePool
+from bflnode.node.experiments.pool import InProcessPool
 from bflnode.node.experiments.run import checked_methods, population_options
 from bflnode.node.experiments.store import make_folder
 
@@ -95,7 +95,7 @@ def make_shards(folder: Path, name: str, sites: int, seed: int) -> Iterator[Shar
         yield Shard(data.take(np.concatenate(train)), data.take(np.concatenate(test)))
 
 
-class RecordingPlayer(Player):
+class RecordingPlayer(ClientRunner):
     """Keeps the models that predict after the latest round."""
 
     models: Sequence[nn.Module] = ()
@@ -105,7 +105,7 @@ class RecordingPlayer(Player):
         return super()._measured(modules, clients)
 
 
-class RecordingPool(SamePool):
+class RecordingPool(InProcessPool):
     def __init__(self, population: Population) -> None:
         runtime.set_threads(1)
         self.player = RecordingPlayer(population)

@@ -4,13 +4,22 @@ Subclass `Method`, `Mechanism` or `Attack` in an experiment's rule file. A packa
 entry point group `bflnode.methods`. Importing this module imports torch.
 """
 
-from typing import TypeAlias
-
-from bflnode.fl.methods import method as _method
 from bflnode.fl.methods._bfln import Bfln
 from bflnode.fl.methods._mechanism import Mechanism
 from bflnode.fl.methods._wang import Wang
-from bflnode.fl.methods.method import FedAvg, Method, MethodError, Update, by_cluster, merged, same_for_all
+from bflnode.fl.methods.method import (
+    AggregationInput,
+    AggregationResult,
+    ClientContext,
+    ClientUpdate,
+    FedAvg,
+    Method,
+    MethodError,
+    Update,
+    by_cluster,
+    merged,
+    same_for_all,
+)
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.simulation.attacks import Attack, AttackInput
 from bflnode.fl.tensors.weights import Tensors
@@ -43,8 +52,3 @@ __all__ = [
     "merged",
     "same_for_all",
 ]
-
-ClientContext: TypeAlias = _method.Local
-ClientUpdate: TypeAlias = _method.Sent
-AggregationInput: TypeAlias = _method.Gathered
-AggregationResult: TypeAlias = _method.Given

@@ -10,7 +10,13 @@ import pytest
 from bflnode.consensus.chain import specification, terms
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.genesis import GenesisError
-from bflnode.consensus.chain.specification import COMBINATION_FLAGS, PERMILLE, STRATEGY_RULES, Combination, Rule
+from bflnode.consensus.chain.specification import (
+    COMBINATION_FLAGS,
+    PERMILLE,
+    STRATEGY_RULES,
+    AggregationFunctionId,
+    StrategyId,
+)
 from bflnode.consensus.chain.sum_terms import METHOD_RULES, Method, SumTerms
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.rejection import Reason
@@ -29,15 +35,19 @@ from tests.consensus.economy.contract_harness import REQUESTER, TERMS, network, 
 
 
 def test_the_registries_name_the_members_of_the_consensus_enums():
-    assert (set(STRATEGY_RULES), set(COMBINATION_FLAGS), set(METHOD_RULES)) == ({*Rule}, {*Combination}, {*Method})
-    assert set(STRATEGIES) == {choice_name(rule.name) for rule in Rule}
-    assert set(COMBINATIONS) == {choice_name(combination.name) for combination in Combination}
+    assert (set(STRATEGY_RULES), set(COMBINATION_FLAGS), set(METHOD_RULES)) == (
+        {*StrategyId},
+        {*AggregationFunctionId},
+        {*Method},
+    )
+    assert set(STRATEGIES) == {choice_name(rule.name) for rule in StrategyId}
+    assert set(COMBINATIONS) == {choice_name(combination.name) for combination in AggregationFunctionId}
     assert set(ANALYSIS_KINDS) == {method.name.lower() for method in Method if METHOD_RULES[method].is_analysis}
 
 
 @pytest.mark.parametrize("name", STRATEGIES)
 def test_a_strategy_has_an_algorithm_and_a_method_with_the_defaults_of_tasks(name):
-    strategy, rules = STRATEGIES[name], STRATEGY_RULES[Rule[choice_value(name)]]
+    strategy, rules = STRATEGIES[name], STRATEGY_RULES[StrategyId[choice_value(name)]]
     assert strategy.mixes_global_model == rules.mixes_global_model
     assert issubclass(resolve_name(f"bflnode.fl.aggregate.{strategy.algorithm}"), ClusterAveraging)
     own = {"server_step": 1, "momentum": 0, "shared": 1} | asdict(methods()[name]())
@@ -83,7 +93,7 @@ def from_edition_5(rules):
     ("field", "table", "entries"),
     [
         ("rule", "STRATEGY_RULES", {k: replace(v, is_enabled=from_edition_5) for k, v in STRATEGY_RULES.items()}),
-        ("combination", "COMBINATION_FLAGS", dict.fromkeys(Combination, from_edition_5)),
+        ("combination", "COMBINATION_FLAGS", dict.fromkeys(AggregationFunctionId, from_edition_5)),
     ],
 )
 def test_a_chain_refuses_a_choice_of_a_later_edition(field, table, entries, monkeypatch):

@@ -19,7 +19,7 @@ from bflnode.fl.encoders import resolve_encoder
 from bflnode.fl.methods.method import Update as TrainedUpdate
 from bflnode.fl.models.inference import logits
 from bflnode.fl.models.networks import load_classifier
-from bflnode.fl.simulation.client_round import ClientJob, ClientResult, Player, in_groups
+from bflnode.fl.simulation.client_round import ClientJob, ClientResult, ClientRunner, in_groups
 from bflnode.fl.simulation.population import Population, population_of_sites
 from bflnode.node.experiments.chain import VirtualChain
 from bflnode.node.experiments.file import parse_experiment
@@ -30,7 +30,7 @@ from .cases import Case, Split, training_and_test
 from .nodes import Delivery, SiteDelivery, Update, model_inputs
 
 
-class _Sites(Player):
+class _Sites(ClientRunner):
     """Serves as the run's pool of workers, and keeps each site's last personalised model."""
 
     def __init__(self, population: Population) -> None:

@@ -22,7 +22,7 @@ from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.models import LoadedModel
-from bflnode.node.founding.sites import Wish, agreed_by, model_settings, sites_in
+from bflnode.node.founding.sites import SiteNetworkOptions, agreed_by, model_settings, sites_in
 from bflnode.node.tasks.builder import with_default_participants
 from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import TaskSettings, nest
@@ -73,7 +73,7 @@ def measure(case: Case, split: Split, variant: str, seed: int, *, scratch: Path,
 def _facts(case: Case, split: Split, scratch: Path) -> DataFacts:
     if case.kind == "images":
         return DataFacts(sites=len(split.sites), image_side=max(split.data.inputs.shape[2:]))
-    return read_facts(sites_in(scratch / "sites"), len(split.sites), Wish(target="outcome"), silent)
+    return read_facts(sites_in(scratch / "sites"), len(split.sites), SiteNetworkOptions(target="outcome"), silent)
 
 
 def _score(case: Case, split: Split, models: Models, cache: Path) -> pd.DataFrame:
@@ -94,7 +94,9 @@ def _score(case: Case, split: Split, models: Models, cache: Path) -> pd.DataFram
 def table_task(split: Split, settings: Mapping[str, Any], scratch: Path) -> tuple[TaskSettings, Schema, LabelledData]:
     """The task and the schema that `testnet run --sites` would make, and all samples encoded with that schema."""
     folder, file = scratch / "sites", scratch / "samples.csv"
-    agreed, _ = agreed_by(folder, sites_in(folder), Wish(target="outcome", settings=nest(settings)), silent)
+    agreed, _ = agreed_by(
+        folder, sites_in(folder), SiteNetworkOptions(target="outcome", settings=nest(settings)), silent
+    )
     task = resolve_method(with_default_participants(model_settings(agreed), len(split.sites)))
     split.data.inputs.assign(outcome=split.data.outcomes).to_csv(file, index=False)
     return task, task.columns, replace(encoded(read_table(file), task.columns), exact=None)

@@ -36,15 +36,15 @@ from bflnode.consensus.codec.types import (
 )
 
 from .block import Validator
-from .edition import FIRST_EDITION, LATEST_EDITION, Rules, rules_of
+from .edition import FIRST_EDITION, LATEST_EDITION, EditionRules, rules_of
 from .specification import (
     PERMILLE,
     STRATEGY_RULES,
-    Combination,
+    AggregationFunctionId,
     Deadlines,
     ProbeMode,
-    Rule,
     StrategyDefaults,
+    StrategyId,
     TaskSpecification,
     Weighting,
     specification_faults,
@@ -71,16 +71,16 @@ MAX_GENESIS_TEXT = 8 * 1024 * 1024
 """Most characters of a genesis file: the largest genesis takes about a megabyte, indented."""
 
 NO_ADMISSION_KEY = AccountId(bytes(32))
-"""The `admission_key` of a chain whose admission is retired from the start, with `Rules.has_closed_founding`."""
+"""The `admission_key` of a chain whose admission is retired from the start, with `EditionRules.has_closed_founding`."""
 
 DEFAULT_HOSTILE_PERMILLE = 200
 """A fifth: of five clients one may be hostile."""
 
-DEFAULT_RULE = Rule.PRIOR_ROWS
+DEFAULT_RULE = StrategyId.PRIOR_ROWS
 """docs/internals/papers.md compares it with other methods, including PAA, which is the paper's."""
 
 
-DEFAULTS_BY_RULE: Mapping[Rule, StrategyDefaults] = MappingProxyType(
+DEFAULTS_BY_RULE: Mapping[StrategyId, StrategyDefaults] = MappingProxyType(
     {rule: entry.defaults for rule, entry in STRATEGY_RULES.items()}
 )
 """The task defaults of each aggregation strategy."""
@@ -157,7 +157,7 @@ class GenesisTask(Record):
     requester: AccountId
     escrow: Amount
     terms: Terms | None = None
-    """What makes it a contract, where `Rules.has_contracts` holds."""
+    """What makes it a contract, where `EditionRules.has_contracts` holds."""
     proposes_blocks: bool = False
     """Whether its packing queue proposes blocks although it has terms. A published task cannot ask for this."""
     alternates_proposers: bool = False
@@ -446,7 +446,7 @@ def default_task(
         validation_set=BlobId(bytes(32)),
         weighting=Weighting.UNIFORM,
         rule=DEFAULT_RULE,
-        combination=Combination.MEAN,
+        combination=AggregationFunctionId.MEAN,
         hostile_permille=DEFAULT_HOSTILE_PERMILLE,
         clip_permille=PERMILLE,
         **DEFAULTS_BY_RULE[DEFAULT_RULE],
@@ -495,7 +495,7 @@ def _validate_offers(genesis: Genesis) -> None:
         _require(is_ascending, path, "is out of order or listed twice", "sort the offers, and list each once")
 
 
-def _validate_task(path: str, task: GenesisTask, rules: Rules) -> None:
+def _validate_task(path: str, task: GenesisTask, rules: EditionRules) -> None:
     specification, terms = task.specification, task.terms
     if terms is None:
         faults = specification_faults(specification)

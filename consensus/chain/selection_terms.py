@@ -40,7 +40,7 @@ class SelectionTerms(Record):
     trains: bool
     """False for a task that only evaluates its initial model."""
     compares_same_sites: bool = False
-    """Set by the chain: whether the task was published under `Rules.compares_same_sites`."""
+    """Set by the chain: whether the task was published under `EditionRules.compares_same_sites`."""
     min_test_samples: Annotated[int, Between(0, 1_000_000)] = 0
     """The test samples that a report without noise needs; 0 for the nodes' default. Sites enforce it."""
 

@@ -14,7 +14,7 @@ from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import MAX_CLASSES, MAX_CLIENTS, Amount, AtMost, Between, BlobId
 
-from .edition import Rules, in_every_edition
+from .edition import EditionRules, in_every_edition
 
 MAX_CLUSTERS = 32
 """The most clusters of a task. Dividing 256 clients without any groups into so many takes every node about 8 s."""
@@ -68,7 +68,7 @@ class Weighting(IntEnum):
     SAMPLES = 1
 
 
-class Rule(IntEnum):
+class StrategyId(IntEnum):
     """What becomes of the clients' models. Clusters elect the queue and decide the pay under each of them."""
 
     PAA = 0
@@ -89,7 +89,7 @@ class Similarity(IntEnum):
     """How representations differ from what was received; needs no probe."""
 
 
-class Combination(IntEnum):
+class AggregationFunctionId(IntEnum):
     """How one model is made of several; the arithmetic is in `fl.aggregate.robust`."""
 
     MEAN = 0
@@ -121,22 +121,22 @@ class StrategyRules:
         queues_only_centroids: only each cluster's most central validators join the packing queue.
     """
 
-    is_enabled: Callable[[Rules], bool]
+    is_enabled: Callable[[EditionRules], bool]
     defaults: StrategyDefaults
     mixes_global_model: bool = False
     queues_only_centroids: bool = False
 
 
-STRATEGY_RULES: Mapping[Rule, StrategyRules] = MappingProxyType(
+STRATEGY_RULES: Mapping[StrategyId, StrategyRules] = MappingProxyType(
     {
-        Rule.PAA: StrategyRules(
+        StrategyId.PAA: StrategyRules(
             is_enabled=in_every_edition,
             defaults=StrategyDefaults(
                 step_permille=PERMILLE, momentum_permille=0, shared_permille=PERMILLE, similarity=Similarity.PROTOTYPES
             ),
             queues_only_centroids=True,
         ),
-        Rule.PRIOR_ROWS: StrategyRules(
+        StrategyId.PRIOR_ROWS: StrategyRules(
             is_enabled=in_every_edition,
             defaults=StrategyDefaults(
                 step_permille=1250, momentum_permille=700, shared_permille=300, similarity=Similarity.UPDATES
@@ -147,14 +147,14 @@ STRATEGY_RULES: Mapping[Rule, StrategyRules] = MappingProxyType(
 )
 """The defaults of PAA are the paper's, and those of PRIOR_ROWS come from this project's experiments."""
 
-COMBINATION_FLAGS: Mapping[Combination, Callable[[Rules], bool]] = MappingProxyType(
+COMBINATION_FLAGS: Mapping[AggregationFunctionId, Callable[[EditionRules], bool]] = MappingProxyType(
     {
-        Combination.MEAN: in_every_edition,
-        Combination.MEDIAN: in_every_edition,
-        Combination.TRIMMED_MEAN: in_every_edition,
-        Combination.KRUM: in_every_edition,
-        Combination.MULTI_KRUM: in_every_edition,
-        Combination.NORM_CLIPPING: in_every_edition,
+        AggregationFunctionId.MEAN: in_every_edition,
+        AggregationFunctionId.MEDIAN: in_every_edition,
+        AggregationFunctionId.TRIMMED_MEAN: in_every_edition,
+        AggregationFunctionId.KRUM: in_every_edition,
+        AggregationFunctionId.MULTI_KRUM: in_every_edition,
+        AggregationFunctionId.NORM_CLIPPING: in_every_edition,
     }
 )
 """Reads the edition flag from which a task may choose each aggregation function."""
@@ -210,9 +210,9 @@ class TaskSpecification(Record):
     """Zero where there is none, as is `validation_set`."""
     validation_set: BlobId
     weighting: Weighting
-    rule: Rule
+    rule: StrategyId
     """The paper's is PAA, with the MEAN, a whole step, no momentum, all shared, and PROTOTYPES."""
-    combination: Combination
+    combination: AggregationFunctionId
     hostile_permille: Annotated[int, Between(0, MAX_HOSTILE_PERMILLE)]
     """Share of the models that trimming and Krum count on being hostile."""
     clip_permille: Annotated[int, Between(1, MAX_CLIP_PERMILLE)]
@@ -239,7 +239,7 @@ class TaskSpecification(Record):
     """Learning rate of local training in millionths: 1000 is 0.001."""
 
 
-def unsupported_choice(specification: TaskSpecification, rules: Rules) -> str:
+def unsupported_choice(specification: TaskSpecification, rules: EditionRules) -> str:
     """The name of a field whose value needs a later edition; empty if there is none."""
     if not STRATEGY_RULES[specification.rule].is_enabled(rules):
         return "rule"
@@ -264,7 +264,7 @@ def specification_faults(specification: TaskSpecification) -> Iterator[FieldFaul
         rule = specification.rule.name
         fault = f"is {specification.shared_permille} although the rule is {rule}, which shares nothing"
         yield FieldFault("specification.shared_permille", fault, f"use {PERMILLE}, or the rule prior_rows")
-    if specification.weighting is not Weighting.UNIFORM and specification.combination is not Combination.MEAN:
+    if specification.weighting is not Weighting.UNIFORM and specification.combination is not AggregationFunctionId.MEAN:
         combination = specification.combination.name
         fault = f"is samples although the combination is {combination}, which counts clients equally"
         yield FieldFault("specification.weighting", fault, "use uniform, or the MEAN")

@@ -13,7 +13,7 @@ from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import AtMost, Between, BlobId
 
-from .edition import Rules
+from .edition import EditionRules
 
 MAX_COHORT = 64
 """Clients of a masked round. Each derives a mask for every other one, and one drop-out repeats the attempt."""
@@ -80,7 +80,7 @@ class MethodRules:
         is_bounded: with an epsilon, a site's registered count limits its vector; see `rounds._sum_bounds`.
     """
 
-    is_enabled: Callable[[Rules], bool]
+    is_enabled: Callable[[EditionRules], bool]
     is_analysis: bool = True
     needs_schema: bool = True
     has_curves: bool = False
@@ -88,7 +88,7 @@ class MethodRules:
     is_bounded: bool = False
 
 
-def analysis_version(rules: Rules) -> int:
+def analysis_version(rules: EditionRules) -> int:
     """The latest version of the statistics that a chain with these rules accepts."""
     if rules.has_fourth_analysis_version:
         return LATEST_VERSION
@@ -97,7 +97,7 @@ def analysis_version(rules: Rules) -> int:
     return STAGED_VERSION if rules.has_analysis_versions else FIRST_VERSION
 
 
-def _has_sums(rules: Rules) -> bool:
+def _has_sums(rules: EditionRules) -> bool:
     return rules.has_sums
 
 

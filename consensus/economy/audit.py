@@ -16,10 +16,10 @@ from bflnode.consensus.chain.terms import LOSS_BYTES, Terms
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, Amount
 from bflnode.consensus.store.tables import SETTLED
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Valuation
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, ShapleyEvaluation
 from bflnode.consensus.store.tree import StateReader
 
-from .contribution import expected_losses, is_complete, unpacked, worth
+from .contribution import approximate_shapley_values, expected_losses, is_complete, unpacked
 from .division import Share, earning_positions, expected_division
 from .valuation import due_payment, players, unpaid_players, valued_rounds
 
@@ -27,7 +27,7 @@ Numbers: TypeAlias = Mapping[str, int]
 """Numbers of a payout by their names, in the order in which they follow from each other."""
 
 
-class Wrong(NamedTuple):
+class PayoutMismatch(NamedTuple):
     """A number of a payout that isn't what it should be; None where there should be none, or is none."""
 
     name: str
@@ -35,10 +35,11 @@ class Wrong(NamedTuple):
     stated: int | None
 
 
-def first_wrong(due: Numbers, stated: Numbers) -> Wrong | None:
+def first_wrong(due: Numbers, stated: Numbers) -> PayoutMismatch | None:
     """The first number that is due and stated otherwise."""
     return next(
-        (Wrong(name, value, stated.get(name)) for name, value in due.items() if stated.get(name) != value), None
+        (PayoutMismatch(name, value, stated.get(name)) for name, value in due.items() if stated.get(name) != value),
+        None,
     )
 
 
@@ -83,7 +84,7 @@ def due_values(reader: StateReader, task: Task) -> Numbers:
     rounds = players(valued)
     if valuation.losses and not is_complete(rounds, valuation.losses):
         return {"losses": expected_losses(rounds, valuation.losses)}
-    worths = worth(rounds, valuation.losses, unpaid_players(valued)) if valuation.losses else None
+    worths = approximate_shapley_values(rounds, valuation.losses, unpaid_players(valued)) if valuation.losses else None
     payment, shares = due_payment(reader, task, reserved(reader, task), worths)
     numbers: dict[str, int] = {}
     for account, share in shares.items():
@@ -101,7 +102,7 @@ def reserved(reader: StateReader, task: Task) -> Amount:
     return sum(expected_division(task.specification, task.terms, settled).reserved for settled in rounds)
 
 
-def _valuation(reader: StateReader, task: Task) -> Valuation:
+def _valuation(reader: StateReader, task: Task) -> ShapleyEvaluation:
     valuation = VALUATIONS.get(reader, task.id)
     assert valuation is not None, "what was valued is kept for ever"
     return valuation

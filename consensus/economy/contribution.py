@@ -110,7 +110,9 @@ def is_complete(rounds: Sequence[RoundPlayers], losses: bytes) -> bool:
     return len(losses) == LOSS_BYTES * expected_losses(rounds, losses)
 
 
-def worth(rounds: Sequence[RoundPlayers], losses: bytes, unpaid: Unpaid = ()) -> dict[AccountId, int]:
+def approximate_shapley_values(
+    rounds: Sequence[RoundPlayers], losses: bytes, unpaid: Unpaid = ()
+) -> dict[AccountId, int]:
     """What each client of the valued rounds was worth over the task, in micro-nats; the sum is halved, rounded down.
 
     Args:
@@ -125,7 +127,7 @@ def worth(rounds: Sequence[RoundPlayers], losses: bytes, unpaid: Unpaid = ()) ->
 
 
 def gains(rounds: Sequence[RoundPlayers], losses: bytes, unpaid: Unpaid = ()) -> Iterator[Gain]:
-    """What `worth` is the sum of: each client's gains in each round that counts, in the order of both."""
+    """The terms of `approximate_shapley_values`: each client's gains in each round that counts, in their order."""
     assert is_complete(rounds, losses), "the ledger takes no others"
     values, played = unpacked(losses), _played(rounds)
     start = 2 * len(played)

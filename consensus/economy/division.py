@@ -13,7 +13,7 @@ from bflnode.consensus.chain.task import RoundClient, SettledClient, SettledRoun
 from bflnode.consensus.chain.terms import Pay, Terms
 from bflnode.consensus.codec.types import Amount
 
-from .payment import comfort, round_payment
+from .payment import fallback_pay, round_payment
 from .rewards import bfln_payout
 
 
@@ -54,7 +54,7 @@ def pay_of(terms: Terms | None) -> Pay:
     return Pay.BFLN if terms is None else terms.pay
 
 
-def is_by_worth(terms: Terms | None) -> bool:
+def pays_by_shapley(terms: Terms | None) -> bool:
     """Whether clients are paid by reputation and worth, and not by clusters."""
     return terms is not None and terms.pay is Pay.SHAPLEY
 
@@ -86,7 +86,7 @@ def divide(
         terms: of the task, None for one that isn't a contract.
         included: positions of the clients that are aggregated.
         labels: their clusters.
-        standings: theirs in the requester's book; only read where `is_by_worth`.
+        standings: theirs in the requester's book; only read where `pays_by_shapley`.
         unpaid: positions of the clients that earn nothing. The others share the reward as if these were absent; if
             there are no others, it stays in the escrow.
     """
@@ -111,7 +111,7 @@ def divide(
 
 def divide_alike(specification: TaskSpecification, terms: Terms, paid: Sequence[int]) -> Division:
     """Pay clients of a contract's learning round that nobody has aggregated; the rest stays with the requester."""
-    each = comfort(terms, specification.reward, len(paid)) if paid else 0
+    each = fallback_pay(terms, specification.reward, len(paid)) if paid else 0
     return Division({position: Share(-1, each) for position in paid}, aggregator=0)
 
 

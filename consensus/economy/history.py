@@ -10,10 +10,10 @@ from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.store.membership import current_key, lineage
 from bflnode.consensus.store.tables import all_tasks
-from bflnode.consensus.store.task_tables import OPEN_TASKS, VALUATIONS, WORTH, BookEntry
+from bflnode.consensus.store.task_tables import OPEN_TASKS, VALUATIONS, WORTH, ReputationEntry
 from bflnode.consensus.store.tree import StateReader
 
-from .reputation import NEW, Shown, advanced, earned, entry_after, entry_at, shown_by
+from .reputation import NEW, TaskConduct, advanced, earned, entry_after, entry_at, shown_by
 from .scheduling import ENDED
 
 
@@ -21,15 +21,15 @@ class NotedTask(NamedTuple):
     """A task that is over, and what it has shown of its clients."""
 
     task: Task
-    shown: Mapping[AccountId, Shown]
+    shown: Mapping[AccountId, TaskConduct]
 
 
 class Step(NamedTuple):
     """An account's entry in a requester's book once a task was over; `shown` is None if it took no part."""
 
     task: Task
-    shown: Shown | None
-    entry: BookEntry
+    shown: TaskConduct | None
+    entry: ReputationEntry
 
 
 def noted_tasks(reader: StateReader, requester: AccountId) -> tuple[NotedTask, ...]:
@@ -67,7 +67,7 @@ def steps(noted: Sequence[NotedTask], account: AccountId) -> tuple[Step, ...]:
     return tuple(found)
 
 
-def entry_behind(reader: StateReader, task: Task, account: AccountId, standing: int) -> BookEntry | None:
+def entry_behind(reader: StateReader, task: Task, account: AccountId, standing: int) -> ReputationEntry | None:
     """The entry that gave an account its standing in a learning round of a task, the latest that fits.
 
     Others of the requester's tasks may have ended while this one learned. None where the order of very old tasks isn't

@@ -70,7 +70,7 @@ def net_round_pay(specification: TaskSpecification, terms: Terms | None, registe
     return bfln_payout([0] * clients, specification.reward, specification.rho).clients[0].net
 
 
-def comfort(terms: Terms, reward: Amount, clients: int) -> Amount:
+def fallback_pay(terms: Terms, reward: Amount, clients: int) -> Amount:
     """What each client gets whose model was available, in a learning round that nobody has aggregated.
 
     Clients alone have worked: they share their parts of the reward alike, and the others stay in the escrow.

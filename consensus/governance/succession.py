@@ -35,7 +35,7 @@ from bflnode.consensus.store.tables import (
     participant_key,
     stake_of,
 )
-from bflnode.consensus.store.task_tables import BOOK, REQUESTERS, book_key
+from bflnode.consensus.store.task_tables import REPUTATIONS, REQUESTERS, book_key
 from bflnode.consensus.store.workspace import Workspace
 from bflnode.consensus.validators.staking import refresh_validators, set_stake
 
@@ -98,11 +98,11 @@ def _move_tokens(work: Workspace, account: AccountId, heir: AccountId | None) ->
 
 def _move_reputation(work: Workspace, account: AccountId, heir: AccountId) -> None:
     """Move the account's own reputation table, and its entries in those of all requesters."""
-    for key, entry in BOOK.scan(work.view):
+    for key, entry in REPUTATIONS.scan(work.view):
         parties = AccountId(key[: len(account)]), AccountId(key[len(account) :])
         if account in parties:
-            BOOK.delete(work.view, key)
-            BOOK.put(work.view, book_key(*(heir if party == account else party for party in parties)), entry)
+            REPUTATIONS.delete(work.view, key)
+            REPUTATIONS.put(work.view, book_key(*(heir if party == account else party for party in parties)), entry)
     if (requester := REQUESTERS.get(work.view, account)) is not None:
         REQUESTERS.delete(work.view, account)
         REQUESTERS.put(work.view, heir, requester)

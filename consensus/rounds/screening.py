@@ -1,9 +1,9 @@
 """Update screening: which updates of a round are clipped, rejected as oversized, or found to disagree.
 
 The aggregator publishes each update's norm and agreement, which the committee recomputes bit for bit with
-`fl.aggregate.screen`. Every node derives the verdicts from these integers; start at `judge`. They take effect only when
-the round is settled, so a false measurement that the committee refuses harms nobody. Private sums have an absolute
-bound instead, which is in `_sum_bounds`.
+`fl.aggregate.screen`. Every node derives the verdicts from these integers; start at `screen_updates`. They take effect
+only when the round is settled, so a false measurement that the committee refuses harms nobody. Private sums have an
+absolute bound instead, which is in `_sum_bounds`.
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -20,7 +20,7 @@ from bflnode.consensus.chain.screen_records import (
     ScreenedUpdate,
     SiteContext,
 )
-from bflnode.consensus.chain.specification import Combination, Rule
+from bflnode.consensus.chain.specification import AggregationFunctionId, StrategyId
 from bflnode.consensus.chain.task import MOST_MEDIAN_SAMPLES, Exclusion, LearningRound, Participant, SettledRound, Task
 from bflnode.consensus.chain.terms import (
     NO_BLOB,
@@ -76,7 +76,7 @@ LEFT_OUT = SCREENED_OUT | {Exclusion.LABELS}
 """The exclusions of clients that delivered an update. They still receive a model: the global one, or their group's."""
 
 
-def judge(
+def screen_updates(
     context: ScreenContext,
     norms: Sequence[int],
     agreements: Sequence[int],
@@ -210,7 +210,7 @@ def opening_context(
         return None
     last = previous_round(reader, task) if specification.momentum_permille else None
     warned = only_warned(task, [*participants, *dropped])
-    has_prior = specification.rule is Rule.PRIOR_ROWS and specification.classes > 1
+    has_prior = specification.rule is StrategyId.PRIOR_ROWS and specification.classes > 1
     sites = tuple(
         SiteContext(
             position=position,
@@ -228,7 +228,9 @@ def opening_context(
         )
         for position, participant in enumerate(participants)
     )
-    is_averaged = specification.combination is Combination.MEAN and not has_own_loop(specification, task.terms)
+    is_averaged = specification.combination is AggregationFunctionId.MEAN and not has_own_loop(
+        specification, task.terms
+    )
     return ScreenContext(
         sites=sites,
         recent_norm=max(task.recent_norms, default=0),
@@ -290,13 +292,13 @@ def claimed_verdicts(current: LearningRound, body: AggregateBody) -> tuple[Scree
     if not len(body.norms) == len(body.agreements) == expected:
         raise Rejection(Reason.WRONG_SIZE, norms=len(body.norms), agreements=len(body.agreements), expected=expected)
     if not isinstance(body, SketchedAggregate):
-        return judge(context, body.norms, body.agreements)
+        return screen_updates(context, body.norms, body.agreements)
     exponents, sketches = body.variance_exponents, body.sketches
     if (exponents and not context.uses_median_statistics) or (sketches and not context.uses_sketches):
         raise Rejection(Reason.UNSUPPORTED, fault="this round does not use these measurements")
     if not {len(exponents), len(sketches)} <= {0, expected} or any(len(one) != SKETCH_BYTES for one in sketches):
         raise Rejection(Reason.WRONG_SIZE, exponents=len(exponents), sketches=len(sketches), expected=expected)
-    return judge(context, body.norms, body.agreements, exponents, sketches)
+    return screen_updates(context, body.norms, body.agreements, exponents, sketches)
 
 
 def verdicts_of(found: LearningRound | SettledRound) -> dict[int, ScreenedUpdate]:

@@ -8,7 +8,7 @@ sites' own claims, so nothing here changes a payout or a reputation.
 from collections.abc import Sequence
 
 from bflnode.consensus.chain.selection_terms import MILLIONTHS, REPORT_BYTES, MetricSeries, PooledMetric, Report
-from bflnode.consensus.chain.specification import Combination
+from bflnode.consensus.chain.specification import AggregationFunctionId
 from bflnode.consensus.chain.task import LearningRound, Task
 from bflnode.consensus.chain.terms import NO_BLOB, is_masked, scores_initial_model, scores_received_models, selection_of
 from bflnode.consensus.chain.transaction import CheckedReveal, ReportReveal, Reveal
@@ -124,7 +124,7 @@ def _pooled(current: LearningRound, task: Task) -> PooledMetric | None:
     whole = sum(reports.values(), Report(0, 0))
     if whole.samples <= 0 or not _is_in_range(whole):
         return None
-    is_mean = task.specification.combination is Combination.MEAN
+    is_mean = task.specification.combination is AggregationFunctionId.MEAN
     value = whole.total // whole.samples if is_mean else _median(list(reports.values()))
     if task.terms.epsilon_milli:  # noise can take a ratio out of the metric's range
         is_accuracy = task.terms.selection is not None and task.terms.selection.metric == "accuracy"

@@ -11,7 +11,7 @@ from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.task import PATIENCE, PATIENCE_WITH_MANY, SLOWEST, LearningRound, Phase, RoundClient
 from bflnode.consensus.chain.terms import is_masked
 from bflnode.consensus.codec.frozen import replace
-from bflnode.consensus.store.clock import _leeway_ms, passed_ms
+from bflnode.consensus.store.clock import leeway_ms, passed_ms
 from bflnode.consensus.store.workspace import EventKind, Workspace
 
 from .copies import find_copies
@@ -112,7 +112,7 @@ def _grace_ms(work: Workspace, current: LearningRound) -> int:
     deadlines = work.task(current.slot.task).specification.deadlines
     elapsed_ms = current.clock_ms - current.opened_ms
     grace_ms = max(deadlines.grace_floor_ms, elapsed_ms * deadlines.grace_permille // 1000)
-    return max(grace_ms, _leeway_ms(work)) if work.rules.waits_by_heads else grace_ms
+    return max(grace_ms, leeway_ms(work)) if work.rules.waits_by_heads else grace_ms
 
 
 def _download_ms(work: Workspace, current: LearningRound) -> int:

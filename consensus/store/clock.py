@@ -17,11 +17,11 @@ def passed_ms(work: Workspace, header_ms: int, wait_ms: int) -> int:
     parameters = work.genesis.parameters
     step_ms = work.context.time_ms - header_ms
     due_ms = min(parameters.max_step_ms, wait_ms)
-    if work.rules.discounts_jumps and step_ms > due_ms + _leeway_ms(work):
-        step_ms = _leeway_ms(work)
+    if work.rules.discounts_jumps and step_ms > due_ms + leeway_ms(work):
+        step_ms = leeway_ms(work)
     return min(step_ms, parameters.max_step_ms)
 
 
-def _leeway_ms(work: Workspace) -> int:
+def leeway_ms(work: Workspace) -> int:
     """How far header time may be off: by a leader's clock, and a round of agreement without a proposal."""
     return work.genesis.parameters.clock_tolerance_ms + work.genesis.parameters.propose_timeout_ms

@@ -29,7 +29,7 @@ from struct import unpack
 from typing import Annotated, Self
 
 from bflnode.consensus.chain.block import Validator
-from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION, Rules, rules_of
+from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION, EditionRules, rules_of
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.chain.selection_terms import PooledMetric
 from bflnode.consensus.chain.task import LearningRound, Participant, SettledRound, Task
@@ -118,7 +118,7 @@ class Attended(Record):
     missed: Annotated[bytes, AtMost(MAX_ATTENDANCE_WINDOW // 8)]
     away_ms: Milliseconds = 0
     """How long it has been in no commit, by the chain's time, at most `max_step_ms` a block: 0 if it was in the last
-    one. Counted where `Rules.jails_by_time` holds."""
+    one. Counted where `EditionRules.jails_by_time` holds."""
 
     @property
     def count(self) -> int:
@@ -279,7 +279,7 @@ def current_attendance(reader: StateReader) -> Attendance:
 
 
 def present_validators(reader: StateReader) -> frozenset[AccountId]:
-    """The validators whose precommit the last commit has, where `Rules.jails_by_time` holds."""
+    """The validators whose precommit the last commit has, where `EditionRules.jails_by_time` holds."""
     return frozenset(member.account for member in current_attendance(reader).members if not member.away_ms)
 
 
@@ -308,7 +308,7 @@ def current_edition(reader: StateReader) -> int:
     return FIRST_EDITION if record is None else record.number
 
 
-def current_rules(reader: StateReader) -> Rules:
+def current_rules(reader: StateReader) -> EditionRules:
     """The corrected rules that the next block follows."""
     return rules_of(current_edition(reader))
 
@@ -343,7 +343,7 @@ def round_of(reader: StateReader, task: Hash) -> LearningRound | None:
 
 
 def current_round(reader: StateReader) -> LearningRound | None:
-    """The first of `running_rounds`, and the only one without `Rules.runs_concurrently`."""
+    """The first of `running_rounds`, and the only one without `EditionRules.runs_concurrently`."""
     return next((record for _, record in ROUNDS.scan(reader)), None)
 
 

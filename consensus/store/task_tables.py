@@ -75,7 +75,7 @@ class Requester(Record):
 
 
 @dataclass(frozen=True, slots=True)
-class BookEntry(Record):
+class ReputationEntry(Record):
     """What one requester's tasks have shown of an account; see `economy.reputation`."""
 
     good: Annotated[int, Between(0, MAX_GOOD)]
@@ -107,7 +107,7 @@ class Judgement(Record):
 
 
 @dataclass(frozen=True, slots=True)
-class Worth(Record):
+class ShapleyValue(Record):
     """What a client's models were worth in all, in micro-nats, and what it got for that."""
 
     value: Annotated[int, Between(-MAX_INTEGER, MAX_INTEGER)]
@@ -115,7 +115,7 @@ class Worth(Record):
 
 
 @dataclass(frozen=True, slots=True)
-class Valuation(Record):
+class ShapleyEvaluation(Record):
     """The valuing of a task, how far it is and what came of it."""
 
     task: Hash
@@ -137,18 +137,18 @@ class Valuation(Record):
 
 @dataclass(frozen=True, slots=True)
 class Deadline(Record):
-    """When the present stage of a task's valuing ends, on the clock of `Valuing`."""
+    """When the present stage of a task's valuing ends, on the clock of `EvaluationClock`."""
 
     task: Hash
     deadline_ms: Milliseconds
 
 
 @dataclass(frozen=True, slots=True)
-class Valuing(Record):
+class EvaluationClock(Record):
     """The one clock of all tasks that are being valued, and their deadlines on it.
 
-    Apart from `Valuation`, since it changes with each block. The clock is as in `LearningRound`: a block moves it by a
-    bounded step.
+    Apart from `ShapleyEvaluation`, since it changes with each block. The clock is as in `LearningRound`: a block moves
+    it by a bounded step.
     """
 
     header_ms: Milliseconds
@@ -188,12 +188,12 @@ class ClusterHistory(Record):
 
 OPEN_TASKS = Cell(b"cell/open-tasks", OpenTasks)
 REQUESTERS = Table(b"requester/", Requester)
-BOOK = Table(b"book/", BookEntry)
+REPUTATIONS = Table(b"book/", ReputationEntry)
 TASK_QUEUES = Table(b"queue/", Queue)
 CLUSTER_HISTORIES = Table(b"clusters/", ClusterHistory)
-VALUING = Cell(b"cell/valuing", Valuing)
-VALUATIONS = Table(b"valuation/", Valuation)
-WORTH = Table(b"worth/", Worth)
+VALUING = Cell(b"cell/valuing", EvaluationClock)
+VALUATIONS = Table(b"valuation/", ShapleyEvaluation)
+WORTH = Table(b"worth/", ShapleyValue)
 
 
 def book_key(requester: AccountId, account: AccountId) -> bytes:

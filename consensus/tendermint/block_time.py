@@ -18,7 +18,7 @@ MAX_DOUBLINGS = 40
 
 
 @dataclass(frozen=True, slots=True)
-class Moment:
+class BlockClock:
     """The time at one node that waits for the next block.
 
     Attributes:

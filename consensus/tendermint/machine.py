@@ -37,10 +37,10 @@ from .messages import (
     MAX_PROPOSALS_LISTED,
     ROUNDS_AHEAD,
     ROUNDS_BEHIND,
-    AgreementStatus,
     BlockBuilt,
     BuildBlock,
     CertificateDue,
+    ConsensusStatus,
     Contradiction,
     Decide,
     Effect,
@@ -61,7 +61,7 @@ from .messages import (
     VoteReceived,
     WorkAvailable,
 )
-from .votes import VoteBook
+from .votes import HeightVoteSet
 
 Leader: TypeAlias = Callable[[int], AccountId]
 """Who leads a round of this height: a pure function of state, cheap for any round."""
@@ -111,7 +111,7 @@ class Machine:
         self._validators = validators
         self._leader = leader
         self._collection = Collection(self._account, leader(0) if collects else None)
-        self._votes = VoteBook(validators)
+        self._votes = HeightVoteSet(validators)
         self._proposals: dict[int, dict[BlockId, _Held]] = {}
         self._accused_leaders: set[int] = set()
         self._highest_rounds: dict[AccountId, int] = {}
@@ -218,14 +218,14 @@ class Machine:
         """All precommits of a round that are known, in the order of validators."""
         return self._votes.votes_of(round_, PRECOMMIT)
 
-    def status(self) -> AgreementStatus:
+    def status(self) -> ConsensusStatus:
         """Where this node is and what it has, for peers to send what it lacks."""
         rounds = range(max(0, self.round - ROUNDS_BEHIND), self.round + ROUNDS_AHEAD + 1)
         statuses = (self._round_status(round_) for round_ in rounds)
         listed = tuple(status for status in statuses if status.proposals or status.prevotes or status.precommits)
-        return AgreementStatus(self.height, self.round, self.current_step, listed)
+        return ConsensusStatus(self.height, self.round, self.current_step, listed)
 
-    def missing(self, status: AgreementStatus) -> Missing:
+    def missing(self, status: ConsensusStatus) -> Missing:
         """What this node has and a peer with this status lacks: one proposal and `MAX_MISSING_VOTES` votes at most.
 
         The latest rounds come first, because from them the peer can skip to the present.

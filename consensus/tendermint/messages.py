@@ -269,7 +269,7 @@ class RoundStatus(Record):
 
 
 @dataclass(frozen=True, slots=True)
-class AgreementStatus(Record):
+class ConsensusStatus(Record):
     """Where a node is in agreement and what it has, so that others can send what it lacks."""
 
     height: Annotated[int, Between(1, MAX_HEIGHT)]

@@ -38,7 +38,7 @@ class _Slot:
 _NO_VOTES = _Slot()
 
 
-class VoteBook:
+class HeightVoteSet:
     """Counts the votes of one height by stake."""
 
     def __init__(self, validators: ValidatorSet) -> None:

@@ -5,7 +5,7 @@ stake (`quorum`, `machine`): a bad choice here costs time.
 """
 
 from bflnode.consensus.chain.block import Validator
-from bflnode.consensus.chain.edition import Rules
+from bflnode.consensus.chain.edition import EditionRules
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.chain.specification import ProbeMode
 from bflnode.consensus.chain.task import LINE_LENGTH, LearningRound, Phase, Task
@@ -127,10 +127,11 @@ def _task_of(reader: StateReader, current: LearningRound) -> Task:
     return task
 
 
-def head_start_ms(rules: Rules, task: Task) -> int | None:
+def head_start_ms(rules: EditionRules, task: Task) -> int | None:
     """How long after the aggregator before it each further one may hand in its result.
 
-    None where only the acting one may: before `Rules.gives_head_starts`, and where each has to promise its own probe.
+    None where only the acting one may: before `EditionRules.gives_head_starts`, and where each has to promise its own
+    probe.
     """
     if task.specification.probe_mode is not ProbeMode.PUBLIC:
         return None
@@ -139,7 +140,7 @@ def head_start_ms(rules: Rules, task: Task) -> int | None:
     return task.specification.deadlines.aggregate_ms // HEAD_STARTS if rules.gives_head_starts else None
 
 
-def acting_aggregators(rules: Rules, task: Task, current: LearningRound) -> tuple[AccountId, ...]:
+def acting_aggregators(rules: EditionRules, task: Task, current: LearningRound) -> tuple[AccountId, ...]:
     """Who may hand in an aggregation by the round's clock."""
     start_ms = head_start_ms(rules, task)
     if start_ms is None:
@@ -148,7 +149,7 @@ def acting_aggregators(rules: Rules, task: Task, current: LearningRound) -> tupl
     return tuple(account for place, account in enumerate(current.places) if place * start_ms <= elapsed_ms)
 
 
-def aggregator_line(
+def draw_aggregators(
     queue: tuple[AccountId, ...],
     validators: ValidatorSet,
     beacon: Hash,

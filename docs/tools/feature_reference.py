@@ -17,7 +17,7 @@ from bflnode.node.duties.models import check_model
 from bflnode.node.experiments.file import Experiment
 from bflnode.node.task_profile import TaskProfile, task_profile
 from bflnode.node.tasks.assembly import assemble, resolve_settings, task_inputs
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.node.tasks.venues import PUBLISHED
 
@@ -94,7 +94,7 @@ def _cell(recipe: RecipeSpec | None, settings: Mapping[str, Any], has_feature: C
         return "yes"
     try:
         task = _task(recipe and replace(recipe, has_baseline=recipe is not _LOOP), settings)
-    except OrderError:
+    except TaskSettingsError:
         return "no"
     if not has_feature(task):
         return "no"

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from bflnode.node.tasks.assembly import resolve_settings
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.task_file import parse_settings, setting_schemas
 from bflnode.node.tasks.venues import PUBLISHED, VENUES
 
@@ -86,7 +86,7 @@ def _is_accepted(values: Mapping[str, Any]) -> bool:
     settings = parse_settings({"name": "example", "reward": 1, **values})
     try:
         resolve_settings(settings, PUBLISHED)
-    except OrderError:
+    except TaskSettingsError:
         return False
     return True
 

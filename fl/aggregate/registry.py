@@ -61,7 +61,7 @@ STRATEGIES: Mapping[str, Strategy] = MappingProxyType(
         ),
     }
 )
-"""A name is the member of the consensus enum `Rule` in lower case, with dashes."""
+"""A name is the member of the consensus enum `StrategyId` in lower case, with dashes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,7 +87,7 @@ COMBINATIONS: Mapping[str, AggregationFunction] = MappingProxyType(
         "norm-clipping": AggregationFunction(settings=("clip",), needs_base_models=True),
     }
 )
-"""A name is the member of the consensus enum `Combination` in lower case, with dashes."""
+"""A name is the member of the consensus enum `AggregationFunctionId` in lower case, with dashes."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, Shard, as_float, c
 from bflnode.fl.data.splitting import all_records
 from bflnode.fl.support.bulk import sorted_distinct
 from bflnode.fl.tables.schemas.columns import NumberColumn, SchemaColumn
-from bflnode.fl.tables.schemas.mapping import Answers, parse_answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping, parse_mapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.cells import match_keys
 from bflnode.fl.tables.values.raw import cell_text
@@ -85,7 +85,7 @@ def trace_shard(shard: Shard) -> Trace:
     if not shard.schema:
         return _trace_array(shard) if encoder is None and shard.input_shape[:2] == (1, 1) else ()
     data, schema = all_records(shard), Schema.from_bytes(shard.schema)
-    answers = parse_answers(shard.answers, Path("the stored column mapping"))
+    answers = parse_mapping(shard.answers, Path("the stored column mapping"))
     found: list[tuple[SchemaColumn, NDArray[np.float64]]] = []
     for index, (column, part) in enumerate(zip(schema.columns[:MAX_COMPARED_COLUMNS], schema.parts, strict=False)):
         found.append(
@@ -190,7 +190,7 @@ def _file_forms(column: Column) -> tuple[Tokens, ...]:
     return np.where(column.texts.astype(bool), _text_tokens(texts)[codes], MISSING), digests[codes]
 
 
-def _stored_column(column: SchemaColumn, values: NDArray[np.float64], answers: Answers) -> TracedColumn:
+def _stored_column(column: SchemaColumn, values: NDArray[np.float64], answers: ColumnMapping) -> TracedColumn:
     """A column in the schema's terms, and in those of the site's file if the column mapping translates it."""
     names = frozenset(map(name_key, filter(None, (column.name, answers.column.get(column.name)))))
     if isinstance(column, NumberColumn):

@@ -8,9 +8,9 @@ from pathlib import Path, PurePosixPath
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.support.anonymous_file import anonymous_file
-from bflnode.fl.tables.loading import _load_mapping
+from bflnode.fl.tables.loading import load_mapping
 from bflnode.fl.tables.readers.reading import read_table
-from bflnode.fl.tables.schemas.mapping import Answers, answers_beside
+from bflnode.fl.tables.schemas.mapping import ColumnMapping, answers_beside
 from bflnode.fl.tables.values.table import PreambleNote, Table
 
 from .file_tree import read_files
@@ -22,7 +22,7 @@ LATER_HEADERS = (None, 2, 3)
 """Where the column names are sought if row 1 lacks them: as in any table, and then below one or two full rows."""
 
 
-def read_label_table(path: Path, options: LabelOptions) -> tuple[Table, Answers]:
+def read_label_table(path: Path, options: LabelOptions) -> tuple[Table, ColumnMapping]:
     """Read a labels table and the column mapping file beside it. The table's notes are those about skipped rows.
 
     Raises:
@@ -30,7 +30,7 @@ def read_label_table(path: Path, options: LabelOptions) -> tuple[Table, Answers]
     """
     beside = answers_beside(path)
     place = beside if beside.is_file() else options._stored_mapping or beside
-    text, answers = _load_mapping(place, is_needed=False)
+    text, answers = load_mapping(place, is_needed=False)
     answers = replace(answers, _text=text)
     reading = replace(answers.reading, keep_all_rows=True)
 
@@ -54,7 +54,7 @@ def read_label_table(path: Path, options: LabelOptions) -> tuple[Table, Answers]
 
 def read_label_member(
     path: Path, name: PurePosixPath, others: Sequence[PurePosixPath], options: LabelOptions
-) -> tuple[Table, Answers]:
+) -> tuple[Table, ColumnMapping]:
     """As `read_label_table`, for a table among the `others` in a folder or an archive of images."""
     if path.is_dir():
         return read_label_table(path / name, options)

@@ -13,7 +13,7 @@ from bflnode.fl.tables.checks.questions import open_questions
 from bflnode.fl.tables.checks.rules import check_row_rules
 from bflnode.fl.tables.schemas._stored_mapping import StoredMapping
 from bflnode.fl.tables.schemas.labels import SEPARATOR, LabelRules, ReadLabels, read_labels
-from bflnode.fl.tables.schemas.mapping import NO_UNIT, NOTHING_ANSWERED, Answers
+from bflnode.fl.tables.schemas.mapping import NO_UNIT, NOTHING_ANSWERED, ColumnMapping
 from bflnode.fl.tables.schemas.persons import find_unit
 from bflnode.fl.tables.schemas.translation import left_out_rows
 from bflnode.fl.tables.values.cells import as_text
@@ -88,7 +88,7 @@ def place_by_table(
     names: Sequence[PurePosixPath],
     options: LabelOptions,
     notes: list[str],
-    answers: Answers = NOTHING_ANSWERED,
+    answers: ColumnMapping = NOTHING_ANSWERED,
 ) -> tuple[dict[PurePosixPath, Placement], str]:
     """Return the placement of each image that has a label, and the name of the patient column.
 
@@ -162,7 +162,7 @@ def _texts(column: Column) -> list[str]:
     return [texts[code] for code in codes.tolist()]
 
 
-def _excluded_rows(table: Table, answers: Answers, notes: list[str]) -> set[int]:
+def _excluded_rows(table: Table, answers: ColumnMapping, notes: list[str]) -> set[int]:
     """The rows that `leave_out` matches. Raises `DatasetError` if a rule misses rows that it evidently means."""
     for finding in check_row_rules(table, answers):
         (text,) = open_questions(replace(table, doubts=()), [finding])
@@ -173,7 +173,7 @@ def _excluded_rows(table: Table, answers: Answers, notes: list[str]) -> set[int]
 
 
 def _labels(
-    table: Table, options: LabelOptions, taken: Iterable[Column | None], answers: Answers, used: set[int]
+    table: Table, options: LabelOptions, taken: Iterable[Column | None], answers: ColumnMapping, used: set[int]
 ) -> tuple[str, ReadLabels]:
     """The name of the label column and each row's class; empty for rows that are not used."""
 

@@ -233,7 +233,7 @@ def load_npz(path: Path, options: LoadOptions = DEFAULT_OPTIONS) -> Shard:
             if arrays[key].ndim and not mask.all():
                 arrays[key] = arrays[key][mask]
         if options.class_names:
-            labels, class_names = _translated(labels, class_names, options.class_names), options.class_names
+            labels, class_names = translated_labels(labels, class_names, options.class_names), options.class_names
         elif not class_names:
             highest = max((int(values.max()) for values in labels if len(values)), default=0)
             if highest >= MAX_CLASSES:
@@ -266,7 +266,7 @@ def _load_preprocessed(path: Path, options: LoadOptions) -> Shard:
         raise DatasetError(f"{path} was prepared with another encoder or intensity range: give the raw data instead")
     names, parts = options.class_names or shard.train.class_names, (shard.train, shard.test)
     with naming(path):
-        labels = _translated([part.labels for part in parts], shard.train.class_names, names)
+        labels = translated_labels([part.labels for part in parts], shard.train.class_names, names)
         train, test = (replace(part, labels=own, class_names=names) for part, own in zip(parts, labels, strict=True))
     return replace(shard, train=train, test=test)
 
@@ -466,7 +466,7 @@ def _as_inputs(key: str, array: NDArray[Any]) -> NDArray[Any]:
     return array
 
 
-def _translated(labels: list[Labels], own: tuple[str, ...], wanted: tuple[str, ...]) -> list[Labels]:
+def translated_labels(labels: list[Labels], own: tuple[str, ...], wanted: tuple[str, ...]) -> list[Labels]:
     """Labels by the classes that are wanted.
 
     Args:

@@ -10,7 +10,7 @@ from bflnode.fl.tensors.weights import Tensor, Tensors
 from bflnode.fl.train.clipping import clipped, variances
 from bflnode.fl.train.fitting import DivergenceError
 
-from .method import MethodError, Sent
+from .method import ClientUpdate, MethodError
 
 
 def checked_tensors(answer: object, hook: str, expected: Tensors) -> dict[str, Tensor]:
@@ -38,7 +38,7 @@ def checked_tensors(answer: object, hook: str, expected: Tensors) -> dict[str, T
     return tensors
 
 
-def require_finite(tensors: Tensors, hook: str, inputs: Iterable[Sent], mistake: Exception) -> None:
+def require_finite(tensors: Tensors, hook: str, inputs: Iterable[ClientUpdate], mistake: Exception) -> None:
     """Raise `mistake` for NaN or infinity, or `DivergenceError` if the hook's inputs had already left all bounds."""
     if all(np.isfinite(tensor).all() for tensor in tensors.values()):
         return

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from ._mechanism import Mechanism
-from .method import Gathered, Given, MethodError
+from .method import AggregationInput, AggregationResult, MethodError
 from .paa import Paa, correlations
 
 MAX_RHO = 8
@@ -33,11 +33,11 @@ class Bfln(Mechanism, Paa):
         if not 1 <= self.rho <= MAX_RHO:
             raise MethodError(f"rho is {self.rho}: give 1 to {MAX_RHO}")
 
-    def cluster(self, gathered: Gathered) -> Iterable[int]:
+    def cluster(self, gathered: AggregationInput) -> Iterable[int]:
         """Cluster the prototypes' correlations spectrally (eq. 1 to 3)."""
         return self._labels(gathered)
 
-    def pay(self, gathered: Gathered, result: Given) -> Mapping[int, float]:
+    def pay(self, gathered: AggregationInput, result: AggregationResult) -> Mapping[int, float]:
         """Pay by cluster size (eq. 7), less each client's part of the fee (eq. 9), in units of kappa."""
         labels = _labels(gathered, result)
         sizes = Counter(labels)
@@ -46,19 +46,19 @@ class Bfln(Mechanism, Paa):
             for update, label in zip(gathered.sent, labels, strict=True)
         }
 
-    def fee(self, gathered: Gathered, result: Given) -> float:
+    def fee(self, gathered: AggregationInput, result: AggregationResult) -> float:
         """Give the aggregator kappa (eq. 8 and 9)."""
         sizes = Counter(_labels(gathered, result)).values()
         return 1 / int(sum(size**self.rho for size in sizes)) if sizes else 0.0
 
-    def elect(self, gathered: Gathered, result: Given) -> int:
+    def elect(self, gathered: AggregationInput, result: AggregationResult) -> int:
         """Append the clusters' centroids to the packing queue, and elect its first client (eq. 4 to 6)."""
         waiting = [client for client in gathered.state.get("packing_queue", []) if client != gathered.aggregator]
         queue = list(dict.fromkeys([*waiting, *self._centroids(gathered, _labels(gathered, result))]))
         gathered.state["packing_queue"] = queue
         return int(queue[0]) if queue else super().elect(gathered, result)
 
-    def _centroids(self, gathered: Gathered, labels: Sequence[int]) -> list[int]:
+    def _centroids(self, gathered: AggregationInput, labels: Sequence[int]) -> list[int]:
         """Larger clusters come first, and the present aggregator last. Equally central clients all count."""
         if not labels:
             return []
@@ -71,5 +71,5 @@ class Bfln(Mechanism, Paa):
         return [client for *_, client in sorted(ranked)]
 
 
-def _labels(gathered: Gathered, result: Given) -> Sequence[int]:
+def _labels(gathered: AggregationInput, result: AggregationResult) -> Sequence[int]:
     return [0] * len(gathered.sent) if result.labels is None else list(result.labels)

@@ -14,7 +14,7 @@ import numpy as np
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
-from .method import Gathered, Local, MethodError, Sent
+from .method import AggregationInput, ClientContext, ClientUpdate, MethodError
 
 
 def is_built_in(rule: object) -> bool:
@@ -27,12 +27,12 @@ def read_only(tensors: Tensors) -> dict[str, Tensor]:
     return {name: _read_only(tensor) for name, tensor in tensors.items()}
 
 
-def own_update(update: Sent) -> Sent:
+def own_update(update: ClientUpdate) -> ClientUpdate:
     """An update with its own dictionaries."""
     return replace(update, received=dict(update.received), tensors=dict(update.tensors))
 
 
-def aggregation_input(method: object, gathered: Gathered) -> Gathered:
+def aggregation_input(method: object, gathered: AggregationInput) -> AggregationInput:
     """The argument for one of an aggregator's hooks. Only `state` is shared."""
     if is_built_in(method):
         return gathered
@@ -45,7 +45,7 @@ def aggregation_input(method: object, gathered: Gathered) -> Gathered:
     )
 
 
-def client_context(method: object, local: Local) -> Local:
+def client_context(method: object, local: ClientContext) -> ClientContext:
     """The argument for one of a client's hooks."""
     if is_built_in(method):
         return local
@@ -68,7 +68,7 @@ def guarded(rule: object, hooks: str, models: Iterable[Tensors]) -> Iterator[Non
         )
 
 
-def models_of(updates: Iterable[Sent]) -> Iterator[Tensors]:
+def models_of(updates: Iterable[ClientUpdate]) -> Iterator[Tensors]:
     """The received and the sent tensors of each update."""
     return (model for update in updates for model in (update.received, update.tensors))
 

@@ -19,7 +19,7 @@ from bflnode.fl.tensors.weights import Tensors
 from ._answers import checked_tensors, require_finite
 from ._isolation import aggregation_input, guarded, is_built_in, models_of, read_only
 from ._statistics import carried_statistics, with_median_statistics
-from .method import Gathered, Given, Method, MethodError, Sent, by_cluster
+from .method import AggregationInput, AggregationResult, ClientUpdate, Method, MethodError, by_cluster
 
 DEFAULT_FEE = 0.05
 """The aggregator's share of a reward, as in a task with Shapley pay."""
@@ -36,18 +36,18 @@ class Mechanism(Method):
     all clients keep their models, and the remaining hooks except `aggregate` and `cluster` are still called.
     """
 
-    def screen(self, gathered: Gathered) -> Iterable[int]:
+    def screen(self, gathered: AggregationInput) -> Iterable[int]:
         """Return the numbers of the clients whose updates are aggregated.
 
         This hook alone may change updates for the later ones, by replacing entries of their `tensors`.
         """
         return [update.client for update in gathered.sent]
 
-    def cluster(self, gathered: Gathered) -> Iterable[int]:
+    def cluster(self, gathered: AggregationInput) -> Iterable[int]:
         """Return a cluster label for each accepted update, in order. Each cluster gets its own model."""
         return [0] * len(gathered.sent)
 
-    def aggregate(self, gathered: Gathered) -> Given:
+    def aggregate(self, gathered: AggregationInput) -> AggregationResult:
         """Average the accepted updates within each cluster."""
         answer = self.cluster(aggregation_input(self, gathered))
         found = _integers(answer, "cluster", "one whole number for each update")
@@ -57,19 +57,19 @@ class Mechanism(Method):
         labels = [numbers[label] for label in found]
         return by_cluster(labels, gathered.combined(labels))
 
-    def pay(self, gathered: Gathered, result: Given) -> Mapping[int, float]:  # noqa: ARG002 - for subclasses
+    def pay(self, gathered: AggregationInput, result: AggregationResult) -> Mapping[int, float]:  # noqa: ARG002 - for subclasses
         """Return a weight of 0 or more by client. The reward after the fee is divided in these proportions."""
         return {update.client: 1.0 for update in gathered.sent}
 
-    def fee(self, gathered: Gathered, result: Given) -> float:  # noqa: ARG002 - for subclasses
+    def fee(self, gathered: AggregationInput, result: AggregationResult) -> float:  # noqa: ARG002 - for subclasses
         """Return the share of the round's reward that `gathered.aggregator` earns, from 0 to 1."""
         return DEFAULT_FEE
 
-    def elect(self, gathered: Gathered, result: Given) -> int:  # noqa: ARG002 - for subclasses
+    def elect(self, gathered: AggregationInput, result: AggregationResult) -> int:  # noqa: ARG002 - for subclasses
         """Return the number of the next round's aggregator."""
         return int(np.random.default_rng(gathered.seed).integers(gathered.clients))
 
-    def select(self, gathered: Gathered, result: Given) -> Iterable[int]:  # noqa: ARG002 - for subclasses
+    def select(self, gathered: AggregationInput, result: AggregationResult) -> Iterable[int]:  # noqa: ARG002 - for subclasses
         """Return the numbers of the clients that train in the next round."""
         return gathered.next_clients
 
@@ -104,11 +104,11 @@ class Decision:
     """
 
     accepted: tuple[int, ...]
-    result: Given | None
+    result: AggregationResult | None
     incentives: Incentives | None = None
 
 
-def decide(method: Method, gathered: Gathered) -> Decision:
+def decide(method: Method, gathered: AggregationInput) -> Decision:
     """Call a method's hooks for one round, and check their answers.
 
     Raises:
@@ -120,13 +120,13 @@ def decide(method: Method, gathered: Gathered) -> Decision:
     accepted = tuple(update.client for update in screened.sent)
     if not isinstance(method, Mechanism):
         return Decision(accepted, aggregated)
-    result = aggregated or Given(received=(), newcomers=screened.rejected[0].received, labels=())
+    result = aggregated or AggregationResult(received=(), newcomers=screened.rejected[0].received, labels=())
     models = (*models_of((*screened.sent, *screened.rejected)), *result.received, result.newcomers)
     with guarded(method, "pay, fee, elect or select", models):
         return Decision(accepted, aggregated, _incentives(method, screened, result))
 
 
-def _screened(method: Mechanism, gathered: Gathered) -> Gathered:
+def _screened(method: Mechanism, gathered: AggregationInput) -> AggregationInput:
     """The round after `screen`, with the tensors that it has replaced, such as clipped ones."""
     own = aggregation_input(method, gathered)
     accepted = set(client_numbers(method.screen(own), "screen", gathered.clients))
@@ -140,7 +140,7 @@ def _screened(method: Mechanism, gathered: Gathered) -> Gathered:
     )
 
 
-def _with_replacements(update: Sent, screened: Sent) -> Sent:
+def _with_replacements(update: ClientUpdate, screened: ClientUpdate) -> ClientUpdate:
     if screened.tensors.keys() != update.tensors.keys():
         raise MethodError(f"screen added or removed tensors of client {update.client}: only replace their values")
     if all(screened.tensors[name] is tensor for name, tensor in update.tensors.items()):
@@ -149,8 +149,8 @@ def _with_replacements(update: Sent, screened: Sent) -> Sent:
     return replace(update, tensors=read_only(checked_tensors(screened.tensors, "screen", update.tensors)))
 
 
-def _incentives(method: Mechanism, gathered: Gathered, result: Given) -> Incentives:
-    def ask(hook: Callable[[Gathered, Given], object]) -> object:
+def _incentives(method: Mechanism, gathered: AggregationInput, result: AggregationResult) -> Incentives:
+    def ask(hook: Callable[[AggregationInput, AggregationResult], object]) -> object:
         own = replace(result, received=tuple(map(dict, result.received)), newcomers=dict(result.newcomers))
         return hook(aggregation_input(method, gathered), own)
 
@@ -168,11 +168,11 @@ def _incentives(method: Mechanism, gathered: Gathered, result: Given) -> Incenti
     )
 
 
-def _aggregated(method: Method, gathered: Gathered) -> Given:
+def _aggregated(method: Method, gathered: AggregationInput) -> AggregationResult:
     updates, before = gathered.sent, gathered.sent[0].received
     with carried_statistics() as carried:
         result: object = method.aggregate(aggregation_input(method, gathered))
-    if not isinstance(result, Given):
+    if not isinstance(result, AggregationResult):
         raise MethodError(f"aggregate returned {type(result).__name__}: return `same_for_all` or `by_cluster`")
     if len(result.received) < len(updates):
         raise MethodError(f"aggregate returned {len(result.received)} models for {len(updates)} updates")
@@ -195,10 +195,10 @@ def _aggregated(method: Method, gathered: Gathered) -> Given:
     models = {key: completed(model) for key, model in distinct.items()}
     received = tuple(models[id(model)] for model in result.received)
     labels = None if result.labels is None else tuple(result.labels)
-    return Given(received=received, newcomers=models[id(result.newcomers)], labels=labels)
+    return AggregationResult(received=received, newcomers=models[id(result.newcomers)], labels=labels)
 
 
-def _members(model: Tensors, result: Given, updates: Sequence[Sent]) -> list[Tensors]:
+def _members(model: Tensors, result: AggregationResult, updates: Sequence[ClientUpdate]) -> list[Tensors]:
     """The updates in the clusters that receive a model; all of them if there are no clusters, or only newcomers do."""
     labels = (0,) * len(updates) if result.labels is None else result.labels
     own = {label for label, received in zip(labels, result.received, strict=False) if received is model}

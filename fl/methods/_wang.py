@@ -18,7 +18,7 @@ from bflnode.fl.train.own_data import LazyData
 
 from ._isolation import aggregation_input
 from ._mechanism import DEFAULT_FEE, Mechanism, client_numbers
-from .method import Gathered, Given, MethodError, Sent, model_loss
+from .method import AggregationInput, AggregationResult, ClientUpdate, MethodError, model_loss
 
 MAX_EVALUATIONS = 2**20
 """Enough for the exact Shapley values of 20 clients, which take many minutes per round with the smallest model."""
@@ -88,14 +88,14 @@ class Wang(Mechanism):
             if not 0 <= getattr(self, setting) <= 1:
                 raise MethodError(f"{setting} is {getattr(self, setting)}: give 0 to 1")
 
-    def screen(self, gathered: Gathered) -> Iterable[int]:
+    def screen(self, gathered: AggregationInput) -> Iterable[int]:
         """Leave out the clients that earlier rounds have barred."""
         is_barred = self._scores(_record(gathered)["earlier_points"]) < self.threshold
         admitted = tuple(update for update in gathered.sent if not is_barred[update.client])
         self._points(replace(gathered, sent=admitted))  # a subclass may replace the other hooks that award points
         return [update.client for update in admitted]
 
-    def false_updates(self, gathered: Gathered) -> Iterable[int]:
+    def false_updates(self, gathered: AggregationInput) -> Iterable[int]:
         """Return the numbers of the accepted clients that earn a negative point. The others earn a positive one."""
         data = self._validation(gathered)
         bases = {_identity(update.received): update.received for update in gathered.sent}
@@ -110,12 +110,12 @@ class Wang(Mechanism):
                 false.append(update.client)
         return false
 
-    def reputation(self, gathered: Gathered) -> NDArray[np.float64]:
+    def reputation(self, gathered: AggregationInput) -> NDArray[np.float64]:
         """Return Z = T + W of all clients, by client number, including this round's points."""
         points = self._points(gathered)
         return np.asarray(self._scores(points) + self.initial_value * self.value_decay ** points.sum(axis=1))
 
-    def contributions(self, gathered: Gathered) -> Mapping[int, float]:
+    def contributions(self, gathered: AggregationInput) -> Mapping[int, float]:
         """Return each accepted client's influence factor: its Shapley value over the loss of all (eq. 1 and 2)."""
         # A coalition's model is a plain mean, so its statistics are averaged too.
         updates = [replace(update, statistics=frozenset()) for update in gathered.sent]
@@ -130,7 +130,7 @@ class Wang(Mechanism):
         scale = abs(loss(sum(deltas[1:], deltas[0]))) or 1.0  # a recipe's loss can be negative
         return {update.client: float(value / scale) for update, value in zip(updates, values, strict=True)}
 
-    def pay(self, gathered: Gathered, result: Given) -> Mapping[int, float]:  # noqa: ARG002 - the hook's signature
+    def pay(self, gathered: AggregationInput, result: AggregationResult) -> Mapping[int, float]:  # noqa: ARG002 - the hook's signature
         """Pay the accepted clients by contribution and reputation (eq. 3)."""
         if not (clients := [update.client for update in gathered.sent]):
             return {}
@@ -142,11 +142,11 @@ class Wang(Mechanism):
         weights += self.reputation_share * _proportions(reputation[clients].tolist())
         return dict(zip(clients, weights.tolist(), strict=True))
 
-    def fee(self, gathered: Gathered, result: Given) -> float:  # noqa: ARG002 - the hook's signature
+    def fee(self, gathered: AggregationInput, result: AggregationResult) -> float:  # noqa: ARG002 - the hook's signature
         """Give the race's winner a fixed share."""
         return self.aggregator_share
 
-    def elect(self, gathered: Gathered, result: Given) -> int:
+    def elect(self, gathered: AggregationInput, result: AggregationResult) -> int:
         """Draw the race's winner. If all clients are barred, any of them can win."""
         chances = 1 + self.race_bias * np.maximum(self.reputation(aggregation_input(self, gathered)), 0)
         chances[self._scores(self._points(gathered)) < self.threshold] = 0
@@ -154,7 +154,7 @@ class Wang(Mechanism):
             return super().elect(gathered, result)
         return int(np.random.default_rng(gathered.seed).choice(gathered.clients, p=chances / chances.sum()))
 
-    def _validation(self, gathered: Gathered) -> LabelledData:
+    def _validation(self, gathered: AggregationInput) -> LabelledData:
         """The same validation samples in every round, stratified by class."""
         data = gathered.data()
         if isinstance(data, LazyData) or not 0 < self.validation_samples < len(data):
@@ -165,7 +165,7 @@ class Wang(Mechanism):
     def _scores(self, points: NDArray[np.int64]) -> NDArray[np.float64]:
         return np.asarray(points[:, 0] + self.alpha * points[:, 1], dtype=np.float64)
 
-    def _points(self, gathered: Gathered) -> NDArray[np.int64]:
+    def _points(self, gathered: AggregationInput) -> NDArray[np.int64]:
         """All clients' points after this round. They are awarded anew if a subclass accepts other clients."""
         record, clients = _record(gathered), [update.client for update in gathered.sent]
         if record.get("clients") != clients:
@@ -213,7 +213,7 @@ def shapley_values(
     return values / (2 * pairs)
 
 
-def _record(gathered: Gathered) -> dict[str, Any]:
+def _record(gathered: AggregationInput) -> dict[str, Any]:
     """This round's entry in the aggregator's state. Points have the shape (clients, 2): positive, then negative."""
     record: dict[str, Any] = gathered.state.get("wang", {})
     if record.get("round") != gathered.round:
@@ -234,7 +234,7 @@ def _losses(model: Classifier, data: LabelledData) -> NDArray[np.float64]:
     return sample_losses(strict_logits(model, data), data)
 
 
-def _sample_weights(update: Sent, data: LabelledData) -> NDArray[np.float64]:
+def _sample_weights(update: ClientUpdate, data: LabelledData) -> NDArray[np.float64]:
     """Weights of the validation samples with which the classes are as frequent as at a client."""
     labels = data.labels if len(update.histogram) > 1 else np.zeros_like(data.labels)  # a recipe's loss has no classes
     return np.asarray(np.array(update.histogram)[labels] / np.bincount(labels)[labels])

@@ -13,9 +13,9 @@ from bflnode.fl.train.site_round import SiteRound
 
 from .method import (
     NOTHING,
-    Gathered,
-    Given,
-    Local,
+    AggregationInput,
+    AggregationResult,
+    ClientContext,
     Method,
     MethodError,
     Update,
@@ -51,7 +51,7 @@ class LocalOnly(TrainingOptions, Method):
         if self.local_training == REGULARISED and self.interpolation != 1:
             raise MethodError('interpolation needs local_training = "plain": set that, or leave it out')
 
-    def work(self, local: Local) -> Work[Update]:
+    def work(self, local: ClientContext) -> Work[Update]:
         """Continue from the client's own model."""
         site = self._site_round(local)
         start = {name: local.kept.get(name, initial) for name, initial in local.received.items()}
@@ -65,15 +65,15 @@ class LocalOnly(TrainingOptions, Method):
         kept = merged(outcome.trained, prefixed(AVERAGE, outcome.average))
         return Update(sent=NOTHING, kept=kept, model=outcome.model, loss=outcome.losses[-1])
 
-    def aggregate(self, gathered: Gathered) -> Given:
+    def aggregate(self, gathered: AggregationInput) -> AggregationResult:
         """Give everybody back what it had: who hasn't trained yet starts from the initial model."""
         return same_for_all(gathered, gathered.sent[0].received)
 
-    def personal_model(self, local: Local) -> nn.Module:
+    def personal_model(self, local: ClientContext) -> nn.Module:
         """The own model."""
         return self._site_round(local).predictor(local.classifier(local.received, local.kept))
 
-    def _site_round(self, local: Local) -> SiteRound:
+    def _site_round(self, local: ClientContext) -> SiteRound:
         training = self.for_baseline(warms_up=self.warm_up and not local.kept, version=self.version)
         return SiteRound(local.architecture, local.shard.train, local.config, training)
 
@@ -88,7 +88,7 @@ class Centralised(Method):
     name = "centralised"
     source = "control (Wang et al., figure 2)"
 
-    def aggregate(self, gathered: Gathered) -> Given:
+    def aggregate(self, gathered: AggregationInput) -> AggregationResult:
         """Go on from what the one client has."""
         only: Tensors = gathered.sent[0].tensors
         return same_for_all(gathered, only)

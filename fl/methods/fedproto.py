@@ -16,12 +16,12 @@ from bflnode.fl.tensors.weights import Tensor, Tensors
 from bflnode.fl.train.fitting import fit
 
 from .method import (
-    Gathered,
-    Given,
-    Local,
+    AggregationInput,
+    AggregationResult,
+    ClientContext,
+    ClientUpdate,
     Method,
     MethodError,
-    Sent,
     Update,
     merged,
     named,
@@ -64,7 +64,7 @@ class FedProto(Method):
         if not self.weight >= 0:
             raise MethodError(f"weight is {self.weight}: give 0 or more")
 
-    def train(self, local: Local) -> Update:
+    def train(self, local: ClientContext) -> Update:
         """Train towards the global prototypes, then send the own ones."""
         classifier = self._model(local)
         targets = class_targets(local.received, PROTOTYPES, classifier)
@@ -87,17 +87,17 @@ class FedProto(Method):
             return Update(sent=merged(tensors, knowledge), kept={}, model=classifier, loss=losses[-1])
         return Update(sent=knowledge, kept=tensors, model=classifier, loss=losses[-1])
 
-    def aggregate(self, gathered: Gathered) -> Given:
+    def aggregate(self, gathered: AggregationInput) -> AggregationResult:
         """Average the prototypes of each class, and the models if that is wanted."""
         knowledge = mean_knowledge(gathered.sent, (PROTOTYPES,), gathered.sent[0].received)
         before = without(KNOWLEDGE, gathered.sent[0].received)
         return same_for_all(gathered, merged(combined_models(gathered) if self.average_models else before, knowledge))
 
-    def personal_model(self, local: Local) -> nn.Module:
+    def personal_model(self, local: ClientContext) -> nn.Module:
         """The own model, or the average."""
         return self._model(local)
 
-    def _model(self, local: Local) -> Classifier:
+    def _model(self, local: ClientContext) -> Classifier:
         return local.classifier(local.received, local.kept)
 
 
@@ -127,7 +127,7 @@ class FedHkd(Method):
         if min(self.soft_weight, self.code_weight) < 0 or not self.temperature > 0:
             raise MethodError("soft_weight and code_weight must be 0 or more, temperature more than 0")
 
-    def train(self, local: Local) -> Update:
+    def train(self, local: ClientContext) -> Update:
         """Train with the hyper-knowledge received, then send the own beside the model."""
         classifier = local.classifier()
         codes_known = class_targets(local.received, PROTOTYPES, classifier)
@@ -151,7 +151,7 @@ class FedHkd(Method):
         sent = merged(get_tensors(classifier), knowledge)
         return Update(sent=sent, kept={}, model=classifier, loss=losses[-1])
 
-    def aggregate(self, gathered: Gathered) -> Given:
+    def aggregate(self, gathered: AggregationInput) -> AggregationResult:
         """Average models, and what is known of each class over who reports it."""
         names = (PROTOTYPES, SOFT_PREDICTIONS)
         knowledge = mean_knowledge(gathered.sent, names, gathered.sent[0].received)
@@ -182,7 +182,7 @@ def own_hyper_knowledge(
     }
 
 
-def mean_knowledge(sent: Sequence[Sent], names: Sequence[str], before: Tensors) -> dict[str, Tensor]:
+def mean_knowledge(sent: Sequence[ClientUpdate], names: Sequence[str], before: Tensors) -> dict[str, Tensor]:
     """Means over clients by their number of samples of a class; a class that nobody reports keeps what was known."""
     record(Used.STEP, "mean of the clients' class prototypes")
     counts = np.stack([client.tensors[COUNTS] for client in sent])
@@ -201,7 +201,7 @@ def mean_knowledge(sent: Sequence[Sent], names: Sequence[str], before: Tensors) 
     return result
 
 
-def combined_models(gathered: Gathered) -> dict[str, Tensor]:
+def combined_models(gathered: AggregationInput) -> dict[str, Tensor]:
     """One model of all that were sent, without what is known of classes."""
     models = tuple(
         replace(sent, tensors=without(KNOWLEDGE, sent.tensors), received=without(KNOWLEDGE, sent.received))

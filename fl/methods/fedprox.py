@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 
 from bflnode.fl.models.networks import get_tensors
-from bflnode.fl.train.fitting import Fit, Near, Work
+from bflnode.fl.train.fitting import Fit, ProximalObjective, Work
 
-from .method import NOTHING, Local, Method, MethodError, Update
+from .method import NOTHING, ClientContext, Method, MethodError, Update
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -24,9 +24,9 @@ class FedProx(Method):
         if not self.mu >= 0:
             raise MethodError(f"mu is {self.mu}: give 0 or more")
 
-    def work(self, local: Local) -> Work[Update]:
+    def work(self, local: ClientContext) -> Work[Update]:
         """Minimise the proximal objective."""
         classifier = local.classifier()
-        objective = Near(local.classifier(), self.mu)
+        objective = ProximalObjective(local.classifier(), self.mu)
         losses = yield Fit(classifier, local.shard.train, local.config, objective)
         return Update(sent=get_tensors(classifier), kept=NOTHING, model=classifier, loss=losses[-1])

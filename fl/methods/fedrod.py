@@ -11,9 +11,9 @@ from bflnode.fl.tensors.arithmetic import stepped
 from bflnode.fl.train.fitting import fit
 
 from .method import (
-    Gathered,
-    Given,
-    Local,
+    AggregationInput,
+    AggregationResult,
+    ClientContext,
     Method,
     MethodError,
     Update,
@@ -66,7 +66,7 @@ class FedRod(Method):
             raise MethodError(f"server_step is {self.server_step}: give more than 0")
         refuse_unknown_expectation(self.expects)
 
-    def train(self, local: Local) -> Update:
+    def train(self, local: ClientContext) -> Update:
         """Train both heads, send the generic part."""
         model = self._model(local)
         counts = torch.tensor(local.shard.train.histogram(), dtype=torch.float32)
@@ -85,21 +85,21 @@ class FedRod(Method):
         predicting = model if self.expects == "own" else model.generic
         return Update(sent=get_tensors(model.generic), kept=kept, model=predicting, loss=losses[-1])
 
-    def aggregate(self, gathered: Gathered) -> Given:
+    def aggregate(self, gathered: AggregationInput) -> AggregationResult:
         """A step from what was given to the mean of what was sent."""
         mean = gathered.combined([0] * len(gathered.sent))[0]
         statistics = gathered.architecture.roles.statistics
         return same_for_all(gathered, stepped(gathered.sent[0].received, mean, self.server_step, statistics))
 
-    def personal_model(self, local: Local) -> nn.Module:
+    def personal_model(self, local: ClientContext) -> nn.Module:
         """The generic part received, with the own head if its classes are expected."""
         return self._model(local) if self.expects == "own" else self.general_model(local)
 
-    def general_model(self, local: Local) -> nn.Module:
+    def general_model(self, local: ClientContext) -> nn.Module:
         """The generic part."""
         return local.classifier()
 
-    def _model(self, local: Local) -> TwoHeads:
+    def _model(self, local: ClientContext) -> TwoHeads:
         """The personal head starts at zero: it predicts as the generic part does."""
         generic = local.classifier()
         with torch.device("meta"):  # so that torch's generator isn't touched

@@ -10,7 +10,19 @@ from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.tensors.weights import Tensor, Tensors
 from bflnode.fl.train.fitting import Fit, Work
 
-from .method import NOTHING, Gathered, Given, Local, Method, MethodError, Update, merged, model_loss, prefixed, stripped
+from .method import (
+    NOTHING,
+    AggregationInput,
+    AggregationResult,
+    ClientContext,
+    Method,
+    MethodError,
+    Update,
+    merged,
+    model_loss,
+    prefixed,
+    stripped,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -45,7 +57,7 @@ class Ifca(Method):
         )
         return merged(prefixed(_prefix(0), initial), *others)
 
-    def work(self, local: Local) -> Work[Update]:
+    def work(self, local: ClientContext) -> Work[Update]:
         """Train the model that fits best, and send it."""
         number = self._choose(local)
         classifier = local.classifier(stripped(_prefix(number), local.received))
@@ -53,18 +65,18 @@ class Ifca(Method):
         sent = prefixed(_prefix(number), get_tensors(classifier))
         return Update(sent=sent, kept=NOTHING, model=classifier, loss=losses[-1])
 
-    def aggregate(self, gathered: Gathered) -> Given:
+    def aggregate(self, gathered: AggregationInput) -> AggregationResult:
         """Average each model over the clients that chose it."""
         labels = [int(next(iter(sent.tensors)).removeprefix("model").split(".")[0]) for sent in gathered.sent]
         models = gathered.combined(labels)
         given = merged(gathered.sent[0].received, *models.values())
-        return Given(received=(given,) * len(gathered.sent), newcomers=given, labels=tuple(labels))
+        return AggregationResult(received=(given,) * len(gathered.sent), newcomers=given, labels=tuple(labels))
 
-    def personal_model(self, local: Local) -> nn.Module:
+    def personal_model(self, local: ClientContext) -> nn.Module:
         """The model that fits the own training data best."""
         return local.classifier(stripped(_prefix(self._choose(local)), local.received))
 
-    def _choose(self, local: Local) -> int:
+    def _choose(self, local: ClientContext) -> int:
         models = (local.classifier(stripped(_prefix(number), local.received)) for number in range(self.clusters))
         return int(np.argmin([model_loss(model, local.shard.train) for model in models]))
 

@@ -7,9 +7,9 @@ from torch import nn
 from torch.func import functional_call
 
 from bflnode.fl.models.networks import Classifier, get_tensors
-from bflnode.fl.train.fitting import Fit, Near, Work, cross_entropy, fit
+from bflnode.fl.train.fitting import Fit, ProximalObjective, Work, cross_entropy, fit
 
-from .method import Local, Method, MethodError, Update, prefixed, stripped
+from .method import ClientContext, Method, MethodError, Update, prefixed, stripped
 
 OWN = "own."
 """Before the tensors of the personal model."""
@@ -33,22 +33,22 @@ class Ditto(Method):
         if not self.strength >= 0:
             raise MethodError(f"strength is {self.strength}: give 0 or more")
 
-    def work(self, local: Local) -> Work[Update]:
+    def work(self, local: ClientContext) -> Work[Update]:
         """Train the global model, then the personal one near what was received."""
         shared, own = local.classifier(), self._own(local)
         losses = yield Fit(shared, local.shard.train, local.config)
-        yield Fit(own, local.shard.train, local.config, Near(local.classifier(), self.strength))
+        yield Fit(own, local.shard.train, local.config, ProximalObjective(local.classifier(), self.strength))
         return Update(sent=get_tensors(shared), kept=prefixed(OWN, get_tensors(own)), model=own, loss=losses[-1])
 
-    def personal_model(self, local: Local) -> nn.Module:
+    def personal_model(self, local: ClientContext) -> nn.Module:
         """The own model; before the first round the one received."""
         return self._own(local)
 
-    def general_model(self, local: Local) -> nn.Module:
+    def general_model(self, local: ClientContext) -> nn.Module:
         """The global model."""
         return local.classifier()
 
-    def _own(self, local: Local) -> Classifier:
+    def _own(self, local: ClientContext) -> Classifier:
         return local.classifier(local.received, stripped(OWN, local.kept))
 
 
@@ -95,7 +95,7 @@ class Apfl(Method):
         if not 0 <= self.alpha <= 1:
             raise MethodError(f"alpha is {self.alpha}: give 0 to 1")
 
-    def train(self, local: Local) -> Update:
+    def train(self, local: ClientContext) -> Update:
         """Train both models, step by step."""
         mixture = self._mixture(local)
 
@@ -107,14 +107,14 @@ class Apfl(Method):
         kept = prefixed(OWN, get_tensors(mixture.own))
         return Update(sent=get_tensors(mixture.shared), kept=kept, model=mixture, loss=losses[-1])
 
-    def personal_model(self, local: Local) -> nn.Module:
+    def personal_model(self, local: ClientContext) -> nn.Module:
         """The mixture of what was received and the own weights."""
         return self._mixture(local)
 
-    def general_model(self, local: Local) -> nn.Module:
+    def general_model(self, local: ClientContext) -> nn.Module:
         """The global model."""
         return local.classifier()
 
-    def _mixture(self, local: Local) -> Mixture:
+    def _mixture(self, local: ClientContext) -> Mixture:
         own = local.classifier(local.received, stripped(OWN, local.kept))
         return Mixture(own, local.classifier(), self.alpha)

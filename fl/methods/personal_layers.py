@@ -10,7 +10,16 @@ from bflnode.fl.support._usage import Event, Used, record
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.fitting import Fit, TrainingConfig, Work
 
-from .method import Gathered, Given, Local, Method, MethodError, Update, merged, same_for_all
+from .method import (
+    AggregationInput,
+    AggregationResult,
+    ClientContext,
+    Method,
+    MethodError,
+    Update,
+    merged,
+    same_for_all,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -21,11 +30,11 @@ class _Personal(Method):
         """Names of the personal tensors."""
         return [name for name in received if name in head]
 
-    def _fit(self, classifier: Classifier, local: Local) -> Work[float]:
+    def _fit(self, classifier: Classifier, local: ClientContext) -> Work[float]:
         losses = yield Fit(classifier, local.shard.train, local.config)
         return losses[-1]
 
-    def work(self, local: Local) -> Work[Update]:
+    def work(self, local: ClientContext) -> Work[Update]:
         """Train all layers together, then send those that are shared."""
         classifier = local.classifier(local.received, local.kept)
         loss = yield from self._fit(classifier, local)
@@ -34,12 +43,12 @@ class _Personal(Method):
         sent = {name: tensor for name, tensor in tensors.items() if name not in kept}
         return Update(sent=sent, kept=kept, model=classifier, loss=loss)
 
-    def aggregate(self, gathered: Gathered) -> Given:
+    def aggregate(self, gathered: AggregationInput) -> AggregationResult:
         """The mean of the shared layers; the others stay as they were at the start, for who never trained."""
         shared = gathered.combined([0] * len(gathered.sent))[0]
         return same_for_all(gathered, merged(gathered.sent[0].received, shared))
 
-    def personal_model(self, local: Local) -> nn.Module:
+    def personal_model(self, local: ClientContext) -> nn.Module:
         """The shared layers received, with the own ones."""
         return local.classifier(local.received, local.kept)
 
@@ -76,7 +85,7 @@ class FedRep(_Personal):
                 f"head_epochs is {self.head_epochs} of {config.epochs} epochs: leave at least one for the rest"
             )
 
-    def _fit(self, classifier: Classifier, local: Local) -> Work[float]:
+    def _fit(self, classifier: Classifier, local: ClientContext) -> Work[float]:
         head = replace(local.config, epochs=self.head_epochs)
         body = replace(local.config, epochs=local.config.epochs - self.head_epochs, seed=local.config.seed + 1)
         yield Fit(classifier, local.shard.train, head, parameters=tuple(classifier.decision.parameters()))

@@ -23,9 +23,9 @@ from bflnode.fl.train.site_round import SiteRound
 from .look_ahead import ROUND, client_state, starting_weights, was_in_previous_round
 from .method import (
     NOTHING,
-    Gathered,
-    Given,
-    Local,
+    AggregationInput,
+    AggregationResult,
+    ClientContext,
     Method,
     MethodError,
     Update,
@@ -113,7 +113,7 @@ class PriorRows(TrainingOptions, Method):
         """With `smooths_rates`, which a task has by its edition instead of a setting."""
         return replace(super().for_task(), smooths_rates=self.smooths_rates)
 
-    def work(self, local: Local) -> Work[Update]:
+    def work(self, local: ClientContext) -> Work[Update]:
         """Train with the prior in the loss; send the classifier without it."""
         site, start = self._site_round(local), starting_weights(local, self.momentum)
         outcome = yield from site.work(local.classifier(start), start, _moving_average(local))
@@ -127,7 +127,7 @@ class PriorRows(TrainingOptions, Method):
         kept = client_state(local, self.momentum, state)
         return Update(sent=outcome.trained, kept=kept, model=model, loss=outcome.losses[-1], start=origin)
 
-    def aggregate(self, gathered: Gathered) -> Given:
+    def aggregate(self, gathered: AggregationInput) -> AggregationResult:
         """The combination of the steps of all clients, and of the rows of those who hold the class; clusters differ."""
         if not self.rows:
             gathered = _of_holders_of_all(gathered)
@@ -145,7 +145,7 @@ class PriorRows(TrainingOptions, Method):
     def _predicting(self, model: nn.Module) -> nn.Module:
         return model.classifier if isinstance(model, WithPrior) and self.expects != "own" else model
 
-    def personal_model(self, local: Local) -> nn.Module:
+    def personal_model(self, local: ClientContext) -> nn.Module:
         """Between what was received and what it sent last, with the own prior; the former if it expects all classes."""
         if self.expects != "own":
             return self.general_model(local)
@@ -154,26 +154,26 @@ class PriorRows(TrainingOptions, Method):
             tensors = between(tensors, stripped(SENT, local.kept), self.memory)
         return self._site_round(local).predictor(local.classifier(tensors))
 
-    def general_model(self, local: Local) -> nn.Module:
+    def general_model(self, local: ClientContext) -> nn.Module:
         """What was received, which assumes equal class rates. An experiment adds the pooled ones."""
         return local.classifier()
 
-    def _site_round(self, local: Local) -> SiteRound:
+    def _site_round(self, local: ClientContext) -> SiteRound:
         training = replace(self.for_task(), personalises=self._keeps_personal_model)
         return SiteRound(local.architecture, local.shard.train, local.config, training, self._ablated_counts(local))
 
-    def _ablated_counts(self, local: Local) -> list[float] | None:
+    def _ablated_counts(self, local: ClientContext) -> list[float] | None:
         if (self.prior and self.mask) or not local.architecture.roles.class_rows:
             return None
         return [max(count, 0.5) if self.prior else 1.0 for count in local.shard.train.histogram()]
 
 
-def _moving_average(local: Local) -> MovingAverage | None:
+def _moving_average(local: ClientContext) -> MovingAverage | None:
     tensors = stripped(AVERAGE, local.kept)
     return MovingAverage(tensors, age=local.round - int(local.kept[ROUND].item())) if tensors else None
 
 
-def _of_holders_of_all(gathered: Gathered) -> Gathered:
+def _of_holders_of_all(gathered: AggregationInput) -> AggregationInput:
     """The same as if each client held all classes."""
     ones = (1,) * gathered.architecture.classes
     return replace(gathered, sent=tuple(replace(sent, histogram=ones) for sent in gathered.sent))

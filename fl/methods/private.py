@@ -16,7 +16,16 @@ from bflnode.fl.train.fine_tuning import own_model
 from bflnode.fl.train.fitting import TrainingConfig
 
 from .look_ahead import client_state, starting_weights
-from .method import NOTHING, Gathered, Given, Local, Method, MethodError, Update, same_for_all
+from .method import (
+    NOTHING,
+    AggregationInput,
+    AggregationResult,
+    ClientContext,
+    Method,
+    MethodError,
+    Update,
+    same_for_all,
+)
 
 
 def noise_multiplier(epsilon: float, units: int, steps: int) -> float:
@@ -55,11 +64,11 @@ class Private(Method):
         if not self.learning_rate > 0:
             raise MethodError(f"learning_rate is {self.learning_rate}: give more than 0")
 
-    def train(self, local: Local) -> Update:
+    def train(self, local: ClientContext) -> Update:
         """Take the steps; the own model is fitted afterwards, and stays."""
         return self._train(local, published_count=0)
 
-    def _train(self, local: Local, published_count: int) -> Update:
+    def _train(self, local: ClientContext, published_count: int) -> Update:
         data, classifier = local.shard.train, local.classifier().cpu()
         noise = noise_multiplier(self.epsilon, published_count or unit_count(data), self.steps * local.rounds)
         config = TrainingConfig(epochs=self.steps, learning_rate=self.learning_rate)
@@ -67,7 +76,7 @@ class Private(Method):
         losses = learn_privately(classifier, data, config, privacy)
         return Update(sent=get_tensors(classifier), kept=NOTHING, model=own_model(classifier, data), loss=losses[-1])
 
-    def aggregate(self, gathered: Gathered) -> Given:
+    def aggregate(self, gathered: AggregationInput) -> AggregationResult:
         """The mean by samples, or another combination, which counts clients equally."""
         if gathered.combine.name != "mean":
             return super().aggregate(gathered)
@@ -76,11 +85,11 @@ class Private(Method):
         models = [sent.tensors for sent in gathered.sent]
         return same_for_all(gathered, mean(models, [sent.samples for sent in gathered.sent]))
 
-    def personal_model(self, local: Local) -> nn.Module:
+    def personal_model(self, local: ClientContext) -> nn.Module:
         """What was received, fitted to the own data."""
         return own_model(local.classifier().cpu(), local.shard.train)
 
-    def general_model(self, local: Local) -> nn.Module:
+    def general_model(self, local: ClientContext) -> nn.Module:
         """What was received."""
         return local.classifier()
 
@@ -102,7 +111,7 @@ class PrivateClient(Private):
         cost = task_cost(self.epsilon, 0, is_fixed=True).count
         return noisy_count(unit_count(data), cost, f"count {self.seed} {client}".encode())
 
-    def train(self, local: Local) -> Update:
+    def train(self, local: ClientContext) -> Update:
         """DP-SGD from the look-ahead weights."""
         ahead = replace(local, received=starting_weights(local, self.momentum))
         update = self._train(ahead, self.published_count(local.client, local.shard.train))

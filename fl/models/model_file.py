@@ -149,7 +149,7 @@ def described_header(header: bytes, description: ModelDescription) -> bytes:
     return _header({_METADATA: metadata, **tensors})
 
 
-def _storable(content: bytes) -> bytes:
+def storable(content: bytes) -> bytes:
     """A described file as it is; raises `ModelFileError` if a site's local tensors make its header too large."""
     if header_size(content) > _MAX_HEADER_BYTES:
         raise ModelFileError(
@@ -179,16 +179,16 @@ def without_description(content: bytes | memoryview) -> bytes | memoryview:
     return b"".join([_header(entries), content[size:]])
 
 
-def _description_in(content: bytes) -> ModelDescription:
+def description_in(content: bytes) -> ModelDescription:
     """The description in a header that `described_header` has just written. The weights are not read."""
     return _description(parse_json(content[SIZE_PREFIX : header_size(content)])[_METADATA])
 
 
-def _read_written(content: bytes) -> tuple[bytes, ModelDescription | None]:
-    """`read_model` for a file that this process has just made, whose header need not be `_storable`."""
+def read_written(content: bytes) -> tuple[bytes, ModelDescription | None]:
+    """`read_model` for a file that this process has just made, whose header need not be `storable`."""
     if content[SIZE_PREFIX : SIZE_PREFIX + len(_MARKER)] != _MARKER or header_size(content) <= _MAX_HEADER_BYTES:
         return read_model(content)
-    return bytes(without_description(content)), _description_in(content)
+    return bytes(without_description(content)), description_in(content)
 
 
 def digest_without_status(file: BinaryIO) -> str:

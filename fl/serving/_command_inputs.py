@@ -15,7 +15,7 @@ from bflnode.fl.encoders import load_encoder
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.images.listing import list_images
 from bflnode.fl.loaders.array_labels import read_array_labels
-from bflnode.fl.loaders.datasets import _translated
+from bflnode.fl.loaders.datasets import translated_labels
 
 from ._preparation import Consumer, as_given, is_recorded, prepare
 from ._raw_images import TransformedImages, with_added_axes
@@ -144,4 +144,4 @@ def _labelled_arrays(path: Path, names: tuple[str, ...]) -> tuple[Array, Array] 
         if not are_paired or len({(part.dtype, part.shape[1:]) for part in parts}) > 1:
             raise DatasetError("give one label for each sample, and samples of one type and shape")
         inputs = np.concatenate([part[mask] for part, mask in zip(parts, masks, strict=True)])
-        return inputs, np.concatenate(_translated(labels, own, names))
+        return inputs, np.concatenate(translated_labels(labels, own, names))

@@ -24,7 +24,7 @@ from bflnode.fl.tables.checks._omitted_cells import WARNING_START
 from bflnode.fl.tables.encoding import PRESENT
 from bflnode.fl.tables.loading import read_rows
 from bflnode.fl.tables.readers.in_memory import IN_MEMORY, memory_table
-from bflnode.fl.tables.schemas.mapping import parse_answers
+from bflnode.fl.tables.schemas.mapping import parse_mapping
 from bflnode.fl.tables.schemas.python_values import label_array, outcome_values, site_outcome_values
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensors
@@ -213,7 +213,7 @@ class ModelBase:
     def _outcome_codes(self) -> dict[str, str]:
         """The site's own codes for classes, by its column mapping."""
         assert self.schema is not None, "only tables have a column mapping"
-        codes = parse_answers(self.column_mapping, Path("the model's column mapping")).value.get(self.schema.target, {})
+        codes = parse_mapping(self.column_mapping, Path("the model's column mapping")).value.get(self.schema.target, {})
         return {own: meant for own, meant in codes.items() if meant}
 
     def _check_shape(self, inputs: Any) -> None:

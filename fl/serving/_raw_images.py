@@ -14,7 +14,7 @@ from bflnode.fl.data._image_transform import replay
 from bflnode.fl.data._input_record import ImageTransform
 from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.images._pixels import MAX_IMAGE_PIXELS, PARSER_FAILURES
-from bflnode.fl.images.file import IMAGE_FORMATS, UnreadableImage, _add_heic
+from bflnode.fl.images.file import IMAGE_FORMATS, UnreadableImage, add_heic_decoder
 from bflnode.fl.images.file_tree import is_image_file, read_files
 from bflnode.fl.images.listing import ImageListing, list_unlabelled
 from bflnode.fl.images.report import describe_left_out
@@ -182,7 +182,7 @@ def open_image(source: Path | bytes) -> "Image":
     """Open a file, or its content, with the listed decoders only; raises `UnreadableImage`."""
     from PIL import Image, UnidentifiedImageError
 
-    _add_heic()
+    add_heic_decoder()
     try:
         return Image.open(source if isinstance(source, Path) else io.BytesIO(source), formats=IMAGE_FORMATS)
     except UnidentifiedImageError as error:

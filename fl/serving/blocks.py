@@ -36,7 +36,7 @@ def in_blocks(function: Callable[[torch.Tensor], Any], inputs: torch.Tensor) -> 
     return result
 
 
-def _in_stream(function: Callable[[torch.Tensor], Any], images: TransformedImages) -> Any:
+def in_stream(function: Callable[[torch.Tensor], Any], images: TransformedImages) -> Any:
     """`in_blocks` for images that are read meanwhile. They may differ in size."""
     result, count = torch.empty(0), 0
     for block in images.blocks(BLOCK_VALUES):

@@ -19,7 +19,7 @@ from bflnode.fl.models.own_scores import as_logits, ends_in_probabilities, score
 from bflnode.fl.recipes.in_process import imported_recipe, running
 from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.channel import Failure, Fault, OwnedArrays
-from bflnode.fl.recipes.runner.local_tensors import LOCAL_FILE, LocalTensors, _omitted_parameters
+from bflnode.fl.recipes.runner.local_tensors import LOCAL_FILE, LocalTensors, omitted_parameters
 from bflnode.fl.recipes.runner.native import NativeRecipe
 from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.tensors.weights import parse
@@ -73,7 +73,7 @@ class LoadedLoopModel(LoadedModel):
             with torch.inference_mode(False), running(code, FrozenMismatchError):
                 self.classifier = _loaded(NativeRecipe(code), spec.loop, tensors, config)
             self.may_have_local_tensors = hasattr(code, "get_weights")
-        if not local_tensors and _omitted_parameters(self.classifier, {one.name: one for one in spec.tensors}):
+        if not local_tensors and omitted_parameters(self.classifier, {one.name: one for one in spec.tensors}):
             self._file_warning = _NO_PERSONAL_LAYERS
         self.input_shape, self.class_names = cast(Any, spec.loop.input_shape), spec.loop.predicted_classes
         self.id, self.schema, self.preprocessing = identifier, None, NO_PREPROCESSING

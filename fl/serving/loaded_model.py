@@ -35,7 +35,7 @@ from ._model_base import ModelBase
 from ._preparation import is_recorded
 from ._raw_images import TransformedImages
 from ._torch_modes import as_array, prediction_mode, single_threaded_torch
-from .blocks import _in_stream, in_blocks
+from .blocks import in_blocks, in_stream
 from .given_inputs import array_tensor, is_text_table, looks_like_file
 from .unlabelled import takes_text
 from .unlabelled_text import DEFAULT_COLUMN
@@ -196,7 +196,7 @@ class LoadedModel(ModelBase, nn.Module):
             if not isinstance(inputs, TransformedImages):
                 return function(inputs)
             with prediction_mode():
-                outputs: torch.Tensor = _in_stream(lambda block: function(self._placed(block)), inputs)
+                outputs: torch.Tensor = in_stream(lambda block: function(self._placed(block)), inputs)
             return outputs
 
     def _for_forward(self, inputs: Any) -> Any:

@@ -152,7 +152,7 @@ class PopulationOptions:
 
 
 @dataclass(frozen=True)
-class Cohort(ABC):
+class SimulatedClients(ABC):
     """The clients of an experiment, independent of the form of their data."""
 
     options: PopulationOptions
@@ -179,7 +179,7 @@ class Cohort(ABC):
 
 
 @dataclass(frozen=True)
-class Population(Cohort):
+class Population(SimulatedClients):
     """The clients of an experiment.
 
     Attributes:

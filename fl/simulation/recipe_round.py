@@ -1,4 +1,4 @@
-"""A simulated client's learning round with a recipe: the counterpart of `client_round.Player`."""
+"""A simulated client's learning round with a recipe: the counterpart of `client_round.ClientRunner`."""
 
 import io
 import json
@@ -19,7 +19,7 @@ from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.train.momentum import looked_ahead, share_of_last_round
 
 from .client_round import MODELS_REMEMBERED, NO_TENSORS, ClientJob, ClientResult, read_tensors, write_tensors
-from .population import Cohort
+from .population import SimulatedClients
 
 MAX_KEPT_CLIENTS = 64
 """Further clients start a process in every round: each kept one costs a worker a socket and two children."""
@@ -28,7 +28,7 @@ _OWN_MODEL = "model"
 
 
 @dataclass(frozen=True)
-class RecipeCohort(Cohort):
+class RecipeCohort(SimulatedClients):
     """Clients that train with a recipe.
 
     Attributes:

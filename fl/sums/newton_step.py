@@ -117,9 +117,9 @@ def first_step(design: Design, state: State, sums: Array, noise: Array, task_noi
     point = point * gains[:, None]
     spread = np.array([max(dot(slopes, product(shape.covariance, slopes)), 0.0) for slopes in point[:, 1:]])
     if design.classes == 2:
-        point[:, 0] = _log(rates / (1 - rates)) - (1 - 2 * rates) * spread / 2
+        point[:, 0] = portable_log(rates / (1 - rates)) - (1 - 2 * rates) * spread / 2
     else:
-        point[:, 0] = rates if is_numeric else _log(rates) - spread / 2
+        point[:, 0] = rates if is_numeric else portable_log(rates) - spread / 2
     radius = sqrt(ordered_sum(shape.covariance.diagonal()))
     residual, curvature = _typical_row(design, rates)
     information, task_noise = float(ordered_sum(counts)) / design.logits, task_noise + 1e-9
@@ -256,7 +256,7 @@ def _typical_row(design: Design, rates: Array) -> tuple[float, float]:
     return sqrt(1 - 2 * rates.min() + dot(rates, rates)), sqrt(dot(curvatures, curvatures))
 
 
-def _log(values: Array) -> Array:
+def portable_log(values: Array) -> Array:
     """The natural logarithm to about eight digits, from square roots: `numpy.log` differs between CPUs."""
     for _ in range(16):
         values = np.sqrt(values)

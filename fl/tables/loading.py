@@ -36,7 +36,7 @@ from .schemas._stored_mapping import StoredMapping, with_lines, with_no_unit
 from .schemas.columns import DATE, CategoryColumn, NumberColumn
 from .schemas.derived import can_derive
 from .schemas.findings import Finding, UnitFinding, mapping_line
-from .schemas.mapping import MAX_BYTES, NO_UNIT, Answers, answers_beside, parse_answers
+from .schemas.mapping import MAX_BYTES, NO_UNIT, ColumnMapping, answers_beside, parse_mapping
 from .schemas.numeric_codes import unquoted_code_fault
 from .schemas.persons import BLANK, find_unit, found_unit_note, hash_identifiers
 from .schemas.python_values import texts_by_value
@@ -108,7 +108,7 @@ class SiteTable:
 
     table: Table
     left_out: int
-    answers: Answers
+    answers: ColumnMapping
     answers_text: bytes
     findings: tuple[Finding, ...] = ()
     mapped_cells: NDArray[np.uint32] | None = field(default=None, compare=False, repr=False)
@@ -195,7 +195,7 @@ def read_rows(
 ) -> Rows:
     """`load_rows`, also for a table in memory. The TOML text `mapping` replaces the mapping file beside a table."""
     own, place = table_mapping(source, mapping)
-    earlier = parse_answers(answers, place)
+    earlier = parse_mapping(answers, place)
     # The mapping of a registered table also covers the columns that this model does not use.
     used = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
     unused = {*earlier.column, *earlier.factor, *earlier.offset, *earlier.value} - used
@@ -243,7 +243,9 @@ def read_rows(
     return Rows(table, columns, encoded_inputs(table, schema, site), remarks, dict(sorted(notes.items())))
 
 
-def _columns_to_restore(table: Table, schema: Schema, site: Answers, own: Answers, place: Path) -> Iterator[Finding]:
+def _columns_to_restore(
+    table: Table, schema: Schema, site: ColumnMapping, own: ColumnMapping, place: Path
+) -> Iterator[Finding]:
     """Inputs that the table has, but that the model's mapping leaves out. The table's `own` mapping can decide."""
     used = {name_key(name) for name in site.column.values()}
     for name in (column.name for column in schema.columns):
@@ -256,16 +258,16 @@ def _columns_to_restore(table: Table, schema: Schema, site: Answers, own: Answer
             yield Finding(name, text, (mapping_line("column", name, name),))
 
 
-def table_mapping(source: Path | MemoryTable, mapping: str = "") -> tuple[Answers, Path]:
+def table_mapping(source: Path | MemoryTable, mapping: str = "") -> tuple[ColumnMapping, Path]:
     """The column mapping in the TOML text `mapping`, or else beside the file, and its place for messages."""
     if isinstance(source, Path) and not mapping:
         place = answers_beside(source)
-        return parse_answers(read_mapping_file(place, is_needed=False), place), place
+        return parse_mapping(read_mapping_file(place, is_needed=False), place), place
     place = Path("`model.read(table, mapping='LINES')`")
-    return parse_answers(mapping.encode(), place), place
+    return parse_mapping(mapping.encode(), place), place
 
 
-def _time_columns(table: Table, schema: Schema, answers: Answers) -> list[_time_zones.TimeColumn]:
+def _time_columns(table: Table, schema: Schema, answers: ColumnMapping) -> list[_time_zones.TimeColumn]:
     """The file's columns of dates that the schema uses, also in expressions."""
     dates = (one.name for one in schema.columns if isinstance(one, NumberColumn) and one.unit == DATE)
     names = [answers.column.get(name, name) for name in dates]
@@ -283,7 +285,7 @@ def _with_declared_dates(table: Table, schema: Schema) -> Table:
     return replace(table, parsed=parsed)
 
 
-def _spellings(schema: Schema, answers: Answers) -> dict[str, dict[object, str]]:
+def _spellings(schema: Schema, answers: ColumnMapping) -> dict[str, dict[object, str]]:
     """`MemoryTable.spellings`: a number or boolean is the level that equals it, and among numbers True is 1."""
     found = {}
     for column in schema.columns:
@@ -362,7 +364,7 @@ def _draft(
 def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for_draft: bool = False) -> SiteTable:
     """Read the answers and all rows, with the hashes of the privacy unit."""
     place = options.answers or answers_beside(path)
-    text, answers = _load_mapping(place, is_needed=options.answers is not None)
+    text, answers = load_mapping(place, is_needed=options.answers is not None)
     if options.schema is not None:
         answers = _without_columns(answers, options.unoffered)
     if options.schema is not None and options.target:
@@ -394,7 +396,7 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
     )
 
 
-def _check_excluded(table: Table, schema: Schema, answers: Answers, excluded: Sequence[str]) -> None:
+def _check_excluded(table: Table, schema: Schema, answers: ColumnMapping, excluded: Sequence[str]) -> None:
     """Refuse to exclude a column that the file lacks, or that is read under one of the schema's names."""
     names = filter(None, (schema.target, *(column.name for column in schema.columns)))
     read_as = {table.column(own).name: name for name in names if table.has(own := answers.column.get(name, name))}
@@ -405,7 +407,7 @@ def _check_excluded(table: Table, schema: Schema, answers: Answers, excluded: Se
             raise DatasetError(f"column {name!r} is imported as {other}: give that name to --exclude")
 
 
-def known_columns(schema: Schema | None, answers: Answers, *named: str) -> tuple[str, ...]:
+def known_columns(schema: Schema | None, answers: ColumnMapping, *named: str) -> tuple[str, ...]:
     """The names that a file's header should have, by the schema, the column mapping and the command's options."""
     shared = (
         [] if schema is None else [schema.target, *(one.name for one in (*schema.columns, *schema.outcome_columns))]
@@ -420,7 +422,7 @@ def _with_doubts(message: str, table: Table) -> str:
     return ". ".join([message, *doubts])
 
 
-def _without_columns(answers: Answers, names: Container[str]) -> Answers:
+def _without_columns(answers: ColumnMapping, names: Container[str]) -> ColumnMapping:
     kept: dict[str, Any] = {
         key: {name: value for name, value in getattr(answers, key).items() if name not in names}
         for key in _BY_SCHEMA_COLUMN
@@ -445,7 +447,9 @@ def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
     return replace(site, table=used, left_out=whole.rows - used.rows, findings=tuple(findings), mapped_cells=cells)
 
 
-def check_privacy_unit(table: Table, schema: Schema | None, answers: Answers, *, is_found: bool) -> Iterator[Finding]:
+def check_privacy_unit(
+    table: Table, schema: Schema | None, answers: ColumnMapping, *, is_found: bool
+) -> Iterator[Finding]:
     """Report a privacy unit from `find_unit`, missing identifiers, and a unit that is also an input or the target."""
     if table.units is None:
         return
@@ -532,7 +536,7 @@ def _with_accepted_values(
         return site, findings
     lines = [line for one in serious for line in one.answers]
     text = with_lines(whole.answers_text, lines)
-    added = parse_answers("\n".join(lines).encode(), Path("the accepted values"))
+    added = parse_mapping("\n".join(lines).encode(), Path("the accepted values"))
     answers = replace(whole.answers, value=added.after(whole.answers).value)
     site = _select_rows(replace(whole, answers=answers, answers_text=text), schema)
     return site, site.check(schema).findings
@@ -596,10 +600,10 @@ def _check_advice(path: Path, options: TableOptions, *flags: str) -> str:
     return f"after `bflnode data schema {shlex.join(draft)}`, {check}"
 
 
-def _load_mapping(place: Path | StoredMapping, *, is_needed: bool) -> tuple[bytes, Answers]:
+def load_mapping(place: Path | StoredMapping, *, is_needed: bool) -> tuple[bytes, ColumnMapping]:
     """The text and the entries of a column mapping file, or of a dataset's stored mapping."""
     text = place.read() if isinstance(place, StoredMapping) else read_mapping_file(place, is_needed=is_needed)
-    return text, parse_answers(text, Path(str(place)))
+    return text, parse_mapping(text, Path(str(place)))
 
 
 def read_mapping_file(place: Path, *, is_needed: bool) -> bytes:

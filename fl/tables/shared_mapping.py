@@ -10,7 +10,7 @@ from bflnode.fl.data.samples import Shard
 from .checks._omitted_cells import NOTE
 from .checks.mapped_cells import entry_names, rare_cells, without_cells
 from .loading import prediction_mapping
-from .schemas.mapping import parse_answers
+from .schemas.mapping import parse_mapping
 from .schemas.schema import Schema
 from .values.table import MIN_PERSONS
 
@@ -21,7 +21,7 @@ def shared_mapping(dataset: Shard, schema: Schema) -> tuple[str, list[str]]:
     """The dataset's `prediction_mapping` without rare cells, and the names of the entries that had some."""
     mapping = prediction_mapping(dataset.answers, schema).encode()
     rare = rare_cells(dataset, mapping)
-    entries = parse_answers(mapping, Path("the stored column mapping"))
+    entries = parse_mapping(mapping, Path("the stored column mapping"))
     quotes_cells = bool(entries.value) or any(entries.reading.missing.values())
     return NOTE * quotes_cells + without_cells(mapping, rare).decode(), entry_names(rare)
 

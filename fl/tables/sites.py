@@ -22,7 +22,7 @@ from .draft.drafting import MAX_CODES, drafted, drafted_column, drafted_outcome,
 from .draft.semantics import is_record_identifier, with_limits
 from .schemas.columns import NumberColumn, SchemaColumn, comparable
 from .schemas.findings import rows_text
-from .schemas.mapping import NOTHING_ANSWERED, Answers, answers_beside
+from .schemas.mapping import NOTHING_ANSWERED, ColumnMapping, answers_beside
 from .schemas.persons import likely_persons
 from .schemas.schema import Schema
 from .schemas.schema_text import toml_key
@@ -120,7 +120,7 @@ def _warn_of_other_codes(table: Table, hinted: Schema, *, shares_file: bool) -> 
         return
     schema, answers = (
         replace(hinted, columns=columns),
-        Answers(column={} if table.has(hinted.target) else {hinted.target: ""}),
+        ColumnMapping(column={} if table.has(hinted.target) else {hinted.target: ""}),
     )
     text = (
         "%s: %s may have other codes than at the largest site: it %s. If they are swapped or shifted here, and not at "

@@ -147,7 +147,7 @@ def squared_distance(module: nn.Module, anchor: Mapping[str, torch.Tensor]) -> t
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Near:
+class ProximalObjective:
     """An objective: cross entropy, and `strength / 2` times the squared distance of a module's parameters from others.
 
     Attributes:
@@ -197,7 +197,7 @@ class Fit:
     @property
     def doubt(self) -> float | None:
         """Share of a label that goes to all classes alike; None if the objective isn't one that stacks know."""
-        if self.objective is cross_entropy or isinstance(self.objective, Near) or self.smoothing:
+        if self.objective is cross_entropy or isinstance(self.objective, ProximalObjective) or self.smoothing:
             return 0.0
         return DOUBT if self.objective is doubting else None
 
@@ -303,7 +303,7 @@ def _kind(one: Fit) -> tuple[object, ...] | None:
         (own.shape, own.device, is_trained)
         for own, is_trained in zip(parameters, _trained(one, parameters), strict=True)
     )
-    strength = one.objective.strength if isinstance(one.objective, Near) else None
+    strength = one.objective.strength if isinstance(one.objective, ProximalObjective) else None
     config = one.config
     return (
         layers,
@@ -454,7 +454,7 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     augment = shifted if one.config.shifts_images else None
     single_values = skipping_single_values(module) if order or (own_modes and 1 in course.sizes) else nullcontext()
     # The distance from an anchor in another memory layout would take half as long as the rest of a step.
-    anchors = [one.objective.anchor] if isinstance(one.objective, Near) else []
+    anchors = [one.objective.anchor] if isinstance(one.objective, ProximalObjective) else []
     with laid_out_for_training(nn.ModuleList([module, *anchors]), one.data.input_shape[1:]):
         with _round_optimiser(one, len(course.sizes)) as optimiser, single_values:
             losses: list[torch.Tensor] = []
@@ -523,7 +523,7 @@ def _fit_stack(fits: Sequence[Fit]) -> list[tuple[Losses, bool]]:
     truth = torch.from_numpy(labels).to(device)
     is_trained = _trained(ordered[0], dense_parameters(ordered[0].module) or ())
 
-    held = [one.objective for one in ordered if isinstance(one.objective, Near)]
+    held = [one.objective for one in ordered if isinstance(one.objective, ProximalObjective)]
     anchors = Stack.of([objective.anchor for objective in held]) if held else None
 
     width = _width(ordered[0])

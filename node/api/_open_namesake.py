@@ -3,11 +3,11 @@
 from bflnode.node.formatting import hex_digits
 
 from .learning_types import OPEN
-from .methods import Questions
+from .methods import NodeApi
 from .task_names import SharedName
 
 
-def only_open_task(reader: Questions, reference: str) -> SharedName | None:
+def only_open_task(reader: NodeApi, reference: str) -> SharedName | None:
     """The only open task among several with this name, whoever published them; otherwise None.
 
     A name that is also a task's number or the start of its id selects nothing here.
@@ -22,7 +22,7 @@ def only_open_task(reader: Questions, reference: str) -> SharedName | None:
     return SharedName(candidates[0], tuple(task for task in named if task is not candidates[0]))
 
 
-def open_namesake(reader: Questions, reference: str) -> SharedName | None:
+def open_namesake(reader: NodeApi, reference: str) -> SharedName | None:
     """`only_open_task` for a consent.
 
     Any member can reuse a name, so one requester must have published all of its tasks that were not cancelled.

@@ -61,7 +61,7 @@ class Trainer(TypedDict):
     task: NotRequired[str]
 
 
-class PrivacyTold(TypedDict):
+class PrivacySpent(TypedDict):
     """What an account's models have told of any of its samples; see docs/privacy.md."""
 
     epsilon: float
@@ -80,7 +80,7 @@ class SharedNoise(TypedDict):
     unconditional_epsilon: float
 
 
-class PrivacyBudget(PrivacyTold):
+class PrivacyBudget(PrivacySpent):
     """The same for a node's own account, with what it may still tell."""
 
     limit: float | None
@@ -155,7 +155,7 @@ class PrivacyStatus(TypedDict):
 
 
 class PrivacyContext(TypedDict):
-    """The chain facts and settings that privacy decisions depend on; see `node.privacy.context.Context`."""
+    """The chain facts and settings that privacy decisions depend on; see `node.privacy.context.GateContext`."""
 
     tasks: list[Json]
     limit: float
@@ -654,7 +654,7 @@ class Account(AccountLine):
     unbonding: int
     queue_position: int | None
     tasks: list[Participation]
-    privacy: PrivacyTold | None
+    privacy: PrivacySpent | None
     """None where its models were in no private task."""
     history: list[BalanceChange]
     next_nonce: NotRequired[int]

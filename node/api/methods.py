@@ -62,7 +62,7 @@ from .site_model_types import Verdict
 from .wait_types import PendingWork
 
 
-class Questions(Protocol):
+class NodeApi(Protocol):
     """The methods of JSON-RPC, on whatever answers them.
 
     Each raises `UnreachableError` where no node answers, and `RpcError` or, of a stopped node, `InspectionError` or

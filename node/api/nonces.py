@@ -10,7 +10,7 @@ from bflnode.consensus.codec.rejection import Reason
 
 from .chain_types import WaitingTransaction
 from .errors import RpcError
-from .methods import Questions
+from .methods import NodeApi
 
 Answer = TypeVar("Answer")
 
@@ -43,7 +43,7 @@ def _is_nonce_used(error: Exception) -> bool:
 
 
 def with_unused_nonce(
-    reader: Questions, nonce: int, attempt: Callable[[int], Answer], errors: tuple[type[Exception], ...]
+    reader: NodeApi, nonce: int, attempt: Callable[[int], Answer], errors: tuple[type[Exception], ...]
 ) -> Answer:
     """Call `attempt` with a nonce, and again with the account's next one while the nonce turns out to be used.
 

@@ -6,7 +6,7 @@ from bflnode.node.formatting import printable
 
 from .errors import QuestionError
 from .learning_types import TaskLine
-from .methods import Questions
+from .methods import NodeApi
 
 MAX_LISTED = 4
 """Tasks that a message lists."""
@@ -46,7 +46,7 @@ class SharedName:
         return f". Task {number} has the same name and has finished: use `{usage.format(number)}`"
 
 
-def shared_name(reader: Questions, reference: str) -> SharedName | None:
+def shared_name(reader: NodeApi, reference: str) -> SharedName | None:
     """The tasks that a reference names, if it is a shared name that selects one of them.
 
     None also for an invalid reference, which the caller's own query reports, and for a repeating genesis task.
@@ -67,13 +67,13 @@ def shared_name(reader: Questions, reference: str) -> SharedName | None:
     return SharedName(selected, others)
 
 
-def namesakes_of(reader: Questions, task: TaskLine) -> SharedName | None:
+def namesakes_of(reader: NodeApi, task: TaskLine) -> SharedName | None:
     """A task with the others that have its name; None if there are none."""
     others = tuple(one for one in reader.tasks() if one["name"] == task["name"] and one["id"] != task["id"])
     return SharedName(task, others) if others else None
 
 
-def name_in_use_warning(reader: Questions, name: str) -> str:
+def name_in_use_warning(reader: NodeApi, name: str) -> str:
     """The warning about publishing under a name that tasks already have; otherwise empty."""
     tasks = tuple(task for task in reader.tasks() if task["name"] == name)
     if not tasks:

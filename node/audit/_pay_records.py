@@ -12,7 +12,7 @@ from bflnode.consensus.codec.types import AccountId, Amount, Hash
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.store.membership import DECISIONS, AppliedDecision, lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, settled_key
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage, Valuation
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, ShapleyEvaluation, Stage
 from bflnode.consensus.store.tree import StateReader
 
 from .statement import task_statement
@@ -111,7 +111,7 @@ class TaskRecords:
         return task_statement(self.chain.genesis, self._state, self.task)["refund"]
 
     @cached_property
-    def valuation(self) -> Valuation | None:
+    def valuation(self) -> ShapleyEvaluation | None:
         """The contribution evaluation, once it has paid."""
         found = VALUATIONS.get(self._state, self.task.id)
         return found if found is not None and found.stage is Stage.DONE else None

@@ -20,7 +20,7 @@ from bflnode.consensus.economy.contribution import TOLERANCE, Coalition, agree, 
 from bflnode.consensus.economy.valuation import players
 from bflnode.consensus.rounds.groups.roster import recorded_source
 from bflnode.consensus.rounds.screening import context_for, measured_positions
-from bflnode.consensus.store.task_tables import Valuation
+from bflnode.consensus.store.task_tables import ShapleyEvaluation
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes, task_model
 from bflnode.fl.recipes import RecipeError
 from bflnode.node.task_profile import defines_inputs
@@ -297,7 +297,7 @@ class AggregationAudit(_Audit):
 class ValueAudit(_Audit):
     """The losses that one contract was valued by."""
 
-    valuation: Valuation
+    valuation: ShapleyEvaluation
     rounds: tuple[SettledRound, ...]
     terms: Terms | None = None
 

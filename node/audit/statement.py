@@ -9,7 +9,7 @@ from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import MOST_MEDIAN_SAMPLES, Exclusion, SettledRound, Task
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, Amount, Hash
-from bflnode.consensus.economy.division import earning_positions, expected_division, is_by_worth, pay_of
+from bflnode.consensus.economy.division import earning_positions, expected_division, pay_of, pays_by_shapley
 from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.registration import is_expelled
@@ -62,7 +62,7 @@ class RoundTotals:
         for settled in rounds:
             self.rounds = settled.slot.number
             self.paid_rounds += settled.reward > 0
-            if is_by_worth(task.terms):
+            if pays_by_shapley(task.terms):
                 self.reserved += expected_division(task.specification, task.terms, settled).reserved
             if settled.aggregation is not None:
                 self.keys[settled.aggregation.aggregator].aggregation_fees += settled.aggregator_income

@@ -18,7 +18,7 @@ from bflnode.consensus.codec.types import AccountId, Amount, Hash
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.store.membership import REMOVED
 from bflnode.consensus.store.tables import SETTLED, settled_key
-from bflnode.consensus.store.task_tables import Valuation
+from bflnode.consensus.store.task_tables import ShapleyEvaluation
 from bflnode.consensus.store.tree import StateReader
 from bflnode.storage.chain_store import ChainStore
 
@@ -135,7 +135,7 @@ class BlockCredits:
             amounts["pay for evaluating contributions to"] = valuation.centre_income
         yield Payout(task, amounts, earliest_ms)
 
-    def _has_last_judgement(self, valuation: Valuation) -> bool:
+    def _has_last_judgement(self, valuation: ShapleyEvaluation) -> bool:
         bodies = (one.body for one in self.block.transactions if one.sender == valuation.judgements[-1].account)
         return any(isinstance(body, TaskJudge) and body.value == valuation.value for body in bodies)
 
@@ -145,7 +145,7 @@ def _changes_committees(block: Block) -> bool:
     return any(action.kind in COMMITTEE_ACTIONS for decision in decisions for action in decision.actions)
 
 
-def _has_quorum(valuation: Valuation) -> bool:
+def _has_quorum(valuation: ShapleyEvaluation) -> bool:
     if not valuation.judgements:
         return False
     committee = ValidatorSet(valuation.committee)

@@ -10,7 +10,7 @@ from bflnode.node.p2p.network import PeerId
 
 
 @dataclass(frozen=True, slots=True)
-class Outlets:
+class DriverCallbacks:
     """Where the driver's results go.
 
     Attributes:

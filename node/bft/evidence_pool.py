@@ -26,7 +26,7 @@ _log = logging.getLogger(__name__)
 SUFFIX = ".evidence"
 
 
-class Accusations:
+class EvidencePool:
     """What this node has to say against others; every method raises StorageError where the disk is at fault."""
 
     def __init__(self, directory: Path, chain: Chain, key: AccountKey, submit: Callable[[Transaction], None]) -> None:

@@ -12,7 +12,7 @@ from bflnode.consensus.chain.genesis import Parameters
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.tables import Attendance
-from bflnode.consensus.tendermint.votes import VoteBook, votes_in
+from bflnode.consensus.tendermint.votes import HeightVoteSet, votes_in
 
 CHANCES = 10
 """How often, before it is jailed, a validator that is in no commit is waited for: hostile proposers don't wait."""
@@ -34,7 +34,7 @@ class DecidedVotes:
         """
         self.validators = validators
         self._last = commit
-        self._book = VoteBook(validators)
+        self._book = HeightVoteSet(validators)
         # The commit's first: of who signed several things only two are kept, and a commit must stay one.
         for vote in (*self.votes_in(commit), *votes):
             self._book.add(vote)

@@ -50,7 +50,7 @@ def is_in_vain(
     return is_for_proposal and leader not in connected and validators.is_quorum(validators.weight_of(connected))
 
 
-class Gathering:
+class QuorumWait:
     """Whether a node that has just started waits for others."""
 
     def __init__(self) -> None:

@@ -10,12 +10,12 @@ import trio
 
 from bflnode.consensus.codec.types import MAX_VALIDATORS
 from bflnode.consensus.tendermint.machine import Machine
-from bflnode.consensus.tendermint.messages import MAX_MISSING_VOTES, AgreementStatus
+from bflnode.consensus.tendermint.messages import MAX_MISSING_VOTES, ConsensusStatus
 from bflnode.node.p2p.messages import CERTIFICATES, PROPOSALS, STATUS, Certificate
 from bflnode.node.p2p.network import PeerId
 from bflnode.node.p2p.transport.rate_limits import Rate, RateLimits
 
-from .callbacks import Outlets
+from .callbacks import DriverCallbacks
 
 BUSY_STATUS_S = 1.0
 """How often a node that waits for a decision tells some peers what it has: never before half of a vote's time-out."""
@@ -40,10 +40,10 @@ ANSWERS = {
 it takes from us: to say again and again that one has nothing costs nothing, and sixty peers that did took all time."""
 
 
-class Statuses:
+class StatusExchange:
     """Tells peers where this node is, and answers theirs."""
 
-    def __init__(self, outlets: Outlets, machine: Callable[[], Machine], vote_timeout_ms: int) -> None:
+    def __init__(self, outlets: DriverCallbacks, machine: Callable[[], Machine], vote_timeout_ms: int) -> None:
         """For `machine`, that of the current height, whose votes wait for `vote_timeout_ms`."""
         self._outlets = outlets
         self._machine = machine
@@ -55,7 +55,7 @@ class Statuses:
         """A new height has begun: everybody may ask again."""
         self._answered_s.clear()
 
-    def answer(self, status: AgreementStatus, sender: PeerId) -> None:
+    def answer(self, status: ConsensusStatus, sender: PeerId) -> None:
         """Send a peer what it lacks at this height, with many votes in one message, or tell it that it is behind."""
         machine, now_s = self._machine(), trio.current_time()
         if status.height > machine.height or now_s < self._answered_s.get(sender, 0.0) + ANSWER_PAUSE_S:

@@ -33,7 +33,7 @@ from bflnode.node.p2p.relays import Relays
 from bflnode.node.p2p.transport.rate_limits import Rate, RateLimits
 from bflnode.storage.failpoints import Operation, after, before
 
-from .driver import AgreementDriver
+from .driver import ConsensusDriver
 from .mempool import Lane, Mempool, NoRoomError, by_priority
 
 _log = logging.getLogger(__name__)
@@ -92,7 +92,7 @@ class TransactionRelay:
         network: Network,
         peers: Peers,
         mempool: Mempool,
-        agreement: AgreementDriver,
+        agreement: ConsensusDriver,
         turn_s: float = 0.0,
         relays: Relays | None = None,
         *,

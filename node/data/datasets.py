@@ -227,7 +227,7 @@ class Summary:
         return ""
 
 
-class DataSets:
+class DatasetFiles:
     """The data sets of one home."""
 
     def __init__(self, first: Path, folder: Path | None = None) -> None:

@@ -35,7 +35,7 @@ FOR_LATER_TASKS = "; for a task that was published later, add the data to the ne
 
 
 @dataclass(frozen=True, slots=True)
-class Learnt:
+class DataRequirements:
     """What a task learns, as far as data have to fit it.
 
     Attributes:
@@ -58,7 +58,7 @@ class Learnt:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Source:
+class DataSource:
     """Where the own data is; at most one of the first two is given.
 
     Attributes:
@@ -86,7 +86,7 @@ class Source:
     _input_shape: tuple[int, int, int] | None = None
 
 
-def tasks_of(genesis: Genesis, manifests: Iterable[bytes] = ()) -> tuple[Learnt, ...]:
+def tasks_of(genesis: Genesis, manifests: Iterable[bytes] = ()) -> tuple[DataRequirements, ...]:
     """The data requirements of the genesis tasks, given the manifests that are available.
 
     Raises:
@@ -95,12 +95,14 @@ def tasks_of(genesis: Genesis, manifests: Iterable[bytes] = ()) -> tuple[Learnt,
     known = {manifest_of([content]).id: content for content in manifests if content}
     rules = rules_of(genesis.edition)
     return tuple(
-        learnt_by(entry.specification, terms_in_force(entry.terms, rules), known.get(manifest_id(entry.terms), b""))
+        data_requirements(
+            entry.specification, terms_in_force(entry.terms, rules), known.get(manifest_id(entry.terms), b"")
+        )
         for entry in genesis.founding_tasks
     )
 
 
-def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: bytes = b"") -> Learnt:
+def data_requirements(specification: TaskSpecification, terms: Terms | None, manifest: bytes = b"") -> DataRequirements:
     """The data requirements of a task whose terms are in force; `manifest` has its manifest, if available.
 
     Raises:
@@ -108,9 +110,9 @@ def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: b
     """
     profile = task_profile(specification, terms)
     if not (profile.takes_imported_data or (manifest and terms is not None and terms.has_loop_module)):
-        return Learnt(specification.name, None, ())
+        return DataRequirements(specification.name, None, ())
     if profile.trains_module and terms is not None and not manifest:
-        return Learnt(specification.name, None, terms.class_names, needs_import=True)
+        return DataRequirements(specification.name, None, terms.class_names, needs_import=True)
     try:
         model = task_model(specification.architecture, manifest)
     except UnknownArchitecture as error:
@@ -121,23 +123,25 @@ def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: b
         return learnt_by_loop(specification.name, model.manifest.loop)
     stated = model.manifest.preprocessing.with_version(input_version(terms))
     if terms is None:
-        return Learnt(specification.name, model.network, (), preprocessing=stated)
+        return DataRequirements(specification.name, model.network, (), preprocessing=stated)
     blob = plain_manifest_id(terms)
     names = terms.class_names if blob == NO_BLOB else model.manifest.class_names or terms.class_names
     preprocessing = stated if manifest or blob == NO_BLOB else None
-    return Learnt(specification.name, model.network, names, terms.schema, blob, preprocessing)
+    return DataRequirements(specification.name, model.network, names, terms.schema, blob, preprocessing)
 
 
-def learnt_by_module(task: str, module: ModuleSpec) -> Learnt:
+def learnt_by_module(task: str, module: ModuleSpec) -> DataRequirements:
     """The data requirements of a recipe without `load_data`: those of a built-in network with its shape and classes."""
-    return Learnt(task, _network_like(module.input_shape, module.classes), module.class_names, needs_import=True)
+    return DataRequirements(
+        task, _network_like(module.input_shape, module.classes), module.class_names, needs_import=True
+    )
 
 
-def learnt_by_loop(task: str, loop: ModuleSpec) -> Learnt:
+def learnt_by_loop(task: str, loop: ModuleSpec) -> DataRequirements:
     """The data requirements of a recipe with its own `train`: none, unless it lacks `load_data`."""
     if loop.loads_data:
-        return Learnt(task, None, ())
-    return Learnt(task, _network_like(loop.input_shape, loop.scores), loop.labels, needs_import=True)
+        return DataRequirements(task, None, ())
+    return DataRequirements(task, _network_like(loop.input_shape, loop.scores), loop.labels, needs_import=True)
 
 
 def _network_like(input_shape: Sequence[int], classes: int) -> Architecture | None:
@@ -147,7 +151,7 @@ def _network_like(input_shape: Sequence[int], classes: int) -> Architecture | No
         return None
 
 
-def own_folder(source: Source, tasks: Sequence[Learnt]) -> FolderDataset | None:
+def own_folder(source: DataSource, tasks: Sequence[DataRequirements]) -> FolderDataset | None:
     """The source as a folder dataset, if it is `folder:PATH`, or a folder and all tasks are recipes.
 
     Raises:
@@ -170,7 +174,7 @@ def own_folder(source: Source, tasks: Sequence[Learnt]) -> FolderDataset | None:
         raise HomeError(str(error)) from error
 
 
-def load_options(source: Source, task: Learnt | None) -> datasets.LoadOptions:
+def load_options(source: DataSource, task: DataRequirements | None) -> datasets.LoadOptions:
     """How to read a source, for a task if there is one.
 
     Raises:
@@ -202,7 +206,7 @@ def load_options(source: Source, task: Learnt | None) -> datasets.LoadOptions:
 
 
 def read_own_data(
-    source: Source, tasks: Sequence[Learnt], tests: Sequence[Path], hint: str, progress: Progress
+    source: DataSource, tasks: Sequence[DataRequirements], tests: Sequence[Path], hint: str, progress: Progress
 ) -> tuple[Shard | None, str | None, tuple[str, ...]]:
     """Read the own data, if any is given, find the task that it fits, and what it calls the task's classes.
 
@@ -260,7 +264,7 @@ def read_shard(path: Path) -> Shard:
         raise HomeError(str(error)) from error
 
 
-def fitting_task(shard: Shard, tasks: Sequence[Learnt], place: str, hint: str = "") -> str:
+def fitting_task(shard: Shard, tasks: Sequence[DataRequirements], place: str, hint: str = "") -> str:
     """Name of the first task whose model takes this data.
 
     Raises:
@@ -293,7 +297,7 @@ def fitting_task(shard: Shard, tasks: Sequence[Learnt], place: str, hint: str = 
     )
 
 
-def _task_for(tasks: Sequence[Learnt], class_names: tuple[str, ...] | None) -> Learnt | None:
+def _task_for(tasks: Sequence[DataRequirements], class_names: tuple[str, ...] | None) -> DataRequirements | None:
     """The task for which data is read: the first with as many classes as are named.
 
     Raises:

@@ -6,7 +6,13 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from bflnode.consensus.chain.screen_records import CONFUSED, NO_REPORT, ScreenedUpdate
-from bflnode.consensus.chain.specification import PERMILLE, STRATEGY_RULES, Combination, TaskSpecification, Weighting
+from bflnode.consensus.chain.specification import (
+    PERMILLE,
+    STRATEGY_RULES,
+    AggregationFunctionId,
+    TaskSpecification,
+    Weighting,
+)
 from bflnode.consensus.chain.task import SettledClient, SettledRound, held_classes
 from bflnode.consensus.chain.terms import (
     FOURTH_TRAINING_VERSION,
@@ -151,7 +157,7 @@ class JointSource:
         """None if the site's update is not in the last output, or entered it by a rule that is not linear."""
         settled, specification = self.settled, self.specification
         position = self._totals.positions.get(self.account)
-        if position is None or specification.combination is not Combination.MEAN or optimiser_of(self.terms):
+        if position is None or specification.combination is not AggregationFunctionId.MEAN or optimiser_of(self.terms):
             return None
         own, verdict = settled.clients[position], self.verdict
         assert own.revealed is not None, "its update was aggregated"

@@ -5,13 +5,13 @@ from pathlib import Path
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.support.text_file import TextFileError, read_text
-from bflnode.fl.tables.schemas.mapping import MAX_BYTES, Answers, parse_answers
+from bflnode.fl.tables.schemas.mapping import MAX_BYTES, ColumnMapping, parse_mapping
 from bflnode.storage.durable import atomic_file
 
 _TITLE = "# Column mapping file for {name}. The node never sends it to other members.\n"
 
 
-def add_answers(path: Path, lines: Iterable[str]) -> Answers:
+def add_answers(path: Path, lines: Iterable[str]) -> ColumnMapping:
     """Add lines to a file of answers, or begin one; what stands there stays.
 
     Raises:
@@ -21,7 +21,7 @@ def add_answers(path: Path, lines: Iterable[str]) -> Answers:
         before = read_text(path, MAX_BYTES) if path.exists() else _TITLE.format(name=path.stem)
         separator = "" if before.endswith("\n") or not before else "\n"
         content = before + separator + "".join(f"{line}\n" for line in lines)
-        answers = parse_answers(content.encode(), path)
+        answers = parse_mapping(content.encode(), path)
         with atomic_file(path, is_private=True) as file:
             file.write(content.encode())
     except OSError as error:

@@ -6,14 +6,14 @@ from pathlib import Path
 
 from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.tables.schemas.columns import comparable
-from bflnode.fl.tables.schemas.mapping import parse_answers
+from bflnode.fl.tables.schemas.mapping import parse_mapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import NotDerivableError, derivation, listed
 from bflnode.fl.tables.views.roles import names_outside, offered
 from bflnode.node.config.home import HomeError
 
 from .datasets import TABLE
-from .ingest import Source
+from .ingest import DataSource
 
 
 class NoDictionaryError(DatasetError):
@@ -21,13 +21,13 @@ class NoDictionaryError(DatasetError):
 
 
 def with_offered_columns(
-    source: Source,
+    source: DataSource,
     replaced: Shard | None,
     *,
     is_chosen: bool,
     recorded: Collection[str] = (),
     withheld: Collection[str] = (),
-) -> tuple[Source, list[str]]:
+) -> tuple[DataSource, list[str]]:
     """A source with the offered columns of its data dictionary, if it has one, and warnings.
 
     Args:
@@ -68,13 +68,13 @@ def with_offered_columns(
         kept = offered(kept, exclude=new)
     unoffered = {column.name for column in schema.columns}
     if replaced is not None and before is not None:  # its mapping was checked against the whole dictionary
-        mapping = parse_answers(replaced.answers, Path("the stored column mapping"))
+        mapping = parse_mapping(replaced.answers, Path("the stored column mapping"))
         unoffered = unoffered.union(mapping.column, mapping.factor, mapping.offset, mapping.value)
     unoffered -= {column.name for column in kept.columns}
     return replace(source, table=replace(source.table, schema=kept, unoffered=frozenset(unoffered))), warnings
 
 
-def for_founding_task(source: Source, schema: Schema | None, place: str) -> Source:
+def for_founding_task(source: DataSource, schema: Schema | None, place: str) -> DataSource:
     """`with_offered_columns` for a new home, whose table must serve the founding task.
 
     Args:

@@ -50,7 +50,7 @@ THIS_NODE = "this node"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Patient:
+class InspectedNode:
     """The node that is looked at.
 
     Attributes:

@@ -14,7 +14,7 @@ from bflnode.fl.support.dependencies import is_installed
 from bflnode.fl.support.devices import VISIBLE_VARIABLE, DeviceUse, visible_gpus
 from bflnode.node.workers import device_jobs
 
-from .checks import THIS_NODE, Check, Patient, failed, ok, warning
+from .checks import THIS_NODE, Check, InspectedNode, failed, ok, warning
 
 PROBE_TIMEOUT_S = 120.0
 """Importing torch from a slow disk and creating a CUDA context take well under a minute."""
@@ -25,7 +25,7 @@ ADVICE = (
 )
 
 
-def device_checks(patient: Patient) -> list[Check]:
+def device_checks(patient: InspectedNode) -> list[Check]:
     """Which device trains, and why."""
     training, trainer = patient.configuration.training, patient.trainer
     if not training.enabled:

@@ -50,7 +50,7 @@ from bflnode.node.p2p.transport.tunnel import ProxyError, open_tunnel
 from bflnode.node.runtime.health import Cause
 from bflnode.node.sync.peer_access import NOT_A_MEMBER
 
-from .checks import THIS_NODE, Check, CheckResult, Patient, failed, ok, warning
+from .checks import THIS_NODE, Check, CheckResult, InspectedNode, failed, ok, warning
 from .machine import machine_checks
 
 CONNECT_TIMEOUT_S = 5.0
@@ -74,7 +74,7 @@ STOP_COPY = "find the other machine that runs with a copy of this key and stop i
 
 def patient_of(
     home: Home, running: chain_types.Network | None, findings: Sequence[chain_types.Finding] | None = None
-) -> Patient:
+) -> InspectedNode:
     """What is known of a node.
 
     Args:
@@ -99,7 +99,7 @@ def patient_of(
         peers=0,
         max_peers=configuration.p2p.max_peers,
     )
-    return Patient(
+    return InspectedNode(
         home=home,
         configuration=configuration,
         genesis=genesis,
@@ -113,7 +113,7 @@ def patient_of(
     )
 
 
-async def examine(patient: Patient, addresses: Sequence[str]) -> list[Check]:
+async def examine(patient: InspectedNode, addresses: Sequence[str]) -> list[Check]:
     """Make all checks.
 
     Args:
@@ -192,7 +192,7 @@ class _Visitor:
 # This machine
 
 
-def _listening_checks(patient: Patient, targets: Sequence[str]) -> list[Check]:
+def _listening_checks(patient: InspectedNode, targets: Sequence[str]) -> list[Check]:
     p2p = patient.configuration.p2p
     undialable = undialable_address_warnings(stated_address(p2p))
     checks = [warning("address", THIS_NODE, *text.rpartition(": ")[::2]) for text in undialable]
@@ -229,7 +229,7 @@ def _is_loopback_address(address: str) -> bool:
         return True
 
 
-async def _own_port_checks(patient: Patient, network: Network) -> list[Check]:
+async def _own_port_checks(patient: InspectedNode, network: Network) -> list[Check]:
     """Whether the running node can be dialled at the addresses that it tells its peers."""
     assert patient.running is not None
     checks = []
@@ -253,7 +253,7 @@ async def _own_port_checks(patient: Patient, network: Network) -> list[Check]:
 
 
 def _announced_members(
-    patient: Patient, members: Mapping[PeerId, MemberNode], targets: Sequence[str]
+    patient: InspectedNode, members: Mapping[PeerId, MemberNode], targets: Sequence[str]
 ) -> list[MemberNode]:
     """The members with an address that are not among the targets; the disconnected ones come first."""
     covered = {patient.peer_id, *(address.rpartition("/")[2] for address in targets)}
@@ -262,7 +262,7 @@ def _announced_members(
     return [node for node in nodes if node.address and node.status is KeyStatus.CURRENT]
 
 
-async def _examine_announced(patient: Patient, network: Network, node: MemberNode) -> list[Check]:
+async def _examine_announced(patient: InspectedNode, network: Network, node: MemberNode) -> list[Check]:
     """A node can work without a peer that is not configured, so only a second user of its own key is a failure."""
     checks = []
     if node.first_address not in ("", node.address):
@@ -273,7 +273,9 @@ async def _examine_announced(patient: Patient, network: Network, node: MemberNod
     return checks
 
 
-async def _examine_configured(patient: Patient, network: Network, address: str, node: MemberNode | None) -> list[Check]:
+async def _examine_configured(
+    patient: InspectedNode, network: Network, address: str, node: MemberNode | None
+) -> list[Check]:
     """Examine a configured address, or the one that its member has announced since."""
     if node is None or node.address == address:
         return await examine_peer(patient, network, address)
@@ -287,7 +289,7 @@ async def _examine_configured(patient: Patient, network: Network, address: str, 
     return [moved, *await examine_peer(patient, network, node.address)]
 
 
-async def examine_peer(patient: Patient, network: Network, address: str) -> list[Check]:
+async def examine_peer(patient: InspectedNode, network: Network, address: str) -> list[Check]:
     """Look at one peer, step by step until something is wrong."""
     try:
         _, peer = parse_address(address)
@@ -308,7 +310,7 @@ async def examine_peer(patient: Patient, network: Network, address: str) -> list
     return [*checks, *await _ask(patient, network, address, peer)]
 
 
-def _bans_here(patient: Patient, address: str, *targets: str) -> list[Check]:
+def _bans_here(patient: InspectedNode, address: str, *targets: str) -> list[Check]:
     return [
         failed(
             "banned-here",
@@ -321,7 +323,7 @@ def _bans_here(patient: Patient, address: str, *targets: str) -> list[Check]:
     ]
 
 
-async def _own_address_check(patient: Patient, host: str, port: int, address: str) -> Check:
+async def _own_address_check(patient: InspectedNode, host: str, port: int, address: str) -> Check:
     """This node's own peer id: a slip, or a copy of this home that runs while this one is stopped."""
     found = [] if patient.running is not None else await _reach(patient, host, port, address)
     if not any(check.name == "network-key" and check.verdict is CheckResult.OK for check in found):
@@ -330,7 +332,7 @@ async def _own_address_check(patient: Patient, host: str, port: int, address: st
     return failed("key", address, text, STOP_COPY)
 
 
-async def _reach(patient: Patient, host: str, port: int, address: str) -> list[Check]:
+async def _reach(patient: InspectedNode, host: str, port: int, address: str) -> list[Check]:
     """Connect as the node does: directly, through the proxy, or through the proxy after a direct attempt."""
     proxy = patient.proxy
     if proxy is None or not proxy.applies_to(host, port):
@@ -350,7 +352,7 @@ async def _reach(patient: Patient, host: str, port: int, address: str) -> list[C
     return [ok("proxy", address, f"the proxy {proxy} connects to port {port}"), check]
 
 
-async def _reach_directly(patient: Patient, host: str, port: int, address: str) -> list[Check]:
+async def _reach_directly(patient: InspectedNode, host: str, port: int, address: str) -> list[Check]:
     """DNS, TCP and the private network's key."""
     try:
         family = FAMILIES.get(address.split("/")[1], socket.AF_UNSPEC)
@@ -390,7 +392,7 @@ def _unreachable(address: str, port: int, error: OSError) -> Check:
     return failed("tcp", address, f"no connection: {error}", "check the address, and this machine's network")
 
 
-def _greeting_check(patient: Patient, address: str, greeting: Greeting) -> Check:
+def _greeting_check(patient: InspectedNode, address: str, greeting: Greeting) -> Check:
     """Whether both nodes are in the same private network, or in none."""
     name = "network-key"
     has_key = patient.network_key is not None
@@ -417,7 +419,7 @@ def _greeting_check(patient: Patient, address: str, greeting: Greeting) -> Check
             return failed(name, address, text, "ask its operator for the key, and set p2p.private_key_file")
 
 
-async def _ask(patient: Patient, network: Network, address: str, peer: PeerId) -> list[Check]:
+async def _ask(patient: InspectedNode, network: Network, address: str, peer: PeerId) -> list[Check]:
     """Shake hands, and compare versions, chains and clocks."""
     try:
         await network.dial(address)
@@ -452,7 +454,7 @@ async def _handshake_failure(network: Network, address: str, peer: PeerId, error
     return failed("handshake", address, str(error), "look at its log")
 
 
-def _compare(patient: Patient, address: str, found: AboutAnswer, clock_ms: int) -> list[Check]:
+def _compare(patient: InspectedNode, address: str, found: AboutAnswer, clock_ms: int) -> list[Check]:
     ours, theirs = patient.about, found.about
     checks = []
     fault = version_fault(ours, theirs)
@@ -479,7 +481,7 @@ def _compare(patient: Patient, address: str, found: AboutAnswer, clock_ms: int) 
     return checks
 
 
-def _clock_check(patient: Patient, address: str, offset_ms: int) -> Check:
+def _clock_check(patient: InspectedNode, address: str, offset_ms: int) -> Check:
     tolerance_ms = patient.genesis.parameters.clock_tolerance_ms
     text = f"its clock is {abs(offset_ms) / 1000:.1f} s {'ahead of' if offset_ms > 0 else 'behind'} this machine's"
     advice = "synchronise both clocks with NTP (`timedatectl status`)"
@@ -494,7 +496,7 @@ def _clock_check(patient: Patient, address: str, offset_ms: int) -> Check:
 # What the running node knows
 
 
-def _peer_checks(patient: Patient, targets: Sequence[str]) -> list[Check]:
+def _peer_checks(patient: InspectedNode, targets: Sequence[str]) -> list[Check]:
     if patient.running is None:
         return []
     info = patient.running
@@ -527,7 +529,7 @@ def warning_checks(warnings: Sequence[chain_types.Finding]) -> list[Check]:
     return [warning(one["cause"], one["whose"], one["text"], one["remedy"]) for one in warnings]
 
 
-def _own_checks(patient: Patient) -> list[Check]:
+def _own_checks(patient: InspectedNode) -> list[Check]:
     """What the running node finds wrong with itself, but for what was looked at here."""
     if patient.findings is None:
         return []

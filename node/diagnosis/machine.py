@@ -23,7 +23,7 @@ from bflnode.storage._free_space import UNLIMITED_BYTES, free_bytes
 from bflnode.storage.errors import StorageError
 from bflnode.storage.home_lock import find_holder, running_pid
 
-from .checks import THIS_NODE, Check, CheckResult, Patient, failed, ok, warning
+from .checks import THIS_NODE, Check, CheckResult, InspectedNode, failed, ok, warning
 from .congestion import congestion_checks
 from .data_faults import data_faults, recipe_access
 from .devices import device_checks
@@ -39,7 +39,7 @@ FILES_BESIDE_CONNECTIONS = 256
 """Files that a node has open beside its connections: LevelDB's tables, logs, the trainer's."""
 
 
-def machine_checks(patient: Patient) -> list[Check]:
+def machine_checks(patient: InspectedNode) -> list[Check]:
     """Run all of these checks."""
     state = "runs" if patient.running is not None else "is stopped: doctor dials its peers with the node's identity"
     return [
@@ -81,7 +81,7 @@ def _proxy_checks(configuration: Configuration) -> Iterator[Check]:
         yield warning("proxy", THIS_NODE, str(error), 'set p2p.proxy to an HTTP proxy, or to "none"')
 
 
-def _notification_checks(patient: Patient) -> Iterator[Check]:
+def _notification_checks(patient: InspectedNode) -> Iterator[Check]:
     """Sends nothing. A running node reports its failed deliveries among its warnings."""
     sender, faults = Sender(patient.home, patient.configuration, ""), read_outbox(patient.home).faults
     for receiver in patient.configuration.notifications.receivers:
@@ -97,7 +97,7 @@ def _notification_checks(patient: Patient) -> Iterator[Check]:
             yield warning("notifications", THIS_NODE, *faults[receiver])
 
 
-def _files_check(patient: Patient) -> Check:
+def _files_check(patient: InspectedNode) -> Check:
     """Whether the system lets the node open as many files as it may have connections."""
     running = patient.running
     limits = _running_node_file_limits(patient.home) if running else resource.getrlimit(resource.RLIMIT_NOFILE)

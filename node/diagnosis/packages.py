@@ -5,10 +5,10 @@ from collections.abc import Iterator
 from bflnode.fl.support.dependencies import REINSTALL_PAIR, installed_version, is_installed, version_conflict
 from bflnode.node.data.task_dependencies import validation_obstacle
 
-from .checks import THIS_NODE, Check, Patient, failed, ok, warning
+from .checks import THIS_NODE, Check, InspectedNode, failed, ok, warning
 
 
-def torch_checks(patient: Patient) -> list[Check]:
+def torch_checks(patient: InspectedNode) -> list[Check]:
     """Whether torch and torchvision fit each other, or else whether this node can do without them."""
     if not is_installed("torch"):
         text = "not installed: this node validates, but cannot train networks or compute their prototypes and losses"
@@ -22,7 +22,7 @@ def torch_checks(patient: Patient) -> list[Check]:
     return [ok("torch", THIS_NODE, f"torch {torch} with torchvision {installed_version('torchvision')}")]
 
 
-def _founding_task_checks(patient: Patient) -> Iterator[Check]:
+def _founding_task_checks(patient: InspectedNode) -> Iterator[Check]:
     """Validators cannot decline the tasks of the genesis. These are warnings, because a task may have ended."""
     for task in patient.genesis.tasks:
         if obstacle := validation_obstacle(task.specification, task.terms):

@@ -14,12 +14,12 @@ from bflnode.storage.errors import InUseError, StorageError
 from bflnode.storage.home_lock import lock_to_read
 from bflnode.storage.signer_wal import signed_height
 
-from .checks import THIS_NODE, Check, Patient, failed, warning
+from .checks import THIS_NODE, Check, InspectedNode, failed, warning
 
 NAME = "stored-chain"
 
 
-def stored_copy_checks(patient: Patient) -> list[Check]:
+def stored_copy_checks(patient: InspectedNode) -> list[Check]:
     """The checks for a stopped home's missing chain or results. Only `chain check --models` hashes its models."""
     home = patient.home
     try:
@@ -35,7 +35,7 @@ def stored_copy_checks(patient: Patient) -> list[Check]:
         return [failed(NAME, THIS_NODE, *str(error).rpartition(": ")[::2])]
 
 
-def _gaps(patient: Patient, store: ChainStore) -> Iterator[Check]:
+def _gaps(patient: InspectedNode, store: ChainStore) -> Iterator[Check]:
     home, height = patient.home, store.tip().height
     if height + 1 < (signed := signed_height(home.signer_wal)) < MAX_HEIGHT:
         text = f"this key has signed height {signed}, but the chain here ends with block {height}"

@@ -37,7 +37,7 @@ from bflnode.node.workers.worker_protocol import AgreementJob, AgreementResult
 from bflnode.storage.errors import StorageError
 
 from . import _auto_cancel
-from .context import Tools
+from .context import DutyContext
 from .errors import CannotFulfilError
 from .failures import error_line, is_disk_failure
 from .models import fetch_sum_task
@@ -89,7 +89,7 @@ class SiteComparison:
     def __init__(
         self,
         chain: Chain,
-        tools: Tools,
+        tools: DutyContext,
         runner: DutyRunner,
         relay: TransactionRelay,
         names: Callable[[], Mapping[str, str]],

@@ -14,7 +14,7 @@ import trio
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.home import HomeError
 from bflnode.node.workers._causes import Cause
-from bflnode.node.workers.trainer import JobError, TrainerError
+from bflnode.node.workers.trainer import JobError, WorkerError
 from bflnode.storage.errors import QuotaError
 
 from .errors import DatasetUnusableError
@@ -90,7 +90,7 @@ async def with_retries(job: SiteJob, run: Callable[[], Awaitable[Result]]) -> Re
     for _ in range(MAX_TRIES - 1):
         try:
             return await run()
-        except TrainerError as error:
+        except WorkerError as error:
             if choose_action(job, error, has_tries_left=True) is not Action.RETRY:
                 raise
             _log.warning("%s starts again: %s", job.value, error)
@@ -102,4 +102,4 @@ def _job_cause(error: Exception) -> Cause | None:
     """None for an error outside the worker."""
     if isinstance(error, JobError):
         return error.cause
-    return Cause.LOST_PROCESS if isinstance(error, TrainerError) else None
+    return Cause.LOST_PROCESS if isinstance(error, WorkerError) else None

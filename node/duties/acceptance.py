@@ -31,7 +31,7 @@ from bflnode.node.workers.trainer import JobError
 from bflnode.node.workers.worker_protocol import MatrixJob, PublicProbe
 from bflnode.storage.blob_store import BlobStore
 
-from .context import Tools, look_at_data
+from .context import DutyContext, read_local_data
 from .errors import CannotFulfilError, DatasetUnusableError
 from .models import approved_recipe, check_model, fetch_method, fetch_task_model
 from .waiting import sharing_of
@@ -40,7 +40,7 @@ from .waiting import sharing_of
 class Acceptance:
     """Accepts tasks for one validator."""
 
-    def __init__(self, tools: Tools) -> None:
+    def __init__(self, tools: DutyContext) -> None:
         self._tools = tools
 
     async def accept(self, duty: AcceptTask) -> TaskAccept:
@@ -72,7 +72,9 @@ class Acceptance:
         """A validator that has to run the task's recipe needs the owner's approval, and a model that builds."""
         if (approved := await approved_recipe(self._tools, duty.task, model)) is not None:
             recipes = RecipeStore(self._tools.open_gate().store.home)
-            await look_at_data(duty.specification, partial(recipes.require_built, approved.installation), may_hang=True)
+            await read_local_data(
+                duty.specification, partial(recipes.require_built, approved.installation), may_hang=True
+            )
 
     async def _try_prototypes(self, duty: AcceptTask, model: TaskModel) -> None:
         """Run the recipe on the probe set: a validator that accepts may become the task's aggregator."""

@@ -14,19 +14,19 @@ import trio
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.duties import Train
-from bflnode.node.privacy.gate import Plan
+from bflnode.node.privacy.gate import ReleasePlan
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.worker_protocol import JointModel
 
-from .context import Work, look_at_data
+from .context import DutyHandler, read_local_data
 from .label_check import label_job
 from .models import fetch_task_model
 
 _log = logging.getLogger(__name__)
 
 
-class BaseChoice(Work):
+class BaseChoice(DutyHandler):
     """The choices of one account."""
 
     async def chosen(self, duty: Train) -> Train:
@@ -44,7 +44,7 @@ class BaseChoice(Work):
         used = {entry.base for entry in self._tools.journal.attempts(duty.slot) if entry.model}
         return next((base for base in bases if base.hex() in used), None)
 
-    def _has_new_data(self, duty: Train, plan: Plan) -> bool:
+    def _has_new_data(self, duty: Train, plan: ReleasePlan) -> bool:
         """Whether the site's last update of an earlier round is from another version of its dataset."""
         entries = reversed(self._gate.ledger.entries(duty.slot.task.hex()))
         last = next((one for one in entries if one.event is Event.MODEL and one.round < duty.slot.number), None)
@@ -53,7 +53,7 @@ class BaseChoice(Work):
     async def _best(self, duty: Train, bases: tuple[BlobId, ...]) -> BlobId:
         tools, specification, number = self._tools, duty.specification, duty.slot.number
         context, task = self._task(duty.slot.task, specification, duty.terms)
-        plan = await look_at_data(specification, partial(self._gate.plan_model, context, task, number))
+        plan = await read_local_data(specification, partial(self._gate.plan_model, context, task, number))
         if not (duty.is_newcomer or await trio.to_thread.run_sync(self._has_new_data, duty, plan)):
             return duty.base
         model = await fetch_task_model(tools, specification, duty.terms)

@@ -23,15 +23,15 @@ from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.support.threads import ordered_map
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.data.datasets import DataSets, data_salt
+from bflnode.node.data.datasets import DatasetFiles, data_salt
 from bflnode.node.data.recipes import RecipeFailedError
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.p2p.peers import Peers
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.gate import Gate, Plan
+from bflnode.node.privacy.gate import Gate, ReleasePlan
 from bflnode.node.state.journal import Journal
-from bflnode.node.sync.exchange import Exchange
+from bflnode.node.sync.exchange import BlobExchange
 from bflnode.node.sync.file_guard import FileGuard
 from bflnode.node.workers.trainer import JobRunner
 from bflnode.storage.blob_files import stage
@@ -49,13 +49,13 @@ _SCRATCH_NAME = re.compile(r"\w+-(?P<task>[0-9a-f]{32})-(?P<number>\d+)-\d+\.saf
 
 
 @dataclass(frozen=True, slots=True)
-class Tools:
+class DutyContext:
     """What the work is done with."""
 
     chain_id: ChainId
     key: AccountKey
     blobs: BlobStore
-    exchange: Exchange
+    exchange: BlobExchange
     peers: Peers
     trainer: JobRunner
     journal: Journal
@@ -68,7 +68,7 @@ class Tools:
     """Folder of data besides `shard`; see `data.datasets`."""
     gate: Gate | None = None
     """Releases everything that is derived from the data; by default that of the journal's home."""
-    context: Callable[[], Context] = Context
+    context: Callable[[], GateContext] = GateContext
     """The chain facts and settings for the gate, as of now."""
     update_scale: float = 1.0
     """The setting `training.update_scale`."""
@@ -99,7 +99,7 @@ class Tools:
         """A path for a job's output that no other task or attempt uses."""
         return self.scratch / f"{purpose}-{slot.task.hex()[:32]}-{slot.number}-{slot.attempt}.safetensors"
 
-    def discard_scratch(self, context: Context) -> None:
+    def discard_scratch(self, context: GateContext) -> None:
         """Delete what killed jobs of finished rounds have left. Recent files stay: a job may outlive its round."""
         with disk_errors(self.scratch, "removing unfinished files"):
             for path in self.scratch.glob("*.safetensors*"):
@@ -120,7 +120,9 @@ class Tools:
         return Gate(DatasetStore(home, self.shard, self.sets))
 
 
-async def look_at_data(specification: TaskSpecification, look: Callable[[], Seen], *, may_hang: bool = False) -> Seen:
+async def read_local_data(
+    specification: TaskSpecification, look: Callable[[], Seen], *, may_hang: bool = False
+) -> Seen:
     """Read the node's own files for a task, in a thread; raises `DatasetUnusableError` if they cannot be used.
 
     With `may_hang`, cancellation does not wait for the thread, so that a recipe cannot keep the node from stopping.
@@ -132,16 +134,16 @@ async def look_at_data(specification: TaskSpecification, look: Callable[[], Seen
         raise kind(f"cannot take part in task {specification.name!r}: {error}") from error
 
 
-class Work:
+class DutyHandler:
     """Work on an account's duties.
 
     Attributes:
         data: what it trains on.
     """
 
-    def __init__(self, tools: Tools) -> None:
+    def __init__(self, tools: DutyContext) -> None:
         self._tools = tools
-        self.data = DataSets(tools.shard, tools.sets)
+        self.data = DatasetFiles(tools.shard, tools.sets)
         self._gate = tools.open_gate()
         try:
             tools.scratch.mkdir(parents=True, exist_ok=True)
@@ -154,7 +156,7 @@ class Work:
             return repeatable
         return await asked(lambda: self._tools.key.derive_salt(purpose, self._tools.chain_id, slot.to_bytes()))
 
-    def _task(self, task: Hash, specification: TaskSpecification, terms: Terms | None) -> tuple[Context, TaskView]:
+    def _task(self, task: Hash, specification: TaskSpecification, terms: Terms | None) -> tuple[GateContext, TaskView]:
         """The gate's context, and in it the task of a duty."""
         context = self._tools.context()
         known = context.task(task.hex()) or TaskView(task, specification, terms)
@@ -163,7 +165,7 @@ class Work:
     def _old_salt(self, task: Hash) -> Callable[[], Hash]:
         return partial(data_salt, self._tools.key, self._tools.chain_id, task)
 
-    async def _release(self, task: TaskView, plan: Plan, path: Path) -> BlobId:
+    async def _release(self, task: TaskView, plan: ReleasePlan, path: Path) -> BlobId:
         """Pass a file that was derived from a dataset through the gate, and only then into the blob store."""
         context, task = self._task(task.id, task.specification, task.terms)
 
@@ -177,7 +179,7 @@ class Work:
             finally:
                 path.unlink(missing_ok=True)
 
-        return await look_at_data(task.specification, release)
+        return await read_local_data(task.specification, release)
 
     async def _path(self, blob: BlobId) -> Path:
         """The file of a blob; the first time it is read and checked, which takes a while for large ones."""

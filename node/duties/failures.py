@@ -27,7 +27,7 @@ from bflnode.consensus.rounds.duties import (
 )
 from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
 from bflnode.consensus.store.tree import StateReader
-from bflnode.node.workers.trainer import JobError, TrainerError
+from bflnode.node.workers.trainer import JobError, WorkerError
 from bflnode.node.workers.worker_protocol import RefusalReason
 from bflnode.storage.errors import MissingError, QuotaError, StorageError
 
@@ -212,6 +212,6 @@ def _remedy(error: BaseException | None) -> str:
         return 'check the GPU with `nvidia-smi`, lower training.parallel_jobs, or set training.device to "auto"'
     if isinstance(error, JobError) and error.reason is not RefusalReason.OUT_OF_MEMORY:
         return "correct the cause in the error; trainer.log in the home's run folder has the traceback"
-    if isinstance(error, TrainerError):
+    if isinstance(error, WorkerError):
         return "if memory ran out (`journalctl -k`), free some, or lower training.parallel_jobs"
     return ""

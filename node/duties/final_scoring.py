@@ -42,7 +42,7 @@ from bflnode.node.privacy.outputs.final_scores import (
     site_files,
     site_task,
 )
-from bflnode.node.privacy.outputs.label_warnings import _DATASET_PREFIX, record_warning, remedy_text
+from bflnode.node.privacy.outputs.label_warnings import DATASET_PREFIX, record_warning, remedy_text
 from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
 from bflnode.node.privacy.outputs.personal_models import copy_model
 from bflnode.node.privacy.outputs.repeated_rows import has_repeated_rows, scores_without_verdict
@@ -57,16 +57,16 @@ from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.node.workers.aggregation_jobs import stored_memory
 from bflnode.node.workers.job_files import combined_model, remove_results, write_result
-from bflnode.node.workers.trainer import Trainer
+from bflnode.node.workers.trainer import WorkerHandle
 from bflnode.node.workers.worker_protocol import Candidate, Memory, SiteScoreJob
 from bflnode.storage.task_archives import MissingArchiveError
 
 from ._failure_policy import SiteJob, with_retries
 from ._previous_task import previous_task
-from .context import Tools
+from .context import DutyContext
 from .errors import DatasetUnusableError
 from .failures import error_line, is_disk_failure
-from .local_baseline import Controls, baseline_installation
+from .local_baseline import BaselineTrainer, baseline_installation
 from .models import approved_recipe, fetch_task_model
 from .scoring import MAX_PAUSE_S, PAUSE_S
 
@@ -92,7 +92,9 @@ class FinalScorer:
         scoring: the task whose models are being scored now, if any.
     """
 
-    def __init__(self, chain: Chain, tools: Tools, background: Trainer | None, controls: Controls | None) -> None:
+    def __init__(
+        self, chain: Chain, tools: DutyContext, background: WorkerHandle | None, controls: BaselineTrainer | None
+    ) -> None:
         self._chain, self._tools = chain, tools
         self._background, self._controls = background, controls
         self.scoring: Task | None = None
@@ -173,7 +175,7 @@ class FinalScorer:
                 is_complete &= await self._score_finally(task)
         return is_complete
 
-    async def _score_early(self, task: Task, controls: Controls) -> bool:
+    async def _score_early(self, task: Task, controls: BaselineTrainer) -> bool:
         """Score the federated models, unless the baseline is about to finish; False if that has to be tried again."""
         self._done.discard(task.id)
         if task.id in self._done_early or controls.schedule.is_awaited(task.id):
@@ -268,7 +270,7 @@ class FinalScorer:
 
     def _warn_of_labels(self, files: SiteFiles, finding: str) -> None:
         """Only the operator is told: the task is over, and nothing that the node sends depends on the finding."""
-        task, dataset, text = files.part.task, files.dataset, _DATASET_PREFIX.format(files.dataset) + finding
+        task, dataset, text = files.part.task, files.dataset, DATASET_PREFIX.format(files.dataset) + finding
         slot = Slot(task.id, files.part.round, 0)
         is_new = record_warning(self._store.home, slot, files.version, text, dataset=dataset)
         if is_new and not are_labels_confirmed(self._store, dataset, files.version):

@@ -4,9 +4,9 @@ Every method takes a duty and returns the body of its transaction. All of them c
 found in the blob store and the journal.
 """
 
-from .client import ClientWork
-from .validator import ValidatorWork
+from .client import ClientDuties
+from .validator import ValidatorDuties
 
 
-class DutyWork(ClientWork, ValidatorWork):
+class DutyWork(ClientDuties, ValidatorDuties):
     """Does the duties of one account: who is a validator may be a client as well."""

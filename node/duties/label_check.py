@@ -26,9 +26,9 @@ from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.data.joint_model import JointSource, report_for
 from bflnode.node.exception_groups import unwrapped_errors
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
-from bflnode.node.privacy.gate import Plan
+from bflnode.node.privacy.gate import ReleasePlan
 from bflnode.node.privacy.outputs.label_warnings import (
-    _DATASET_PREFIX,
+    DATASET_PREFIX,
     LATER_UNPAID_RISK,
     UNPAID_RISK,
     clear_warning,
@@ -37,11 +37,11 @@ from bflnode.node.privacy.outputs.label_warnings import (
 )
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import task_profile
-from bflnode.node.workers.trainer import TrainerError
+from bflnode.node.workers.trainer import WorkerError
 from bflnode.node.workers.worker_protocol import JointModel, LabelJob
 from bflnode.storage.errors import MissingError, QuotaError, StorageError
 
-from .context import Tools, Work, look_at_data
+from .context import DutyContext, DutyHandler, read_local_data
 from .models import approved_recipe, fetch_task_model
 
 _log = logging.getLogger(__name__)
@@ -55,10 +55,10 @@ MAX_DOWNLOAD_S = 5.0
 POLL_S = 0.2
 
 
-class LabelChecking(Work):
+class LabelChecking(DutyHandler):
     """The label checks of one account. Methods raise `CannotFulfilError` if the gate refuses."""
 
-    def __init__(self, tools: Tools) -> None:
+    def __init__(self, tools: DutyContext) -> None:
         super().__init__(tools)
         self._locks: dict[bytes, trio.Lock] = defaultdict(trio.Lock)  # a training may outlive its attempt
 
@@ -97,7 +97,7 @@ class LabelChecking(Work):
                         await self._check(duty, source)
             except trio.TooSlowError:
                 _log.warning("learning round %d: the label check is skipped, to meet the deadline", duty.slot.number)
-            except (TrainerError, MissingError, QuotaError, Rejection) as error:
+            except (WorkerError, MissingError, QuotaError, Rejection) as error:
                 _log.warning("learning round %d: the label check is skipped: %s", duty.slot.number, error)
 
     async def report(self, slot: Slot) -> int:
@@ -134,8 +134,8 @@ class LabelChecking(Work):
     async def _check(self, duty: Train, source: JointSource) -> None:
         specification = duty.specification
         context, task = self._task(duty.slot.task, specification, duty.terms)
-        plan = await look_at_data(specification, partial(self._gate.plan_model, context, task, duty.slot.number))
-        version = await look_at_data(specification, partial(self._gate.store.recipe_version, plan.entry.dataset))
+        plan = await read_local_data(specification, partial(self._gate.plan_model, context, task, duty.slot.number))
+        version = await read_local_data(specification, partial(self._gate.store.recipe_version, plan.entry.dataset))
         if await trio.to_thread.run_sync(are_labels_confirmed, self._gate.store, plan.entry.dataset, version):
             _log.info("learning round %d: the operator has confirmed the labels", duty.slot.number)
             return
@@ -151,12 +151,12 @@ class LabelChecking(Work):
             return
         if found.fails and (peers := source.in_cluster(duty.base)) and (joint := await self._fetch(duty, peers)):
             found = found.after(await self._tools.trainer.run(await label_job(self._tools, duty, model, joint, plan)))
-        await look_at_data(specification, partial(self._tell_operator, duty, model, plan, version, found))
+        await read_local_data(specification, partial(self._tell_operator, duty, model, plan, version, found))
         if self._is_report_wanted(duty.slot):
             report = report_for(found)  # a pass is recorded too: the missing report discloses it
             entry = replace(plan.entry, event=Event.LABEL_CHECK, cost=None, note=str(report))
             context, task = self._task(duty.slot.task, specification, duty.terms)
-            await look_at_data(specification, partial(self._gate.release, context, task, entry))
+            await read_local_data(specification, partial(self._gate.release, context, task, entry))
 
     async def _fetch(self, duty: Train, source: JointSource) -> JointModel | None:
         with trio.move_on_after(MAX_DOWNLOAD_S) as limit:
@@ -165,7 +165,7 @@ class LabelChecking(Work):
             return None
         return await trio.to_thread.run_sync(source.model, lambda blob: str(self._tools.blobs.path(blob)))
 
-    def _tell_operator(self, duty: Train, model: TaskModel, plan: Plan, version: str, found: LabelCheck) -> None:
+    def _tell_operator(self, duty: Train, model: TaskModel, plan: ReleasePlan, version: str, found: LabelCheck) -> None:
         plan.require_unchanged()
         if not found.fails:
             clear_warning(self._gate.store.home, duty.slot.task)
@@ -174,7 +174,7 @@ class LabelChecking(Work):
         names = module.class_names if module else ()
         if not (names or (module and module.loads_data)):
             names = summary(plan.path).class_names
-        text = _DATASET_PREFIX.format(plan.entry.dataset) + finding_text(found, names)
+        text = DATASET_PREFIX.format(plan.entry.dataset) + finding_text(found, names)
         if self._is_report_wanted(duty.slot):
             forecast = UNPAID_RISK
         elif takes_label_reports(self._round(duty.slot)):
@@ -186,7 +186,9 @@ class LabelChecking(Work):
             _log.warning("learning round %d of task %r: %s: %s", slot.number, duty.specification.name, text, remedy)
 
 
-async def label_job(tools: Tools, duty: Train, model: TaskModel, joint: JointModel, plan: Plan) -> LabelJob:
+async def label_job(
+    tools: DutyContext, duty: Train, model: TaskModel, joint: JointModel, plan: ReleasePlan
+) -> LabelJob:
     """The job that applies a model to the labelled training data of a plan."""
     specification = duty.specification
     job = LabelJob(specification.architecture, joint, str(plan.path), tools.device, manifest_bytes(model))
@@ -194,7 +196,7 @@ async def label_job(tools: Tools, duty: Train, model: TaskModel, joint: JointMod
         return job
     recipe = await approved_recipe(tools, duty.slot.task, model, plan.entry.dataset)
     assert recipe is not None, "code to approve is a recipe"
-    data = await look_at_data(specification, partial(recipe_input, plan.path))
+    data = await read_local_data(specification, partial(recipe_input, plan.path))
     timeout_s = specification.deadlines.commit_ms / 1000
     recipe = replace(recipe, round=duty.slot.number, timeout_s=timeout_s, rounds=specification.rounds)
     return replace(job, data_path=str(data), recipe=recipe)

@@ -48,7 +48,7 @@ from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import baseline_training, task_profile
 from bflnode.node.tasks.task_file import DEFAULTS
 from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.trainer import JOB_TASK, Trainer, TrainerStatus
+from bflnode.node.workers.trainer import JOB_TASK, WorkerHandle, WorkerStatus
 from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, TrainJob, TrainResult
 from bflnode.node.workers.worker_start import set_idle_priority
 from bflnode.storage.durable import is_present, matching_paths
@@ -58,7 +58,7 @@ from ._failure_policy import Action, SiteJob, choose_action, with_retries
 from .added_epochs import with_loop_epochs
 from .baseline_schedule import BaselineSchedule
 from .client import training_job
-from .context import Tools
+from .context import DutyContext
 from .failures import Retries, error_line, is_disk_failure
 from .models import approved_recipe, fetch_task_model
 
@@ -91,7 +91,7 @@ class Trained:
     terms: Terms | None = None
 
 
-class Controls:
+class BaselineTrainer:
     """Trains the local-only baselines and evaluates received models, one round at a time.
 
     Attributes:
@@ -99,7 +99,11 @@ class Controls:
     """
 
     def __init__(
-        self, tools: Tools, trainer: Trainer, test_set: Path | None, has_one_gpu: Callable[[], bool] = lambda: False
+        self,
+        tools: DutyContext,
+        trainer: WorkerHandle,
+        test_set: Path | None,
+        has_one_gpu: Callable[[], bool] = lambda: False,
     ) -> None:
         self._tools = tools
         self._trainer = trainer
@@ -127,7 +131,7 @@ class Controls:
         """Whether a round of the task is waiting or being measured."""
         return task in self.schedule
 
-    def running_job(self) -> TrainerStatus | None:
+    def running_job(self) -> WorkerStatus | None:
         """The job that trains a baseline now. The final scores use the same trainer."""
         status = self._trainer.status()
         return status if status.job == TrainJob.__name__ and status.task else None

@@ -32,7 +32,7 @@ from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.used_data import is_awaited, require_present
 from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
-from bflnode.node.privacy.gate import Plan
+from bflnode.node.privacy.gate import ReleasePlan
 from bflnode.node.privacy.outputs.pending_personalisation import (
     PendingFile,
     PendingPersonalisation,
@@ -59,7 +59,7 @@ from bflnode.node.workers.worker_protocol import (
 from bflnode.storage.errors import StorageError
 
 from ._failure_policy import Action, SiteJob, choose_action, with_retries
-from .context import Tools, Work, look_at_data
+from .context import DutyContext, DutyHandler, read_local_data
 from .errors import CannotFulfilError
 from .failures import Retries, is_disk_failure
 from .models import approved_recipe, fetch_task_model
@@ -75,10 +75,10 @@ MANIFEST_PATIENCE_S = 20.0
 """How long a restored home asks its peers for a task's manifest. Other tasks' rounds wait meanwhile."""
 
 
-class Personaliser(Work):
+class Personaliser(DutyHandler):
     """Finishes the pending rounds of one site."""
 
-    def __init__(self, tools: Tools) -> None:
+    def __init__(self, tools: DutyContext) -> None:
         super().__init__(tools)
         self._retries = Retries()
         self._store = self._gate.store
@@ -96,7 +96,7 @@ class Personaliser(Work):
         """Why rounds are postponed, for the owner only; otherwise empty."""
         return "; ".join(self._retries.problems)
 
-    async def note(self, task: TaskView, slot: Slot, plan: Plan, job: TrainJob, result: TrainResult) -> None:
+    async def note(self, task: TaskView, slot: Slot, plan: ReleasePlan, job: TrainJob, result: TrainResult) -> None:
         """Make a finished training job's round pending. If that is refused, delete all that the job has written.
 
         Raises:
@@ -132,7 +132,7 @@ class Personaliser(Work):
 
         with trio.CancelScope(shield=True):
             async with self._locks[task.id]:
-                await look_at_data(task.specification, store)
+                await read_local_data(task.specification, store)
                 self._rounds[task.id] = slot.number
                 self._retries.clear(task.id)
 

@@ -18,17 +18,17 @@ from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.node.workers.trainer import JobError
 from bflnode.node.workers.worker_protocol import ScoreJob
 
-from .context import Tools, Work, look_at_data
+from .context import DutyContext, DutyHandler, read_local_data
 from .failures import error_line
 from .models import approved_recipe, fetch_task_model
 
 _log = logging.getLogger(__name__)
 
 
-class Reporting(Work):
+class Reporting(DutyHandler):
     """The reports of one account. Methods raise `CannotFulfilError` if the gate refuses."""
 
-    def __init__(self, tools: Tools) -> None:
+    def __init__(self, tools: DutyContext) -> None:
         super().__init__(tools)
         self._reporter = Reporter(self._gate, tools.chain_id, tools.key.account)
         self._masking = MaskingClient(self._gate, tools.chain_id, tools.key.account)
@@ -59,20 +59,20 @@ class Reporting(Work):
             return b""
         context, task = self._task(duty.slot.task, duty.specification, duty.terms)
         async with self._lock:
-            return await look_at_data(
+            return await read_local_data(
                 duty.specification, lambda: self._reporter.mask(context, task, duty, self._masking.secret(duty.slot))
             )
 
     async def _score(self, duty: Train) -> None:
         await self._tools.exchange.fetch(duty.scored, max_bytes=duty.specification.model_bytes)
         context, task = self._task(duty.slot.task, duty.specification, duty.terms)
-        planned = await look_at_data(duty.specification, partial(self._reporter.plan, context, task, duty.slot))
+        planned = await read_local_data(duty.specification, partial(self._reporter.plan, context, task, duty.slot))
         found = await self._tools.trainer.run(await self._job(duty, planned))
         if found.obstacle:
             raise NoReportError(found.obstacle)
         context, task = self._task(duty.slot.task, duty.specification, duty.terms)
         submit = partial(self._reporter.submit, context, task, planned, found.samples, found.value)
-        await look_at_data(duty.specification, submit)
+        await read_local_data(duty.specification, submit)
 
     async def _job(self, duty: Train, planned: ReportPlan) -> ScoreJob:
         tools, specification, selection = self._tools, duty.specification, selection_of(duty.terms)
@@ -92,7 +92,7 @@ class Reporting(Work):
             return job
         recipe = await approved_recipe(tools, duty.slot.task, model, planned.plan.entry.dataset)
         assert recipe is not None, "the task's model has one"
-        data = await look_at_data(specification, partial(recipe_input, Path(job.data_path)))
+        data = await read_local_data(specification, partial(recipe_input, Path(job.data_path)))
         recipe = replace(
             recipe,
             round=duty.slot.number - 1 if selection.trains else 1,

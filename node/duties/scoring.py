@@ -39,11 +39,11 @@ from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import Personalisation, task_profile
 from bflnode.node.workers.aggregation_jobs import stored_memory
-from bflnode.node.workers.trainer import Trainer
+from bflnode.node.workers.trainer import WorkerHandle
 from bflnode.node.workers.worker_protocol import CompareJob, CompareResult
 
 from ._failure_policy import SiteJob, with_retries
-from .context import Tools
+from .context import DutyContext
 from .failures import error_line, is_disk_failure
 
 _log = logging.getLogger(__name__)
@@ -74,7 +74,9 @@ class Scorer:
         scoring: the task that is being evaluated.
     """
 
-    def __init__(self, chain: Chain, tools: Tools, background: Trainer | None, test_set: Path | None = None) -> None:
+    def __init__(
+        self, chain: Chain, tools: DutyContext, background: WorkerHandle | None, test_set: Path | None = None
+    ) -> None:
         self._chain = chain
         self._tools = tools
         self._gate = tools.open_gate()

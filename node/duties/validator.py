@@ -32,7 +32,7 @@ from bflnode.consensus.store.tables import round_of
 from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.node.exception_groups import unwrapped_errors
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
-from bflnode.node.privacy.gate import Plan
+from bflnode.node.privacy.gate import ReleasePlan
 from bflnode.node.privacy.owner._binding import choose_dataset, require_usable
 from bflnode.node.privacy.owner._node_registration import registered_dataset
 from bflnode.node.state.privacy_ledger import Event
@@ -61,7 +61,7 @@ from bflnode.node.workers.worker_protocol import (
 )
 from bflnode.storage.errors import MissingError, QuotaError
 
-from .context import Tools, Work, look_at_data
+from .context import DutyContext, DutyHandler, read_local_data
 from .errors import DatasetUnusableError
 from .models import approved_recipe, fetch_method, fetch_task_model, fetch_update_check
 from .precomputation import Computed, Precomputations
@@ -94,10 +94,10 @@ MAX_SAMPLES_BYTES = 256 * 1024 * 1024
 """Largest probe set or published probe that is fetched."""
 
 
-class ValidatorWork(Work):
+class ValidatorDuties(DutyHandler):
     """Does what an account owes as a member of the committee, and as an aggregator."""
 
-    def __init__(self, tools: Tools) -> None:
+    def __init__(self, tools: DutyContext) -> None:
         super().__init__(tools)
         self._aggregated: AggregateBody | None = None
         self._aggregated_in_s = 0.0
@@ -118,7 +118,7 @@ class ValidatorWork(Work):
         seed = await self.derive_salt("probe-samples", slot)
         context, task = self._task(slot.task, specification, None)
 
-        def prepare() -> Plan:
+        def prepare() -> ReleasePlan:
             gate = self._gate
             if task.participant is not None or gate.ledger.binding(task.key) is not None:
                 name = registered_dataset(gate, context, task, self._old_salt(task.id))
@@ -131,7 +131,7 @@ class ValidatorWork(Work):
             plan = gate.plan_probe(context, task, choice.dataset, slot.number)
             return replace(plan, entry=replace(plan.entry, note=choice.note))
 
-        plan = await look_at_data(specification, prepare)
+        plan = await read_local_data(specification, prepare)
         await self._tools.trainer.run(OwnProbeJob(str(plan.path), seed, specification.psi, str(output)))
         return await self._release(task, plan, output)
 

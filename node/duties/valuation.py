@@ -30,7 +30,7 @@ from bflnode.node.workers.coalition_jobs import UnusableError, all_files, coalit
 from bflnode.node.workers.round_schemes import round_scheme
 from bflnode.storage.errors import from_os_error
 
-from .context import Tools
+from .context import DutyContext
 from .errors import CannotFulfilError
 from .models import approved_recipe, check_model, fetch_method, fetch_task_model
 
@@ -47,10 +47,10 @@ TASKS_REMEMBERED = 4
 """Tasks whose losses are remembered, for a duty that is done again and for the judge who was the computing centre."""
 
 
-class Valuer:
+class ShapleyEvaluator:
     """Computes and judges losses for one account."""
 
-    def __init__(self, tools: Tools) -> None:
+    def __init__(self, tools: DutyContext) -> None:
         self._tools = tools
         self._found: dict[Hash, dict[Coalition, int]] = {}
 

@@ -15,11 +15,11 @@ from bflnode.consensus.rounds.availability import has_quorum_voted
 from bflnode.consensus.store.tables import current_validators, round_of
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.wait_types import DownloadProgress, FileDownload
-from bflnode.node.sync.exchange import Exchange
+from bflnode.node.sync.exchange import BlobExchange
 from bflnode.node.sync.scheduling import Progress
 from bflnode.node.sync.sharing import MAX_PARTNERS, Sharing
 
-from .context import Tools
+from .context import DutyContext
 
 STARTED_FACTOR = 3
 """A download that has started may be quiet this many times longer: a lossy link stalls, and a shared one speeds up."""
@@ -31,7 +31,7 @@ MAX_MARGIN_SHARE = 0.4
 """The most of a short phase that the margin takes."""
 
 
-def sharing_of(tools: Tools, author: AccountId, size_bytes: int = 0) -> Sharing | None:
+def sharing_of(tools: DutyContext, author: AccountId, size_bytes: int = 0) -> Sharing | None:
     """How this node shares the download of a blob that all validators need; None if it is not one of them."""
     validators = () if tools.state is None else current_validators(tools.state()).accounts
     fetchers = [account for account in validators if account != author]
@@ -71,7 +71,7 @@ class Patience:
 
 
 async def fetch_in_time(
-    exchange: Exchange, blobs: Sequence[BlobId], fetch: Callable[[int], Awaitable[None]], patience: Patience
+    exchange: BlobExchange, blobs: Sequence[BlobId], fetch: Callable[[int], Awaitable[None]], patience: Patience
 ) -> None:
     """Run `fetch` for each index of `blobs`, and cancel the remaining calls when none can finish in time.
 
@@ -138,13 +138,13 @@ class RoundWait:
     uploaded_bytes: int
 
 
-def round_waits(state: StateReader, exchange: Exchange) -> list[RoundWait]:
+def round_waits(state: StateReader, exchange: BlobExchange) -> list[RoundWait]:
     """One entry for each running round. Call it on the event loop."""
     rounds = (round_of(state, task.id) for task in open_tasks(state))
     return [_round_wait(current, exchange) for current in rounds if current is not None]
 
 
-def _round_wait(current: LearningRound, exchange: Exchange) -> RoundWait:
+def _round_wait(current: LearningRound, exchange: BlobExchange) -> RoundWait:
     revealed = {one.account: one.revealed for one in current.clients if one.is_candidate and one.revealed is not None}
     updates = tuple(
         _update_transfer(account, update.model, update.size, exchange)
@@ -155,14 +155,14 @@ def _round_wait(current: LearningRound, exchange: Exchange) -> RoundWait:
     return RoundWait(current.slot, current.phase, _awaited(current), updates, uploaded_bytes)
 
 
-def _update_transfer(account: AccountId, blob: BlobId, size_bytes: int, exchange: Exchange) -> UpdateTransfer:
+def _update_transfer(account: AccountId, blob: BlobId, size_bytes: int, exchange: BlobExchange) -> UpdateTransfer:
     progress = exchange.progress(blob)
     if progress is None:
         return UpdateTransfer(account, size_bytes)
     return UpdateTransfer(account, **_progress_json(progress))
 
 
-def file_downloads(exchange: Exchange) -> list[FileDownload]:
+def file_downloads(exchange: BlobExchange) -> list[FileDownload]:
     """The downloads of models and other large files, for `status`. Call it on the event loop."""
     return [
         {"id": blob.hex(), "is_paused": exchange.is_paused(blob), **_progress_json(progress)}

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from math import ceil
 
-from bflnode.fl.simulation.population import Cohort
+from bflnode.fl.simulation.population import SimulatedClients
 from bflnode.fl.train.settings import epochs_for_steps
 
 from .file import Training
@@ -22,7 +22,7 @@ class LocalSteps:
         is_pooled: whether one client has all data. It processes as many samples as all clients would together.
     """
 
-    cohort: Cohort
+    cohort: SimulatedClients
     training: Training
     minimum: int
     method_minimum: int

@@ -31,8 +31,8 @@ from .file import ExperimentError
 if TYPE_CHECKING:
     from multiprocessing.sharedctypes import Synchronized
 
-    from bflnode.fl.simulation.client_round import ClientJob, ClientResult, Player
-    from bflnode.fl.simulation.population import Cohort
+    from bflnode.fl.simulation.client_round import ClientJob, ClientResult, ClientRunner
+    from bflnode.fl.simulation.population import SimulatedClients
     from bflnode.fl.simulation.recipe_round import RecipePlayer
 
 _log = logging.getLogger(__name__)
@@ -73,10 +73,10 @@ class _Closing:
         self.close()
 
 
-class SamePool(_Closing):
+class InProcessPool(_Closing):
     """Plays in this process."""
 
-    def __init__(self, population: "Cohort") -> None:
+    def __init__(self, population: "SimulatedClients") -> None:
         runtime.set_threads(1)
         self._player = _player_for(population)
 
@@ -93,7 +93,7 @@ class ProcessPool(_Closing):
     The processes take the machine's GPUs in turn.
     """
 
-    def __init__(self, population: "Cohort", workers: int, device: str = "auto") -> None:
+    def __init__(self, population: "SimulatedClients", workers: int, device: str = "auto") -> None:
         make_gpu_checks_fork_safe()
         runtime.preload()
         self._workers = workers
@@ -132,7 +132,7 @@ class ProcessPool(_Closing):
 class RayPool(_Closing):
     """Actors on a Ray cluster; the data goes to each machine once."""
 
-    def __init__(self, population: "Cohort", workers: int, address: str, device: str = "auto") -> None:
+    def __init__(self, population: "SimulatedClients", workers: int, address: str, device: str = "auto") -> None:
         ray = _import_ray()
         local = address == LOCAL_RAY
         # A cluster obeys whoever reaches it: by itself Ray would open the one it starts to the machine's network.
@@ -203,7 +203,7 @@ class RayPool(_Closing):
         _log.warning("a worker of the Ray cluster was lost, %d remain: %s", len(self._actors), error)
 
 
-def make_pool(population: "Cohort", workers: int, ray_address: str | None, device: str = "auto") -> Pool:
+def make_pool(population: "SimulatedClients", workers: int, ray_address: str | None, device: str = "auto") -> Pool:
     """The pool for so many workers.
 
     Raises:
@@ -218,7 +218,7 @@ def make_pool(population: "Cohort", workers: int, ray_address: str | None, devic
             return ProcessPool(population, workers, device)
         except (OSError, NotImplementedError) as error:
             _log.warning("continuing with --jobs 1: worker processes need a writable /dev/shm and pipes (%s)", error)
-    return SamePool(population)
+    return InProcessPool(population)
 
 
 def _prevent_metadata_queries() -> None:
@@ -245,8 +245,8 @@ def _actor_resources(workers: int, gpus: int) -> dict[str, float]:
     return {"num_cpus": 0, "num_gpus": 10_000 // math.ceil(workers / gpus) / 10_000}
 
 
-def _player_for(cohort: "Cohort") -> "Player | RecipePlayer":
-    from bflnode.fl.simulation.client_round import Player
+def _player_for(cohort: "SimulatedClients") -> "ClientRunner | RecipePlayer":
+    from bflnode.fl.simulation.client_round import ClientRunner
     from bflnode.fl.simulation.module_round import ModulePlayer, ModulePopulation
     from bflnode.fl.simulation.population import Population
     from bflnode.fl.simulation.recipe_round import RecipeCohort, RecipePlayer
@@ -256,7 +256,7 @@ def _player_for(cohort: "Cohort") -> "Player | RecipePlayer":
     if isinstance(cohort, RecipeCohort):
         return RecipePlayer(cohort)
     assert isinstance(cohort, Population), "there is no other kind of cohort"
-    return Player(cohort)
+    return ClientRunner(cohort)
 
 
 def _require_reachable(address: str) -> None:
@@ -273,7 +273,7 @@ def _require_reachable(address: str) -> None:
 class _RayPlayer:
     """The actor on a Ray worker."""
 
-    def __init__(self, population: "Cohort") -> None:
+    def __init__(self, population: "SimulatedClients") -> None:
         runtime.set_threads(1)
         self._player = _player_for(population)
 
@@ -281,11 +281,13 @@ class _RayPlayer:
         return self._player.play_all(group)
 
 
-_player: "Player | RecipePlayer | None" = None
+_player: "ClientRunner | RecipePlayer | None" = None
 """In a forked worker: plays the jobs it is given."""
 
 
-def _start_worker(population: "Cohort", gpus: Sequence[str] = (), started: "Synchronized[int] | None" = None) -> None:
+def _start_worker(
+    population: "SimulatedClients", gpus: Sequence[str] = (), started: "Synchronized[int] | None" = None
+) -> None:
     """Begin as a forked worker: leave Ctrl-C to the parent, end at SIGTERM, and with the parent, however it dies."""
     global _player
     if started is not None:

@@ -14,7 +14,7 @@ from bflnode.fl.aggregate.updates import update_correlations
 from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.methods._mechanism import Decision
 from bflnode.fl.methods.controls import LocalOnly
-from bflnode.fl.methods.method import Given, Method, Sent, by_cluster
+from bflnode.fl.methods.method import AggregationResult, ClientUpdate, Method, by_cluster
 from bflnode.fl.methods.paa import Paa
 from bflnode.fl.models.task_model import RecipeModel
 from bflnode.fl.recipes.declaration import Declaration, declare, logged_alerts
@@ -146,21 +146,21 @@ class RecipeRun(Simulation):
         samples = self._cohort.sample_count(client)
         return Registration(samples, (samples,))
 
-    def _combine(self, _number: int, sent: tuple[Sent, ...], _state: dict[Any, Any], /) -> Decision:
+    def _combine(self, _number: int, sent: tuple[ClientUpdate, ...], _state: dict[Any, Any], /) -> Decision:
         return Decision(tuple(one.client for one in sent), self._aggregated(sent))
 
-    def _aggregated(self, sent: tuple[Sent, ...]) -> Given:
+    def _aggregated(self, sent: tuple[ClientUpdate, ...]) -> AggregationResult:
         if isinstance(self._method, Paa):
             labels = self._clusters(sent, self._method.clusters)
             return by_cluster(labels, self._outputs(sent, labels))
         model = sent[0].received if isinstance(self._method, LocalOnly) else self._outputs(sent, [0] * len(sent))[0]
-        return Given(received=(model,) * len(sent), newcomers=model)
+        return AggregationResult(received=(model,) * len(sent), newcomers=model)
 
-    def _clusters(self, sent: Sequence[Sent], clusters: int) -> tuple[int, ...]:
+    def _clusters(self, sent: Sequence[ClientUpdate], clusters: int) -> tuple[int, ...]:
         matrix = update_correlations([one.tensors for one in sent], [one.received for one in sent], self._model.roles)
         return cluster_exactly(matrix, min(clusters, len(sent)))
 
-    def _outputs(self, sent: Sequence[Sent], labels: Sequence[int]) -> dict[int, Tensors]:
+    def _outputs(self, sent: Sequence[ClientUpdate], labels: Sequence[int]) -> dict[int, Tensors]:
         rule = AggregationRule(combination=self._combination, roles=self._model.roles)
         is_weighted = weighs_samples(self._experiment, self._plan.entry, self._method)
         entries = [

@@ -13,7 +13,7 @@ from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.train.settings import OPTION_KEYS
 from bflnode.node.tasks.assembly import check_for_venue
-from bflnode.node.tasks.builder import OrderError, aggregation_fields
+from bflnode.node.tasks.builder import TaskSettingsError, aggregation_fields
 from bflnode.node.tasks.conditions import ANY_CLASSIFIER, refuse
 from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import (
@@ -74,12 +74,12 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
     settings = with_recipe_kind(parse_settings(table), document.get("recipe_kind"))
     refuse(EXPERIMENT.unsupported, settings)
     if settings.columns is not None and outer.get("data.kind") != "sites":
-        raise OrderError(
+        raise TaskSettingsError(
             'a schema here describes the sites\' tables: set data.kind = "sites", or leave it out. '
             "A partitioned table uses the schema.toml beside it"
         )
     if outer.get("chain.use") == "never":
-        raise OrderError('a task runs on a ledger: leave out chain.use = "never", or list a method instead')
+        raise TaskSettingsError('a task runs on a ledger: leave out chain.use = "never", or list a method instead')
     inherited_only = frozenset(setting_schemas().keys() - given.keys())  # other methods may use these
     check_for_venue(settings, replace(EXPERIMENT, tolerated=inherited_only))
     shared: dict[str, Any] = {"rounds": settings.rounds, "architecture": settings.architecture}
@@ -89,7 +89,7 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
             continue
         shared[own] = [given[key]] if key == "seed" else given[key]
         if outer.get(own, shared[own]) != shared[own]:
-            raise OrderError(f"{key} differs from the experiment's {own}: give only one of them")
+            raise TaskSettingsError(f"{key} differs from the experiment's {own}: give only one of them")
     methods = document.get("methods", [])
     if isinstance(methods, list | tuple):
         methods = [_method_entry(settings), *methods]

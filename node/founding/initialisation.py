@@ -31,8 +31,8 @@ from bflnode.node.config.settings import initialise_settings
 from bflnode.node.data.datasets import TABLE
 from bflnode.node.data.ingest import (
     FOR_LATER_TASKS,
-    Learnt,
-    Source,
+    DataRequirements,
+    DataSource,
     fitting_task,
     own_folder,
     read_own_data,
@@ -316,7 +316,7 @@ def _manifests(wanted: NewHome, genesis: Genesis, founding: FoundingFile | None)
                     yield content
 
 
-def _source(wanted: NewHome, founding: FoundingFile | None) -> Source:
+def _source(wanted: NewHome, founding: FoundingFile | None) -> DataSource:
     table = wanted.table
     is_table = wanted.data is not None and wanted.data[0] == TABLE and not wanted.text
     if founding is not None and table.schema is not None and (agreed := founding.dictionary or founding.schema):
@@ -333,7 +333,7 @@ def _source(wanted: NewHome, founding: FoundingFile | None) -> Source:
                 raise HomeError(
                     f"a table with this dictionary {error}: ask the founders for their dictionary"
                 ) from error
-    source = Source(
+    source = DataSource(
         shard=wanted.shard,
         data=wanted.data,
         class_names=wanted.class_names,
@@ -347,7 +347,7 @@ def _source(wanted: NewHome, founding: FoundingFile | None) -> Source:
 
 
 def _own_data(
-    wanted: NewHome, source: Source, tasks: tuple[Learnt, ...], progress: Progress
+    wanted: NewHome, source: DataSource, tasks: tuple[DataRequirements, ...], progress: Progress
 ) -> tuple[Shard | None, str | None, tuple[str, ...]]:
     """Read the own data, as `read_own_data` does, and check the test set."""
     beside_genesis = wanted.genesis.parent / "test.npz"  # in the folder of a testnet

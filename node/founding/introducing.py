@@ -24,7 +24,15 @@ from bflnode.node.config.home import Home, HomeError, make_home, read_secret_key
 from bflnode.node.config.settings import PeerToPeer, initialise_settings
 from bflnode.node.data._replacement import Replacement
 from bflnode.node.data.datasets import TABLE, shown, summary
-from bflnode.node.data.ingest import Learnt, Source, fitting_task, learnt_by, own_folder, read_own_data, read_shard
+from bflnode.node.data.ingest import (
+    DataRequirements,
+    DataSource,
+    data_requirements,
+    fitting_task,
+    own_folder,
+    read_own_data,
+    read_shard,
+)
 from bflnode.node.data.label_mapping import own_names
 from bflnode.node.data.offers import for_founding_task
 from bflnode.node.formatting import listed
@@ -69,7 +77,7 @@ class NewFounder:
     root: Path
     network: Path
     name: str
-    source: Source
+    source: DataSource
     account_key: Path | None = None
     address: str | None = None
     host: str | None = None
@@ -215,14 +223,14 @@ def _offered_columns(store: DatasetStore) -> set[str]:
     return set()
 
 
-def learnt_first(task: Draft) -> Learnt:
+def learnt_first(task: Draft) -> DataRequirements:
     """What founders' data have to fit."""
     terms = terms_in_force(task.body.terms, rules_of(LATEST_EDITION))
-    return learnt_by(task.body.specification, terms, task.manifest)
+    return data_requirements(task.body.specification, terms, task.manifest)
 
 
 def founders_data(
-    network: NetworkFile, learnt: Learnt, source: Source, progress: Progress, schema: bytes = b""
+    network: NetworkFile, learnt: DataRequirements, source: DataSource, progress: Progress, schema: bytes = b""
 ) -> tuple[Shard | None, tuple[str, ...]]:
     """A founder's data, and what it calls each of the network's classes. `schema` is the founding task's.
 
@@ -287,7 +295,7 @@ def _begin_again(home: Home) -> None:
         home.dictionary_file.unlink(missing_ok=True)
 
 
-def _check_classes(network: Path, learnt: Learnt, shard: Shard | None) -> None:
+def _check_classes(network: Path, learnt: DataRequirements, shard: Shard | None) -> None:
     """Refuse data whose classes have names where the network has none: each founder would number them by itself."""
     if (
         shard is None

@@ -47,7 +47,7 @@ from bflnode.fl.tables.views.derivation import listed
 from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
 from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_of, shown
-from bflnode.node.data.ingest import Source
+from bflnode.node.data.ingest import DataSource
 from bflnode.node.state.next_step import tree_depth
 from bflnode.node.tasks._image_size import log_drafted_size
 from bflnode.node.tasks.builder import Spelling, toml_spelling
@@ -81,7 +81,7 @@ TAKEN_FOLDERS = ("run", "spare", "blobs")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wish:
+class SiteNetworkOptions:
     """What somebody says of a network of sites.
 
     Attributes:
@@ -124,11 +124,11 @@ class Site:
     label_mismatch: str = ""
 
     @property
-    def source(self) -> Source:
+    def source(self) -> DataSource:
         """For the site's founder."""
-        return Source(data=(self.kind, self.path), read=self.read)
+        return DataSource(data=(self.kind, self.path), read=self.read)
 
-    def source_with(self, wish: Wish) -> Source:
+    def source_with(self, wish: SiteNetworkOptions) -> DataSource:
         """The source with the named columns, which for images are those of their labels table."""
         if self.kind == IMAGES:
             return replace(self.source, labels=replace(wish.labels, target=wish.target, unit=wish.unit))
@@ -193,7 +193,7 @@ def _as_folder(path: Path, place: Path) -> Path:
     return place
 
 
-def stated_settings(folder: Path, wish: Wish) -> dict[str, Any]:
+def stated_settings(folder: Path, wish: SiteNetworkOptions) -> dict[str, Any]:
     """The settings in the sites' network file and in the wish, before any data is read; raises `HomeError`."""
     file = folder / NETWORK_FILE
     stated = parse_table(read_bytes(file, "network"), file) if file.is_file() or file.is_symlink() else {}
@@ -215,7 +215,7 @@ def model_settings(stated: Mapping[str, Any], spell: Spelling = toml_spelling) -
 
 
 def agreed_by(
-    folder: Path, sites: Sequence[Site], wish: Wish, progress: Progress, *, keeps_hints: bool = False
+    folder: Path, sites: Sequence[Site], wish: SiteNetworkOptions, progress: Progress, *, keeps_hints: bool = False
 ) -> tuple[Mapping[str, Any], tuple[Site, ...]]:
     """What the network's file says: what somebody has written, or else what fits the data of all sites.
 
@@ -287,7 +287,7 @@ def agreed_by(
     return {"name": plain_name(folder.absolute()), "founders": founders, **agreed}, tuple(sites)
 
 
-def draft_options(wish: Wish, settings: TaskSettings) -> DraftOptions:
+def draft_options(wish: SiteNetworkOptions, settings: TaskSettings) -> DraftOptions:
     """How to draft a schema for a task with these settings; raises `DatasetError`."""
     kind = settings.analysis_kind
     if kind is not None and kind.follow_up == "required" and "time" not in wish.drafting:
@@ -310,16 +310,16 @@ def draft_options(wish: Wish, settings: TaskSettings) -> DraftOptions:
     return replace(options, **wish.drafting)
 
 
-def _drafting_flags(wish: Wish) -> str:
+def _drafting_flags(wish: SiteNetworkOptions) -> str:
     return ", ".join("--classification" if value is False else f"--{key}" for key, value in wish.drafting.items())
 
 
-def _warn_of_unused_target(wish: Wish, target: str) -> None:
+def _warn_of_unused_target(wish: SiteNetworkOptions, target: str) -> None:
     if wish.cuts or name_key(wish.target or target) != name_key(target):
         _log.warning("--outcome and --cut have no effect: the schema defines the target %s", printable(target))
 
 
-def _read_sites(sites: Sequence[Site], wish: Wish, options: LoadOptions) -> list[Shard]:
+def _read_sites(sites: Sequence[Site], wish: SiteNetworkOptions, options: LoadOptions) -> list[Shard]:
     """Each site's data in its own classes. A mistake at the last site is reported before the first is encoded."""
     options = replace(options, table=replace(options.table, unit=wish.unit))
     opened = [
@@ -342,7 +342,7 @@ def _tell_of_lone_classes(sites: Sequence[Site], shards: Sequence[Shard], classe
         _log.warning(text, len(classes), "; ".join(lone))
 
 
-def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Mapping[str, Shard]:
+def data_of_all(place: Path, column: str, wish: SiteNetworkOptions, progress: Progress) -> Mapping[str, Shard]:
     """Everybody's data, by site, encoded as by their nodes, with the seeded split that makes experiments repeatable.
 
     Args:
@@ -390,7 +390,7 @@ def _site_shard(name: str, read: SiteTable, schema: Schema, column: str) -> Shar
         ) from error
 
 
-def given_schema(table: Path, wish: Wish) -> Schema | None:
+def given_schema(table: Path, wish: SiteNetworkOptions) -> Schema | None:
     """The schema for an experiment on one table: from the settings, or else from a file beside the table."""
     given = Schema.from_document(wish.settings["schema"]) if "schema" in wish.settings else schema_beside(table)
     _refuse_dictionary(given, table)
@@ -423,7 +423,7 @@ def _check_sites(tables: Mapping[str, SiteTable], schema: Schema) -> None:
 def _common_schema(
     place: Path,
     tables: Mapping[str, SiteTable],
-    wish: Wish,
+    wish: SiteNetworkOptions,
     options: DraftOptions,
     site_column: str = "",
     *,
@@ -483,7 +483,7 @@ def _unit_columns(findings: Sequence[Finding]) -> list[str]:
     return [one.column for one in findings if one.is_serious and isinstance(one, UnitFinding)]
 
 
-def _mapping_advice(largest: Path, misfit: Path, written: Path, wish: Wish, options: DraftOptions) -> str:
+def _mapping_advice(largest: Path, misfit: Path, written: Path, wish: SiteNetworkOptions, options: DraftOptions) -> str:
     """The commands that draft the schema with the user's options, and map the site that does not fit."""
     unit = ["--unit", wish.unit] if wish.unit else []
     choices = ["--outcome", wish.target, *(f"--cut={text_of(cut)}" for cut in wish.cuts), *options.arguments(), *unit]

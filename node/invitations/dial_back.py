@@ -21,7 +21,7 @@ from bflnode.node.stewardship.record_folder import RecordFolder
 from .invitation import REACHED, DialBackRequest, Host, JoinStep
 from .issuing import invitation_key
 from .join_client import SilentHandlers
-from .reception import Reception
+from .reception import InvitationServer
 
 _log = logging.getLogger(__name__)
 
@@ -69,7 +69,7 @@ def dial_back_result(home: Home, account: AccountId | None) -> DialBackResult | 
 class DialBack:
     """Serves the sites whose join request is pending. `config` is that of the node's own network."""
 
-    def __init__(self, home: Home, reception: Reception, network: Network, config: NetworkConfig) -> None:
+    def __init__(self, home: Home, reception: InvitationServer, network: Network, config: NetworkConfig) -> None:
         self._results = _results(home)
         self._reception = reception
         self._network = network

@@ -12,7 +12,7 @@ from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import AccountId, Hash, Milliseconds
 from bflnode.node.api.decision_types import Decisions, Member
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import namesakes
 from bflnode.node.config.home import Home, HomeError
@@ -55,7 +55,7 @@ def invitation_key(proof: Hash) -> str:
     return tagged_hash("invitation-key", proof).hex()
 
 
-def offered_role(reader: Questions, home: Home, name: str, *, is_validator: bool) -> Role:
+def offered_role(reader: NodeApi, home: Home, name: str, *, is_validator: bool) -> Role:
     """The role of a newcomer, if this member can invite it. It replaces a namesake whose node has never arrived."""
     chain = _inviting_chain(reader, home)
     is_guest = bool(owner_homes(home))
@@ -88,7 +88,7 @@ def _is_owned(home: Home, account: str) -> bool:
     return any(account_text(owned.load_account()) == account for owned in owner_homes(home))
 
 
-def inherited_role(reader: Questions, home: Home, name: str) -> Role:
+def inherited_role(reader: NodeApi, home: Home, name: str) -> Role:
     """The role of a member that has lost its home, if the others can decide to replace its key."""
     chain = _inviting_chain(reader, home)
     names = member_names(home, chain)
@@ -131,7 +131,7 @@ def _check_replaceable(chain: Decisions, names: Mapping[str, str], lost: Member,
     )
 
 
-def _inviting_chain(reader: Questions, home: Home) -> Decisions:
+def _inviting_chain(reader: NodeApi, home: Home) -> Decisions:
     """The members and decisions, if this member can invite."""
     chain = consortium_after_arrival(reader, home)
     if not chain["is_supported"]:

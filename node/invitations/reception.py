@@ -47,7 +47,7 @@ def _is_listable(name: str) -> bool:
     return name.isascii() and len(name) <= MAX_MEMBER_NAME
 
 
-class Reception:
+class InvitationServer:
     """Answers the holders of this member's invitations. `names` gives the accounts of the members' shared names."""
 
     def __init__(self, home: Home, chain: Chain, account: AccountId, names: Callable[[], Mapping[str, str]]) -> None:

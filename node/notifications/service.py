@@ -51,7 +51,7 @@ Call = Callable[[str, dict[str, Any]], Awaitable[Any]]
 """Answers an RPC method for the node's owner."""
 
 
-class Courier:
+class OutboxSender:
     """Stores an outbox, and delivers its queues."""
 
     def __init__(self, outbox: Outbox, sender: Sender) -> None:
@@ -224,7 +224,7 @@ async def run_notifications(node: Node, call: Call, rpc_address: str) -> None:
         return
     outbox = await trio.to_thread.run_sync(read_outbox, node.home)
     outbox.keep_receivers(settings.receivers)
-    courier = Courier(outbox, Sender(node.home, node.configuration, rpc_address))
+    courier = OutboxSender(outbox, Sender(node.home, node.configuration, rpc_address))
     observer = _Observer(node, call, EventDetector(outbox, settings))
     node.watch.warning_sources += [courier.warnings, observer.warnings]
     async with trio.open_nursery() as nursery:

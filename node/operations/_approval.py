@@ -20,7 +20,7 @@ from bflnode.node.privacy.owner.enrolment import check_base_model
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.privacy.preparation import manifest_model
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state.privacy_ledger import Entry
+from bflnode.node.state.privacy_ledger import LedgerEntry
 from bflnode.node.stewardship._approval_plan import DOWNLOAD, ApprovalPlan
 from bflnode.node.stewardship._embedding import Embedding
 from bflnode.node.stewardship.approvals import PreparedApproval, open_task, prepare_approval
@@ -34,7 +34,7 @@ from .importing import Imported, NewDataset, import_dataset
 def carry_out(
     plan: ApprovalPlan,
     *,
-    reviewed: Entry | None = None,
+    reviewed: LedgerEntry | None = None,
     notify: Callable[[str], None],
     progress: Progress = silent,
     confirm: Callable[[], bool] | None = None,

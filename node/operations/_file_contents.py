@@ -11,7 +11,7 @@ from bflnode.node.data._site_inputs import site_inputs
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.model_files import own_module
 
-from .local_models import _fixed_dataset, dataset_file
+from .local_models import dataset_file, fixed_dataset
 
 
 def global_description(home: Home, found: Model, description: ModelDescription) -> ModelDescription:
@@ -23,7 +23,7 @@ def global_description(home: Home, found: Model, description: ModelDescription) 
 
 def _is_of_table(home: Home, found: Model) -> bool:
     """Whether an own model trains here on a table that bflnode has scaled."""
-    if (module := own_module(found)) is None or module.loads_data or not (name := _fixed_dataset(home, found)):
+    if (module := own_module(found)) is None or module.loads_data or not (name := fixed_dataset(home, found)):
         return False
     try:
         return any(summary(dataset_file(home, name)).schema)

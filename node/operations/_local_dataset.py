@@ -13,13 +13,13 @@ from bflnode.node.formatting import listed, short
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
 
-from .local_models import _fixed_dataset, task_records
+from .local_models import fixed_dataset, task_records
 
 
 def unbound_choice_note(home: Home, found: Model) -> str:
     """Which of several fitting datasets `own_data` takes for a built-in model; empty if it has no choice."""
     store = DatasetStore.of(home)
-    if len(store.names()) < 2 or _fixed_dataset(home, found):
+    if len(store.names()) < 2 or fixed_dataset(home, found):
         return ""
     with open_reader(home) as reader:
         task = reader.task(reference=found["task"])

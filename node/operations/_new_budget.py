@@ -2,13 +2,13 @@
 
 from bflnode.node.data._replacement import Replacement
 from bflnode.node.data.datasets import TABLE
-from bflnode.node.data.ingest import Source
+from bflnode.node.data.ingest import DataSource
 from bflnode.node.privacy.datasets.people import file_people
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.owner.inheritance import Relatives
+from bflnode.node.privacy.owner.inheritance import RelatedDatasets
 
 
-def earlier_export(store: DatasetStore, relatives: Relatives, source: Source) -> str:
+def earlier_export(store: DatasetStore, relatives: RelatedDatasets, source: DataSource) -> str:
     """The stored table that has persons of a new file, and whose dictionary and mapping therefore apply; or empty."""
     kind, path = source.data or ("", None)
     if kind != TABLE or source.text:

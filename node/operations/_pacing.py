@@ -7,7 +7,7 @@ from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import MAX_EPSILON_MILLI, Terms
 from bflnode.node.duties._auto_cancel import settings_obstacle
 from bflnode.node.privacy.accounting.budget import balance
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.gate import EPSILON_STEP_MILLI, Gate
 from bflnode.node.privacy.guarantee import cost_of
 from bflnode.node.privacy.owner.enrolment import approval_entry
@@ -44,7 +44,7 @@ def paced_epsilons(terms: Terms, left: float, count: int = 0) -> list[PacedEpsil
     return [{"tasks": tasks, "epsilon": largest(tasks)} for tasks in TASK_COUNTS]
 
 
-def dataset_epsilons(gate: Gate, context: Context, task: TaskView, name: str) -> list[PacedEpsilon]:
+def dataset_epsilons(gate: Gate, context: GateContext, task: TaskView, name: str) -> list[PacedEpsilon]:
     """`paced_epsilons` for a dataset's budget before a private draft. Needs a limit; raises as `approval_entry`."""
     assert task.terms is not None, "a private task has terms"
     entry = approval_entry(gate, context, task, name)

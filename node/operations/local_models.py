@@ -235,7 +235,7 @@ def local_model(home: Home, found: Model, notify: Notify = ignore) -> tuple[Stor
     raise OperationError(f"this home has no local-only model of the task: {remedy}")
 
 
-def _fixed_dataset(home: Home, found: Model) -> str:
+def fixed_dataset(home: Home, found: Model) -> str:
     """The dataset that a model's task is bound to, or that was named when this home published it; may be empty."""
     if name := bound_dataset(home, found["task"]) or (found["site"].get("dataset", "") if "site" in found else ""):
         return name
@@ -243,11 +243,11 @@ def _fixed_dataset(home: Home, found: Model) -> str:
 
 
 def own_data(home: Home, found: Model) -> Path:
-    """The `_fixed_dataset` of a model's task; without one, a dataset that fits, or the first. The file may be missing.
+    """The `fixed_dataset` of a model's task; without one, a dataset that fits, or the first. The file may be missing.
 
     This is the task's view of the dataset, if it needs one and that can be derived.
     """
-    name = _fixed_dataset(home, found)
+    name = fixed_dataset(home, found)
     with open_reader(home) as reader:
         task = reader.task(reference=found["task"])
     try:

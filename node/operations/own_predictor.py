@@ -63,10 +63,10 @@ from ._file_contents import global_description
 from ._local_dataset import approved_dataset
 from .errors import OperationError
 from .local_models import (
-    _fixed_dataset,
     chosen_kind,
     current_model,
     dataset_file,
+    fixed_dataset,
     global_model,
     local_model,
     own_data,
@@ -259,7 +259,7 @@ def open_recipe(home: Home, found: Model, *, is_baseline: bool = False, notify: 
         task = reader.task(found["task"])
     approvals = [one for one in store.approvals() if one.digest == recipe.digest]
     default = FIRST if not approvals and dataset_file(home, FIRST).is_file() else ""  # for the refusal's advice
-    if not (name := _fixed_dataset(home, found)):
+    if not (name := fixed_dataset(home, found)):
         name, note = approved_dataset(task, [name for one in approvals for name in one.datasets])
         name = name or default
         if note:

@@ -28,7 +28,7 @@ from bflnode.node.wait_notices import Notify
 from bflnode.storage.blob_store import BlobStore
 
 from .errors import OperationError
-from .quote import Plan
+from .quote import PublicationReview
 from .review import cancellation_obstacle, earlier_attempt_text, file_refusal, is_resumed, publishes_draft
 from .sending import require_running, send
 from .site_files import review_files
@@ -45,7 +45,7 @@ def require_current_edition(reader: Reader) -> None:
 
 
 def require_publishable(
-    reader: Reader, home: Home, order: Draft, plan: Plan, is_attempt: IsAttempt | None = None
+    reader: Reader, home: Home, order: Draft, plan: PublicationReview, is_attempt: IsAttempt | None = None
 ) -> None:
     """Raise `OperationError` if the node is stopped, or if the chain would refuse the reviewed task."""
     require_current_edition(reader)

@@ -41,7 +41,7 @@ class Pacing(TypedDict):
     """The approximate epsilon below which automatic cancellation ends; None if the planned task has none."""
 
 
-class Plan(learning_types.Publishing):
+class PublicationReview(learning_types.Publishing):
     """The current cost and consequences of publishing a task."""
 
     name: str
@@ -91,7 +91,7 @@ class Plan(learning_types.Publishing):
     has_clusters: bool
     notes: list[str]
     """Warnings about the task's kind of model."""
-    spent: dict[str, chain_types.PrivacyTold]
+    spent: dict[str, chain_types.PrivacySpent]
     """The candidates' privacy loss by the chain. Their limits and policies are not public."""
     has_schema: bool
     outcome: str
@@ -113,7 +113,7 @@ def division_text(pay: str, *, has_clusters: bool = True) -> str:
     return BY_CLUSTERS if has_clusters else IN_EQUAL_SHARES
 
 
-def plan_text(plan: Plan) -> str:
+def plan_text(plan: PublicationReview) -> str:
     """The text of a dry run, for terminals and notebooks."""
     fewest, expected, most = plan["participants"]
     unnamed = "as in the schema" if plan["has_schema"] else "unnamed: participants cannot tell whether their data fits"
@@ -157,7 +157,7 @@ def plan_text(plan: Plan) -> str:
     return "\n".join(lines)
 
 
-def unprotected_text(plan: Plan) -> str:
+def unprotected_text(plan: PublicationReview) -> str:
     """The warning that a task's files are outside the privacy guarantee."""
     files = " and ".join(plan["unprotected_files"])
     return f"Members get the task's {files} without noise, outside any privacy guarantee."
@@ -175,7 +175,7 @@ def _pacing_text(pacing: Pacing) -> str:
     return text
 
 
-def _footprint_facts(plan: Plan) -> list[tuple[str, object]]:
+def _footprint_facts(plan: PublicationReview) -> list[tuple[str, object]]:
     kept = f"the models of {plan['kept_rounds']} rounds (storage.keep_rounds)"
     return [
         ("traffic", f"a validator downloads up to {size_text(plan['download_bytes'])} per learning round"),
@@ -183,15 +183,15 @@ def _footprint_facts(plan: Plan) -> list[tuple[str, object]]:
     ]
 
 
-def _part(plan: Plan, amount: int) -> str:
+def _part(plan: PublicationReview, amount: int) -> str:
     return f"{100 * amount / max(1, plan['escrow']):.0f} %"
 
 
-def _name(plan: Plan, account: str) -> str:
+def _name(plan: PublicationReview, account: str) -> str:
     return printable(plan["candidate_names"].get(account) or short(account))
 
 
-def _candidates(plan: Plan) -> str:
+def _candidates(plan: PublicationReview) -> str:
     if not (candidates := plan["candidates"]):
         return "none known yet: only earlier tasks show which members have matching data"
     shown = (f"{_name(plan, entry['account'])} ({entry['samples']} samples)" for entry in candidates[:SHOWN_CANDIDATES])

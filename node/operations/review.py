@@ -43,7 +43,7 @@ from bflnode.node.tasks.sizing import footprint
 
 from ._named_sites import consent_notes, masked_site_notes, site_lists, sites_text
 from ._pacing import min_cancelling_epsilon, paced_epsilons
-from .quote import Plan
+from .quote import PublicationReview
 from .site_files import FileReview, review_files
 from .training_review import training_notes
 
@@ -53,7 +53,7 @@ SEEDED_DIVISION_WARNING = (
 )
 
 
-def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt | None = None) -> Plan:
+def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt | None = None) -> PublicationReview:
     """The cost, conditions and warnings of publishing a task from this home now."""
     plan = plan_for(reader, order, load_configuration(home).storage.keep_rounds)
     candidates = {one["account"] for one in plan["candidates"]}
@@ -91,7 +91,7 @@ def _auto_cancel(order: Draft) -> bool | None:
     return None if order.settings is None else order.settings.auto_cancel
 
 
-def _add_comparison(plan: Plan, home: Home, order: Draft) -> None:
+def _add_comparison(plan: PublicationReview, home: Home, order: Draft) -> None:
     profile = profile_of(order.body)
     if profile.has_model and not profile.trains_locally:
         is_wanted = _auto_cancel(order) is not False
@@ -100,7 +100,7 @@ def _add_comparison(plan: Plan, home: Home, order: Draft) -> None:
         plan["obstacle"] = f"this node could not cancel the task, because {reason}: leave out auto_cancel"
 
 
-def _add_budgets(plan: Plan, reader: Reader, home: Home, order: Draft, named: list[str]) -> None:
+def _add_budgets(plan: PublicationReview, reader: Reader, home: Home, order: Draft, named: list[str]) -> None:
     """Add the consequences of the sites' tasks on the chain, if each site has the default privacy budget."""
     terms = order.terms_in_force
     if not terms.epsilon_milli:
@@ -245,7 +245,7 @@ def _member_accounts(reader: Reader) -> list[str]:
     return [one["account"] for one in reader.decisions()["members"]]
 
 
-def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rounds) -> Plan:
+def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rounds) -> PublicationReview:
     """The cost, conditions and warnings of publishing a task now; disk use is predicted for `keep_rounds`."""
     specification, terms = order.body.specification, order.body.terms
     found = reader.publishing(architecture=specification.architecture, class_names=",".join(terms.class_names))
@@ -259,7 +259,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
     needs = footprint(specification, terms, specification.clients_start, keep_rounds)
     members, wait_ms = found["counts"]["members"], specification.deadlines.registration_ms
     in_force = order.terms_in_force
-    plan: Plan = {
+    plan: PublicationReview = {
         "name": specification.name,
         "architecture": specification.architecture,
         "class_names": list(manifest.class_names or terms.class_names),
@@ -300,7 +300,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
     return plan
 
 
-def _account_obstacle(plan: Plan) -> str:
+def _account_obstacle(plan: PublicationReview) -> str:
     """Why the requester cannot publish now; empty if it can."""
     if plan["balance"] < plan["cost"]:
         free, wanted = tokens_text(plan["balance"]), tokens_text(plan["cost"])

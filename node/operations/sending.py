@@ -8,7 +8,7 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import ChainId
 from bflnode.node.api.chain_types import Account, Sent
 from bflnode.node.api.errors import NOT_FOUND, InspectionError, RpcError
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.api.nonces import pending_reason, rejection_code, with_unused_nonce
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import moment
@@ -40,7 +40,7 @@ def require_running(reader: Reader, home: Home) -> None:
 
 
 def send(
-    reader: Questions,
+    reader: NodeApi,
     home: Home,
     body: Body,
     *,
@@ -120,7 +120,7 @@ def send(
         return answer
 
 
-def included_payments(reader: Questions, home: Home) -> list[Body]:
+def included_payments(reader: NodeApi, home: Home) -> list[Body]:
     """The unconfirmed payments that are in a block. `send` with such a body confirms it, and pays nothing.
 
     They have changed the balance and the stake already, so a command must not check its request against those.
@@ -129,7 +129,7 @@ def included_payments(reader: Questions, home: Home) -> list[Body]:
     return [one.body for one in sent if (found := _find(reader, one)) and found["status"] == "included"]
 
 
-def _resume(reader: Questions, earlier: Sequence[Transaction], nonce: int, now_ms: int) -> Sent | None:
+def _resume(reader: NodeApi, earlier: Sequence[Transaction], nonce: int, now_ms: int) -> Sent | None:
     """An earlier transaction that is or may still get in a block. `nonce` is the account's, read before this call."""
     for transaction in earlier:
         found = _find(reader, transaction)
@@ -140,7 +140,7 @@ def _resume(reader: Questions, earlier: Sequence[Transaction], nonce: int, now_m
     return None
 
 
-def _find(reader: Questions, transaction: Transaction) -> Sent | None:
+def _find(reader: NodeApi, transaction: Transaction) -> Sent | None:
     try:
         found = reader.tx(reference=transaction.id.hex())
     except (RpcError, InspectionError) as error:
@@ -151,7 +151,7 @@ def _find(reader: Questions, transaction: Transaction) -> Sent | None:
 
 
 def submit(
-    reader: Questions,
+    reader: NodeApi,
     transaction: Transaction,
     wait_s: float | None = WAIT_S,
     notify: Notify = ignore,
@@ -163,7 +163,7 @@ def submit(
 
 
 def wait_for_block(
-    reader: Questions, identifier: str, wait_s: float = WAIT_S, notify: Notify = ignore, retry: str = _RETRY
+    reader: NodeApi, identifier: str, wait_s: float = WAIT_S, notify: Notify = ignore, retry: str = _RETRY
 ) -> Sent:
     """Wait until a block includes a transaction; raises as `send`. Without `notify`, a long wait is printed.
 

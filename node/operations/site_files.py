@@ -22,7 +22,7 @@ from bflnode.node.api.site_model_text import model_name
 from bflnode.node.api.site_model_types import PERSONALISED
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.context import NO_TASK, Context, TaskView
+from bflnode.node.privacy.context import NO_TASK, GateContext, TaskView
 from bflnode.node.privacy.disclosure.supplied_weights import starts_from_supplied_weights
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.outputs.model_records import ModelRecord, load_records
@@ -44,7 +44,7 @@ from bflnode.node.tasks.publish import Draft
 from bflnode.storage.errors import disk_errors
 
 from .datasets import open_gate
-from .quote import Plan
+from .quote import PublicationReview
 from .site_models import HeldModels, file_fingerprint, is_fitted_on_use
 
 MAX_RECOMPUTED = 20
@@ -68,7 +68,7 @@ class FileReview:
     notes: tuple[str, ...] = ()
     starts_without_noise: bool = False
 
-    def amend(self, plan: Plan) -> None:
+    def amend(self, plan: PublicationReview) -> None:
         """Add the files' warnings and the gate's refusal to a plan, and qualify its statements about noise."""
         plan["notes"] += self.notes
         if self.starts_without_noise:
@@ -128,7 +128,7 @@ def review_files(reader: Reader, home: Home, order: Draft) -> FileReview:
 class _ModelOrigins:
     """Compares supplied models with those of the chain and of this site."""
 
-    def __init__(self, reader: Reader, gate: Gate, context: Context) -> None:
+    def __init__(self, reader: Reader, gate: Gate, context: GateContext) -> None:
         self._reader, self._store, self._context = reader, gate.store, context
         self._held = HeldModels(gate.store.home, reader, context)
 

@@ -10,16 +10,16 @@ from hashlib import sha256
 from pathlib import Path
 
 from bflnode.consensus.codec.types import Hash
-from bflnode.fl.models.model_file import _read_written, content_fingerprint
+from bflnode.fl.models.model_file import content_fingerprint, read_written
 from bflnode.fl.tensors.fingerprints import Fingerprint
 from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.api.learning_types import Model
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.api.site_model_text import model_name
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.outputs.model_records import ModelRecord, has_records, save_records
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
 from bflnode.node.privacy.outputs.pending_personalisation import load_pending
@@ -47,12 +47,12 @@ def record_export(home: Home, task: str, file: bytes, notify: Notify, shared: by
         notify: receives a warning if the home cannot be written.
         shared: the model of the chain that the file was made from, if the user chose one.
     """
-    weights, description = _read_written(file)
+    weights, description = read_written(file)
     if not (kind := described_kind(description)):
         return
     with open_reader(home) as reader:
         found = reader.model(task=task)
-        public = HeldModels(home, reader, Context.from_json(reader.privacy_context())).public(found)
+        public = HeldModels(home, reader, GateContext.from_json(reader.privacy_context())).public(found)
     fitted_ms = now_ms() if kind == model_name(PERSONALISED) and is_fitted_on_use(found) else None
     public.append(content_fingerprint(shared))
     record = ModelRecord.of(kind, found["task"], content_fingerprint(weights), public, fitted_ms)
@@ -62,7 +62,7 @@ def record_export(home: Home, task: str, file: bytes, notify: Notify, shared: by
         notify(f"this node may not recognise the model if you publish it with a task: {error}")
 
 
-def record_held_models(home: Home, reader: Questions | None, context: Context) -> None:
+def record_held_models(home: Home, reader: NodeApi | None, context: GateContext) -> None:
     """Keep the fingerprints of all models that the site could export now. Without a reader, of the stored ones."""
     held = HeldModels(home, reader, context)
     for kind, task, path in held.stored:
@@ -91,7 +91,7 @@ def remove_own_models(home: Home, tasks: Sequence[str], *, is_dry_run: bool = Fa
     from bflnode.node.state.stored_chain import stopped
 
     with open_reader(home) as reader:
-        context = Context.from_json(reader.privacy_context())
+        context = GateContext.from_json(reader.privacy_context())
         keys = {reader.task(reference)["id"]: reference for reference in tasks}
         for key, reference in keys.items():
             if (task := context.task(key)) is not None and task.is_open:
@@ -117,7 +117,7 @@ def is_fitted_on_use(found: Model) -> bool:
 class HeldModels:
     """The models that a home stores, or can compute from its present data."""
 
-    def __init__(self, home: Home, reader: Questions | None, context: Context) -> None:
+    def __init__(self, home: Home, reader: NodeApi | None, context: GateContext) -> None:
         self._home, self._reader, self._context = home, reader, context
 
     @cached_property

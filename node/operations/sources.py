@@ -15,7 +15,14 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.roles import as_table, dictionary_of, offered
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import schema_blob, summary
-from bflnode.node.data.ingest import Learnt, Source, fitting_task, learnt_by_loop, learnt_by_module, load_options
+from bflnode.node.data.ingest import (
+    DataRequirements,
+    DataSource,
+    fitting_task,
+    learnt_by_loop,
+    learnt_by_module,
+    load_options,
+)
 from bflnode.node.data.label_mapping import in_network_classes
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.manifests import query_model
@@ -26,14 +33,14 @@ from bflnode.storage.errors import MissingError
 from .errors import OperationError
 
 
-def task_inputs(home: Home, reference: str) -> tuple[Learnt, bool]:
+def task_inputs(home: Home, reference: str) -> tuple[DataRequirements, bool]:
     """The inputs that a task takes, and whether it is private."""
     with open_reader(home) as reader:
         task = reader.task(reference=reference)
         terms = task["terms"] or {}
         has_known_loop = terms.get("has_loop_module") and reader.manifest(task["id"])["content"]
         if not (task["defines_inputs"] or terms.get("recipe_training") == "module_on_imports" or has_known_loop):
-            return Learnt(task["name"], None, ()), False
+            return DataRequirements(task["name"], None, ()), False
         model = query_model(reader, task)
     if model.manifest.module is not None:
         return learnt_by_module(task["name"], model.manifest.module), False
@@ -43,12 +50,17 @@ def task_inputs(home: Home, reference: str) -> tuple[Learnt, bool]:
     schema, manifest = (BlobId(bytes.fromhex(terms.get(key, "")) or NO_BLOB) for key in keys)
     names = (() if manifest == NO_BLOB else model.manifest.class_names) or tuple(terms.get("class_names", ()))
     preprocessing = model.manifest.preprocessing.with_version(terms.get("input_version") or FIRST_VERSION)
-    inputs = Learnt(task["name"], model.network, names, schema, manifest, preprocessing)
+    inputs = DataRequirements(task["name"], model.network, names, schema, manifest, preprocessing)
     return inputs, bool(terms.get("epsilon_milli"))
 
 
 def read_dataset(
-    home: Home, source: Source, task: Learnt | None, encoder: str, replaced: Shard | None, progress: Progress
+    home: Home,
+    source: DataSource,
+    task: DataRequirements | None,
+    encoder: str,
+    replaced: Shard | None,
+    progress: Progress,
 ) -> Shard:
     """Read and preprocess a source: for a task, else with an encoder, else like the dataset that it replaces.
 
@@ -66,7 +78,9 @@ def read_dataset(
     return shard
 
 
-def _load_options(home: Home, source: Source, task: Learnt | None, encoder: str, replaced: Shard | None) -> LoadOptions:
+def _load_options(
+    home: Home, source: DataSource, task: DataRequirements | None, encoder: str, replaced: Shard | None
+) -> LoadOptions:
     options = load_options(source, task)
     if task is not None:
         table = table_of_task(home, task.schema, source.table)
@@ -120,7 +134,7 @@ def table_of_task(home: Home, schema: bytes, known: TableOptions) -> TableOption
         ) from error
 
 
-def stored_table(store: DatasetStore, name: str, source: Source) -> tuple[Shard, list[str]]:
+def stored_table(store: DatasetStore, name: str, source: DataSource) -> tuple[Shard, list[str]]:
     """A stored dataset as a table with the source's offered columns, and warnings. It keeps its keys and split."""
     if name not in store.names():
         raise OperationError(f"there is no dataset {name!r}: `bflnode data list` shows them")

@@ -10,7 +10,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import summary
 from bflnode.node.founding.founding_file import read_founding_file
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 
 DEFAULT_REWARD = 0.01
 """Tokens per round. Sums take a site seconds, and a founder's first token then covers the escrow of a plan."""
@@ -28,7 +28,7 @@ def with_default_schema(home: Home, table: Mapping[str, Any], dataset: str, reme
     if (schema := founding_schema(home)) is None:
         return {**table, "schema": default_dictionary(home, dataset, remedy)}
     if table.keys() & COLUMN_KEYS != {"outcome"} or table["outcome"] != schema.target:
-        raise OrderError(
+        raise TaskSettingsError(
             f"the data of {home.root} is encoded only to predict {schema.target}: give the setting "
             f"outcome={schema.target} and no analysis, or import a table with a dictionary (`bflnode data add --help`)"
         )
@@ -49,9 +49,9 @@ def default_dictionary(home: Home, name: str, remedy: str) -> Schema:
         if not tables and home.dictionary_file.is_file():
             return read_schema(home.dictionary_file).with_default_version(1)
     except DatasetError as error:
-        raise OrderError(str(error)) from error
+        raise TaskSettingsError(str(error)) from error
     known = f"the registered tables {', '.join(tables)}" if tables else "no registered table"
-    raise OrderError(f"{home.root} has {known}: {remedy}")
+    raise TaskSettingsError(f"{home.root} has {known}: {remedy}")
 
 
 def founding_schema(home: Home) -> Schema | None:
@@ -65,7 +65,7 @@ def founding_schema(home: Home) -> Schema | None:
     try:
         schema = schema_beside(home.network_file) or genesis_schema(home)
     except DatasetError as error:
-        raise OrderError(str(error)) from error
+        raise TaskSettingsError(str(error)) from error
     return None if schema is None or schema.is_dictionary else schema.with_default_version(1)
 
 

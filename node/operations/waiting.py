@@ -14,7 +14,7 @@ from bflnode.node.formatting import printable
 from bflnode.node.wait_notices import RECONNECT_S, Notify, WaitLines
 
 if TYPE_CHECKING:
-    from bflnode.node.api.methods import Questions
+    from bflnode.node.api.methods import NodeApi
     from bflnode.node.config.home import Home
 
 WAIT_S = 60.0
@@ -40,7 +40,7 @@ class PhaseLines(WaitLines):
     """`WaitLines` for the phases of a task."""
 
     def follow(
-        self, progress: TaskProgress | None, heading: str, node: str = "this node", reader: "Questions | None" = None
+        self, progress: TaskProgress | None, heading: str, node: str = "this node", reader: "NodeApi | None" = None
     ) -> None:
         """`update` with a task's progress. `heading` begins the line, and `reader` supplies the cause of a delay."""
         reason: Callable[[], str] = str if reader is None else partial(_delay_text, reader, progress)
@@ -51,7 +51,7 @@ class PhaseLines(WaitLines):
             self.update(phase, lambda: f"{heading}: {phase_text(progress, node)}", reason)
 
 
-def _delay_text(reader: "Questions", progress: TaskProgress | None) -> str:
+def _delay_text(reader: "NodeApi", progress: TaskProgress | None) -> str:
     """Why the chain has halted, or else the members that the round awaits while this node has no job; or empty."""
     with suppress(QuestionError):  # the caller's next query reports a lost connection
         status, names = reader.status(), reader.names()
@@ -75,7 +75,7 @@ class HaltWatch:
         text: continues a line about the wait with the cause of a halt; empty while there is none.
     """
 
-    def __init__(self, reader: "Questions") -> None:
+    def __init__(self, reader: "NodeApi") -> None:
         self._reader, self._due_s = reader, time.monotonic() + HALT_POLL_S
         self.text = ""
 

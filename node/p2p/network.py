@@ -39,14 +39,14 @@ from .adapters.libp2p_repairs import (
 from .inbound import MAX_GOSSIP_BYTES, Inbound, MessageHandlers
 from .notices import MAX_NOTICES, Notices
 from .protection.bans import Ban, Bans
-from .protection.peer_slots import USUAL_CONNECTIONS, Places, Worth
-from .protection.penalties import Misdeeds
+from .protection.peer_slots import USUAL_CONNECTIONS, PeerPriority, PeerSlots
+from .protection.penalties import PeerPenalties
 from .protection.scores import Scores
 from .redialling import Redialler
 from .sessions import SessionHandlers, Sessions
 from .transport.addresses import host_and_port, parse_address
 from .transport.failures import root_cause, shielded
-from .transport.gate import Gate
+from .transport.gate import ConnectionGater
 from .transport.hosts import source_of
 from .transport.late_nursery import LateNursery
 from .transport.listening import listen, reachable_addresses
@@ -163,8 +163,8 @@ class Network:
         self._bans = bans
         # Twice as many connections as peers: peers that dial each other at once have two. And some to be told why not.
         self._most_connections = 2 * (config.max_peers + config.reserved_peers) + MAX_NOTICES
-        self.places = Places(config.max_peers, config.reserved_peers, self._worth_of, trio.current_time)
-        self._gate = Gate(
+        self.places = PeerSlots(config.max_peers, config.reserved_peers, self._worth_of, trio.current_time)
+        self._gate = ConnectionGater(
             bans.__contains__,
             config.max_connections_per_address,
             trio.current_time,
@@ -187,10 +187,12 @@ class Network:
         self._swarm = self._host.swarm
         self._gossip = RepairedGossipSub()
         self._traffic = Traffic()
-        limits = RateLimits(config.rates, trio.current_time, lambda peer: self.places.worth_of(peer) >= Worth.MEMBER)
+        limits = RateLimits(
+            config.rates, trio.current_time, lambda peer: self.places.worth_of(peer) >= PeerPriority.MEMBER
+        )
         self.peer_id = PeerId(self._host.get_id().to_base58())
         self._scores = Scores(trio.current_time)
-        self._misdeeds = Misdeeds(self.peer_id, self._scores, bans, self._traffic.refused, self._send_away)
+        self._misdeeds = PeerPenalties(self.peer_id, self._scores, bans, self._traffic.refused, self._send_away)
         self._inbound = Inbound(handlers, self._traffic, self._misdeeds.charge, limits)
         self.handler_failures = self._inbound.failures
         self._pubsub = RepairedPubsub(
@@ -538,8 +540,8 @@ class Network:
         """End the session with a peer soon: its place is needed."""
         self._send_away(peer, "full: its place is needed for a peer that this node wants more")
 
-    def _worth_of(self, peer: PeerId) -> Worth:
-        return Worth.RESERVED if self._redialler.is_named(peer) else Worth.STRANGER
+    def _worth_of(self, peer: PeerId) -> PeerPriority:
+        return PeerPriority.RESERVED if self._redialler.is_named(peer) else PeerPriority.STRANGER
 
     async def _refuse(self, connection: INetConn, reason: str) -> None:
         """Close a connection that is not wanted; a peer that has others knows why."""

@@ -39,7 +39,7 @@ from .messages import (
     hello_payload,
 )
 from .network import Network, PeerId, RemoteRefusal, TransportError, UnsupportedProtocolError, parse_address
-from .protection.peer_slots import Worth
+from .protection.peer_slots import PeerPriority
 from .refusals import Refusal, Refusals, advice_on
 from .transport.hosts import host_part
 
@@ -101,7 +101,7 @@ class Measured:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OwnSide:
+class LocalPeerInfo:
     """What this node says of itself.
 
     Attributes:
@@ -134,7 +134,7 @@ class OwnSide:
 class Peers:
     """The registry of greeted peers."""
 
-    def __init__(self, network: Network, own: OwnSide, discovery: Callable[["Peers"], Discovery]) -> None:
+    def __init__(self, network: Network, own: LocalPeerInfo, discovery: Callable[["Peers"], Discovery]) -> None:
         self._advertised: tuple[str, ...] | None = None
         self._network = network
         self._own = own
@@ -204,16 +204,16 @@ class Peers:
         """A greeted peer."""
         return self._peers.get(peer)
 
-    def worth_of(self, peer: PeerId) -> Worth:
+    def worth_of(self, peer: PeerId) -> PeerPriority:
         """What a peer is to this node, connected or not; for an account only one speaks at a time."""
         if peer in self._configured:
-            return Worth.RESERVED
+            return PeerPriority.RESERVED
         account = self._speakers.get(peer)
         if account is not None and self._own.is_validator(account):
-            return Worth.RESERVED
+            return PeerPriority.RESERVED
         if account is not None and self._own.has_account(account):
-            return Worth.MEMBER
-        return Worth.STRANGER if peer in self._peers else Worth.NEW
+            return PeerPriority.MEMBER
+        return PeerPriority.STRANGER if peer in self._peers else PeerPriority.NEW
 
     @property
     def capacity(self) -> int:
@@ -551,7 +551,7 @@ class Peers:
         is_spoken_for = self.of_account(account) is not None  # or one key would give a place to any number of peers
         if self._own.is_validator(account) and not is_spoken_for:
             return
-        strangers = [peer for peer in self._peers if self.worth_of(peer) is Worth.STRANGER]
+        strangers = [peer for peer in self._peers if self.worth_of(peer) is PeerPriority.STRANGER]
         if not strangers or not self._own.has_account(account) or is_spoken_for:
             raise Rejection(Reason.LIMIT, fault="this node is full", peers=len(self._peers))
         self._peers.pop(strangers[-1])
@@ -594,7 +594,7 @@ class Peers:
         self._network.remember(address, for_ever=False)
 
 
-def make_peers(network: Network, own: OwnSide, home: Home, configuration: Configuration) -> Peers:
+def make_peers(network: Network, own: LocalPeerInfo, home: Home, configuration: Configuration) -> Peers:
     """The registry of a node, with the address book of its home.
 
     Raises:

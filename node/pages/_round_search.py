@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Any, TypeAlias
 
 from bflnode.node.api.learning_types import TaskLine
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 
 SEARCHED_ROUNDS = 100
 """The latest rounds that one search reads, at a few milliseconds each."""
@@ -14,7 +14,7 @@ SEARCHED_ROUNDS = 100
 _HASH_PREFIX = re.compile(r"(?:0x)?([0-9a-f]{8,64})")
 """A shorter prefix could match by chance."""
 
-Ask: TypeAlias = Callable[[Callable[[Questions], Any]], Awaitable[Any]]
+Ask: TypeAlias = Callable[[Callable[[NodeApi], Any]], Awaitable[Any]]
 """Gives the node's answer to a question, or None if it has none."""
 
 

@@ -29,7 +29,7 @@ from bflnode.node.api._verdict_headline import verdict_headline
 from bflnode.node.api.chain_types import QUEUE_ROLES
 from bflnode.node.api.errors import ForbiddenError, InspectionError, ParameterError
 from bflnode.node.api.learning_types import OPEN, JournalEntry, Task, TaskLine
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.api.named_metrics import (
     format_metric,
     has_baseline_metrics,
@@ -109,7 +109,7 @@ LARGEST_MAP = 64
 """Clients whose similarities are drawn."""
 
 
-class _Asked(Questions):
+class _Asked(NodeApi):
     """What a question asks, instead of its answer."""
 
     def call(self, method: str, **params: Any) -> Any:
@@ -197,7 +197,7 @@ class Pages:
 
     async def render(self, template: str, request: Request, context: Context, status: int = 200) -> Response:
         """A template as a page, with the node's name and the navigation."""
-        now = context["status"] if "status" in context else await self._ask(Questions.status)
+        now = context["status"] if "status" in context else await self._ask(NodeApi.status)
         user = request.scope.get(USER)
         frame: dict[str, Any] = {
             "own": now["account"],
@@ -218,7 +218,7 @@ class Pages:
             return status
         numbers = {task["id"]: task["number"] for task in await self._ask(lambda node: node.tasks(LISTED))}
         if any(one["task"] not in numbers for one in pending):  # an old task has just ended
-            numbers = {task["id"]: task["number"] for task in await self._ask(Questions.tasks)}
+            numbers = {task["id"]: task["number"] for task in await self._ask(NodeApi.tasks)}
         return {**status, "pending_tasks": [{**one, "task_number": numbers[one["task"]]} for one in pending]}
 
     async def refuse_foreign(self, request: Request, fault: str) -> Response:
@@ -250,13 +250,13 @@ class Pages:
 
         return answer
 
-    async def _ask(self, question: Callable[[Questions], Answer]) -> Answer:
+    async def _ask(self, question: Callable[[NodeApi], Answer]) -> Answer:
         """What the node says to a question, such as `lambda node: node.round(3)`."""
         asked: Any = question(_Asked())
         answer: Answer = await self._call(*asked)
         return answer
 
-    async def _maybe(self, question: Callable[[Questions], Answer]) -> Answer | None:
+    async def _maybe(self, question: Callable[[NodeApi], Answer]) -> Answer | None:
         """An answer, or None where there is none yet, or none without a login."""
         try:
             return await self._ask(question)
@@ -268,8 +268,8 @@ class Pages:
         recent = sorted(tasks, key=lambda task: (task["status"] not in OPEN, -task["number"]))[:SHOWN_TASKS]
         found = await self._featured(tasks)
         return {
-            "roster": await self._ask(Questions.members),
-            "health": await self._ask(Questions.health),
+            "roster": await self._ask(NodeApi.members),
+            "health": await self._ask(NodeApi.health),
             "recent": recent,
             "has_more": len(tasks) > len(recent),
             "scores": await self._scores(recent),
@@ -278,7 +278,7 @@ class Pages:
 
     async def _featured(self, tasks: Sequence[TaskLine]) -> Task | None:
         """The current task; while that has just begun, a recent one with a chart, or else with a settled round."""
-        current = await self._maybe(Questions.task)
+        current = await self._maybe(NodeApi.task)
         if current is None or not current["has_model"]:
             return current
         others = [task for task in tasks if task["id"] != current["id"] and task["has_model"] and task["round"] > 1]
@@ -364,13 +364,13 @@ class Pages:
             "compared": compared,
             "verdict": verdict,
             "gain": shown.gain(curve, verdict),
-            "worth": shown.worth(curve, verdict),
+            "worth": shown.gain_text(curve, verdict),
             "journal": journal[::-1],
         }
 
     async def _me(self, _: Request) -> Context:
-        now, account = await self._ask(Questions.status), await self._ask(Questions.account)
-        tasks = {task["id"]: task for task in await self._ask(Questions.tasks)}
+        now, account = await self._ask(NodeApi.status), await self._ask(NodeApi.account)
+        tasks = {task["id"]: task for task in await self._ask(NodeApi.tasks)}
         own_tasks = [tasks[one["task"]] for one in reversed(account["tasks"])][:SHOWN_TASKS]
         last = now["accuracy"]["task"] if now["accuracy"] else ""
         learned = tasks.get(last)
@@ -382,10 +382,10 @@ class Pages:
             "account": account,
             "own_tasks": own_tasks,
             "scores": await self._scores(own_tasks),
-            "validator": await self._ask(Questions.validator),
+            "validator": await self._ask(NodeApi.validator),
             "reward": await self._maybe(lambda node: node.reward(task=learned["id"] if learned else "")),
-            "model": await self._maybe(Questions.model),
-            "tasks": {task["id"]: task for task in await self._ask(Questions.tasks)},  # one may have begun meanwhile
+            "model": await self._maybe(NodeApi.model),
+            "tasks": {task["id"]: task for task in await self._ask(NodeApi.tasks)},  # one may have begun meanwhile
         }
 
     async def _rounds(self, request: Request) -> Context:
@@ -415,7 +415,7 @@ class Pages:
         }
 
     async def _tasks(self, _: Request) -> Context:
-        own, tasks = await self._ask(Questions.account), await self._ask(Questions.tasks)
+        own, tasks = await self._ask(NodeApi.account), await self._ask(NodeApi.tasks)
         joined = {one["task"] for one in own["tasks"]}
         return {"joined": joined, "scores": await self._scores(tasks), **shown.ranked(tasks[::-1])}
 
@@ -447,9 +447,9 @@ class Pages:
 
     async def _members(self, _: Request) -> Context:
         return {
-            "roster": await self._ask(Questions.members),
-            "can_invite": (await self._ask(Questions.decisions))["is_retired"],
-            "validators": await self._ask(Questions.validators),
+            "roster": await self._ask(NodeApi.members),
+            "can_invite": (await self._ask(NodeApi.decisions))["is_retired"],
+            "validators": await self._ask(NodeApi.validators),
         }
 
     async def _account(self, request: Request) -> Context:
@@ -474,8 +474,8 @@ class Pages:
 
     async def _transaction(self, request: Request) -> Context:
         found = await self._ask(lambda node: node.tx(request.path_params["transaction"]))
-        accounts = {one["account"]: self._name(one["account"]) for one in await self._ask(Questions.accounts)}
-        tasks = {task["id"]: shown.titled(task) for task in await self._ask(Questions.tasks)}
+        accounts = {one["account"]: self._name(one["account"]) for one in await self._ask(NodeApi.accounts)}
+        tasks = {task["id"]: shown.titled(task) for task in await self._ask(NodeApi.tasks)}
         return {"transaction": found, "content": linked_content(found["body"], accounts, tasks)}
 
     async def _search(self, request: Request) -> Response:
@@ -501,7 +501,7 @@ class Pages:
             return f"/accounts/{account['account']}"
         if transaction := await self._maybe(lambda node: node.tx(wanted)):
             return f"/tx/{transaction['id']}"
-        return its_page or await round_with_hash(self._maybe, await self._ask(Questions.tasks), wanted)
+        return its_page or await round_with_hash(self._maybe, await self._ask(NodeApi.tasks), wanted)
 
 
 def redirect(request: Request, path: str) -> Response:

@@ -23,7 +23,7 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api.errors import InspectionError, ParameterError
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.privacy.datasets.withdrawing import plan_json
@@ -54,7 +54,7 @@ _MISSING = (InspectionError, ParameterError)
 _REFUSED = (HomeError, DatasetError, UnknownArchitecture, Rejection, StorageError, SignerError)
 
 
-class _ThreadReader(Questions):
+class _ThreadReader(NodeApi):
     """Asks the node from a worker thread, as a command asks it over RPC."""
 
     def __init__(self, call: Call) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from bflnode.consensus.chain.transaction import Body, sign_transaction
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import listed
 from bflnode.node.operations.errors import NotReadyError
@@ -39,7 +39,7 @@ MAX_SHOWN = 10
 class StewardActions:
     """Changes one node. Methods raise `HomeError` or `DatasetError` if they refuse."""
 
-    def __init__(self, home: Home, reader: Questions) -> None:
+    def __init__(self, home: Home, reader: NodeApi) -> None:
         self._home, self._reader = home, reader
 
     def approve(self, shown: TaskReview, fields: Fields) -> str:

@@ -13,7 +13,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.node.api._dataset_choice import choice_text
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import ENDED, OPEN, Result, Task, TaskLine
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.api.selection_types import BEST
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
@@ -56,7 +56,7 @@ Content = dict[str, Any]
 class StewardViews:
     """Reads one node for its steward. Methods raise `HomeError`, or the errors of the node's RPC methods."""
 
-    def __init__(self, home: Home, reader: Questions) -> None:
+    def __init__(self, home: Home, reader: NodeApi) -> None:
         self._home, self._reader = home, reader
 
     def inbox(self) -> Content:

@@ -2,7 +2,7 @@
 
 from math import ceil, floor
 
-from bflnode.node.api.chain_types import PendingTask, PrivacyBudget, PrivacyTold
+from bflnode.node.api.chain_types import PendingTask, PrivacyBudget, PrivacySpent
 
 HUNDRED = 100
 """People are told how many of so many guesses are right."""
@@ -31,13 +31,13 @@ def picks_text(right: float) -> str:
     return f"membership inference between two records succeeds in at most {cases} of {HUNDRED} cases (guessing: 50)"
 
 
-def told_text(found: PrivacyTold) -> str:
+def told_text(found: PrivacySpent) -> str:
     """The result of `public_json` as text."""
     spent = f"epsilon {found['epsilon']:.3g} spent at delta {found['delta']:.2g}"
     return f"{spent}, {found['agreed_epsilon']:.3g} including reserved budget"
 
 
-def public_text(found: PrivacyTold) -> str:
+def public_text(found: PrivacySpent) -> str:
     """`told_text` with its limits: the chain shows neither a task's budget nor the free reuse of a noisy count."""
     return (
         f"{told_text(found)}; estimated from the chain, which adds up all tasks, also those of separate budgets for "

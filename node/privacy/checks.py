@@ -17,9 +17,9 @@ from bflnode.fl.models.forest import TREES
 from bflnode.node.config.toml_file import shown
 from bflnode.node.data._recipe_errors import UnapprovedRecipeError
 from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
 
-from .context import NO_TASK, Context, TaskView
+from .context import NO_TASK, GateContext, TaskView
 from .datasets.input_shapes import shape_refusal
 from .datasets.rebuilt_home import ON_HOLD, is_on_hold
 from .datasets.recorded_policy import policy_note
@@ -47,9 +47,9 @@ class Release:
     """
 
     store: DatasetStore
-    context: Context
+    context: GateContext
     task: TaskView
-    entry: Entry
+    entry: LedgerEntry
     policy: Policy
     requires_privacy: Callable[[], bool]
 

@@ -186,7 +186,7 @@ class TaskIndex:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Context:
+class GateContext:
     """The snapshot.
 
     Attributes:
@@ -277,12 +277,14 @@ class ContextReader:
         self._past: tuple[TaskView, ...] = ()
         self._positions: dict[str, int] = {}
 
-    def read(self, state: StateReader, settings: Configuration | None = None, tasks: Tasks | None = None) -> Context:
+    def read(
+        self, state: StateReader, settings: Configuration | None = None, tasks: Tasks | None = None
+    ) -> GateContext:
         """The snapshot after the last block; without settings there is no limit. `tasks` replaces `settings.tasks`."""
         tasks = tasks or (Tasks() if settings is None else settings.tasks)
         with self._reading:
             index = self._index(state)
-        return Context(
+        return GateContext(
             tasks=index.tasks,
             index=index,
             former_keys=self._former_keys,

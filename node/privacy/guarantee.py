@@ -43,7 +43,7 @@ from bflnode.fl.dp.accounting import (
 from bflnode.fl.sums._gam import budget as gam_budget
 from bflnode.fl.sums.heads import budget as class_means_budget
 from bflnode.fl.sums.newton_budget import budget_share
-from bflnode.node.api.chain_types import PrivacyTold
+from bflnode.node.api.chain_types import PrivacySpent
 
 from .budget_text import RELATION, SITE_FIGURES, picks_text
 
@@ -52,7 +52,7 @@ METRIC_SHARE = 0.2
 
 
 @dataclass(frozen=True, slots=True)
-class Exposure:
+class PrivacyLoss:
     """What an account's models tell of any of its samples.
 
     Attributes:
@@ -213,7 +213,7 @@ def epsilons_told(reader: StateReader, task: Task, until: int | None = None) -> 
     }
 
 
-def exposure(reader: StateReader, account: AccountId, past: Iterable[PastTask] = ()) -> Exposure:
+def exposure(reader: StateReader, account: AccountId, past: Iterable[PastTask] = ()) -> PrivacyLoss:
     """An account's spent and reserved privacy budget, as anybody can compute them from the chain.
 
     Args:
@@ -248,7 +248,7 @@ def exposure(reader: StateReader, account: AccountId, past: Iterable[PastTask] =
         told += spent
         agreed += whole if _is_open(task) and not participant.is_leaving else spent
         most, is_fixed = max(most, participant.samples), is_fixed and has_fixed_delta(task.terms)
-    return Exposure(told, agreed, most, is_fixed and most > 0)
+    return PrivacyLoss(told, agreed, most, is_fixed and most > 0)
 
 
 WITHOUT_PRIVACY = (
@@ -355,7 +355,7 @@ def limit_agreed(terms: Terms | None) -> float | None:
     return epsilon if epsilon > Training().epsilon else None
 
 
-def public_json(told: Exposure) -> PrivacyTold | None:
+def public_json(told: PrivacyLoss) -> PrivacySpent | None:
     """What an account has told and agreed to tell; None where it has taken part in nothing private."""
     if not told.samples:
         return None

@@ -14,7 +14,7 @@ from bflnode.node.keys.private_files import make_private_folder
 from bflnode.storage.durable import TEMPORARY_SUFFIX, atomic_file, matching_paths, sync_folder
 from bflnode.storage.errors import disk_errors
 
-from .context import Context
+from .context import GateContext
 
 
 def own_model_path(home: Home, task: Hash) -> Path:
@@ -86,7 +86,7 @@ class HeldFiles:
             if paths:
                 sync_folder(self.folder)
 
-    def discard_finished(self, context: Context) -> None:
+    def discard_finished(self, context: GateContext) -> None:
         """Remove the files of rounds that are over. A task that the chain does not know yet keeps its files."""
         finished = []
         for path in self.folder.glob("*-*-*"):

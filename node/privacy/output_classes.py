@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from enum import StrEnum
 from types import MappingProxyType
 
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 from .context import TaskView
 from .policy import PolicyError
@@ -45,7 +45,7 @@ OUTPUT_CLASSES: Mapping[tuple[str, bool], OutputClass] = MappingProxyType(
 """By a task's kind, and by whether it has an epsilon. A task without a row here can release nothing."""
 
 
-def output_class(task: TaskView, entry: Entry) -> OutputClass:
+def output_class(task: TaskView, entry: LedgerEntry) -> OutputClass:
     """The class of one output of a task; raises `PolicyError` if the task's kind declares none."""
     kind = "recipe" if task.profile.needs_code_approval else task.profile.method
     declared = OUTPUT_CLASSES.get((kind, task.is_private))

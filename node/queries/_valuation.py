@@ -6,12 +6,12 @@ from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.chain.terms import Election
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.economy.contribution import gains, unpacked
-from bflnode.consensus.economy.division import earning_positions, is_by_worth
+from bflnode.consensus.economy.division import earning_positions, pays_by_shapley
 from bflnode.consensus.economy.reputation import POINT
 from bflnode.consensus.economy.valuation import players, valued_rounds
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.store.tables import SETTLED, settled_key
-from bflnode.consensus.store.task_tables import VALUATIONS, Stage, Valuation
+from bflnode.consensus.store.task_tables import VALUATIONS, ShapleyEvaluation, Stage
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.learning_types import WorthTerms
 from bflnode.node.formatting import plain_tokens
@@ -21,7 +21,7 @@ from bflnode.node.state._task_reputation import entries_during, score_of, task_b
 _MICRO = 10**6
 
 
-def round_losses(rounds: Sequence[SettledRound], valuation: Valuation) -> dict[int, tuple[int, int]]:
+def round_losses(rounds: Sequence[SettledRound], valuation: ShapleyEvaluation) -> dict[int, tuple[int, int]]:
     """The losses with no update and with all, by index of each valued round that was aggregated; see `coalitions`."""
     played, values = [index for index, one in enumerate(players(rounds)) if one], unpacked(valuation.losses)
     return {index: (values[2 * place], values[2 * place + 1]) for place, index in enumerate(played)}
@@ -46,10 +46,10 @@ def with_evaluation(state: StateReader, task: Task, statement: Statement) -> Sta
 
 def _scores(state: StateReader, task: Task, accounts: Sequence[str]) -> dict[str, float]:
     """The scores by which a task paid, or drew its race. Only those that its last round lacks are replayed."""
-    if task.terms is None or not (is_by_worth(task.terms) or task.terms.election is Election.RACE):
+    if task.terms is None or not (pays_by_shapley(task.terms) or task.terms.election is Election.RACE):
         return {}
     scores: dict[str, float] = {}
-    if is_by_worth(task.terms) and (last := SETTLED.get(state, settled_key(task.id, last_settled(state, task)))):
+    if pays_by_shapley(task.terms) and (last := SETTLED.get(state, settled_key(task.id, last_settled(state, task)))):
         paid = (last.clients[position] for position in earning_positions(last))
         scores = {account_text(client.account): client.standing / POINT for client in paid}
     entries = entries_during(state, task, [parse_account(account) for account in accounts if account not in scores])

@@ -15,17 +15,17 @@ from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError
 
-from .inspector import Inspector
+from .inspector import ChainQueries
 from .task_remarks import split_cautions
 
 
-def analysis(inspector: Inspector, task: str = "") -> AnalysisInfo:
+def analysis(inspector: ChainQueries, task: str = "") -> AnalysisInfo:
     """The result of an analysis, or how far it is. Raises as `locate_analysis`."""
     owner, settled = locate_analysis(inspector, task)
     return with_membership(inspector, owner, stored_analysis(inspector.sources.blobs, owner, settled))
 
 
-def with_membership(inspector: Inspector, task: Task, found: AnalysisInfo) -> AnalysisInfo:
+def with_membership(inspector: ChainQueries, task: Task, found: AnalysisInfo) -> AnalysisInfo:
     """Add what the members' decisions show and a proof does not: names, and a caution about new train/test splits.
 
     Raises:
@@ -42,7 +42,7 @@ def with_membership(inspector: Inspector, task: Task, found: AnalysisInfo) -> An
     return with_site_names(inspector, found)
 
 
-def with_site_names(inspector: Inspector, found: AnalysisInfo) -> AnalysisInfo:
+def with_site_names(inspector: ChainQueries, found: AnalysisInfo) -> AnalysisInfo:
     """Add each named member's name to its own estimates, in place. Their labels stay those that a proof gives."""
     compared = [each for one in (found, *found.get("analyses", ())) for each in one.get("per_site", ())]
     names = {account: name for name, account in inspector.names().items()} if compared else {}
@@ -54,7 +54,7 @@ def with_site_names(inspector: Inspector, found: AnalysisInfo) -> AnalysisInfo:
     return found
 
 
-def locate_analysis(inspector: Inspector, task: str) -> tuple[Task, SettledRound | None]:
+def locate_analysis(inspector: ChainQueries, task: str) -> tuple[Task, SettledRound | None]:
     """A task and its last successful round.
 
     Raises:

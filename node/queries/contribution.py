@@ -19,10 +19,10 @@ from bflnode.consensus.economy.contribution import gains, size_allowances
 from bflnode.consensus.economy.division import earning_positions
 from bflnode.consensus.economy.history import entry_behind, found_worths
 from bflnode.consensus.economy.payment import in_proportion
-from bflnode.consensus.economy.reputation import BAD_WEIGHT, POINT, advanced, is_barred, standing
+from bflnode.consensus.economy.reputation import BAD_WEIGHT, POINT, advanced, is_barred, reputation_score
 from bflnode.consensus.economy.valuation import players, unpaid_players, valued_rounds
 from bflnode.consensus.store.tables import PARTICIPANTS
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage, Valuation
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, ShapleyEvaluation, Stage
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.learning_types import Prospect, ReputationTerms, WorthRound, WorthTerms
 from bflnode.node.formatting import plain_tokens
@@ -94,7 +94,7 @@ def prospect_json(state: StateReader, task: Task, account: AccountId) -> Prospec
         return None
     others = (entry for _, entry in PARTICIPANTS.scan(state, task.id) if not entry.is_leaving)
     accounts = [account, *(entry.account for entry in others if entry.account != account)]
-    standings = [standing(state, task.requester, each) for each in accounts]
+    standings = [reputation_score(state, task.requester, each) for each in accounts]
     pot = task.specification.reward * task.terms.reputation // WHOLE
     return {
         "account": account_text(account),
@@ -185,7 +185,7 @@ def summarise_contribution(terms: WorthTerms) -> str:
     return f"The client contributed {_nats(terms['worth'])} over the task ({remark}) and received {paid}."
 
 
-def _rounds_json(state: StateReader, task: Task, valuation: Valuation, account: AccountId) -> list[WorthRound]:
+def _rounds_json(state: StateReader, task: Task, valuation: ShapleyEvaluation, account: AccountId) -> list[WorthRound]:
     """An account's gains in each valued learning round."""
     rounds = valued_rounds(state, task)
     found = tuple(gains(players(rounds), valuation.losses))
@@ -206,7 +206,7 @@ def _rounds_json(state: StateReader, task: Task, valuation: Valuation, account: 
     ]
 
 
-def _why_by_rounds(valuation: Valuation, worths: Mapping[AccountId, int] | None) -> str:
+def _why_by_rounds(valuation: ShapleyEvaluation, worths: Mapping[AccountId, int] | None) -> str:
     """Why worth couldn't decide; empty where it did."""
     if worths is not None:
         return "" if max(worths.values(), default=0) > 0 else "No client had a positive contribution"

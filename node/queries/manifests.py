@@ -7,7 +7,7 @@ from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.node.api import learning_types
 from bflnode.node.api.errors import missing_manifest
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.data._plain_manifest import plain_manifest_id
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
@@ -59,7 +59,7 @@ def manifest_json(blobs: BlobStore, task: Task) -> learning_types.Manifest:
     }
 
 
-def query_model(reader: Questions, task: learning_types.TaskDetails) -> TaskModel:
+def query_model(reader: NodeApi, task: learning_types.TaskDetails) -> TaskModel:
     """A task's model, for commands. Only tasks with a manifest need a request.
 
     Raises:

@@ -17,7 +17,7 @@ from bflnode.consensus.governance.votes import decision_votes
 from bflnode.consensus.store.membership import STAKE_OFFERS
 from bflnode.consensus.store.tables import ACCOUNTS, PARTICIPANTS, current_validators
 from bflnode.consensus.store.tree import StateReader
-from bflnode.consensus.validators.staking import standing
+from bflnode.consensus.validators.staking import validator_status
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import ParameterError
 from bflnode.node.api.member_types import ONLINE, MemberLine, Members, Outage, Pending
@@ -32,7 +32,7 @@ from bflnode.node.runtime.last_seen import Sighting, load_sightings
 from bflnode.node.state.participation import awaited_sites
 
 from .decisions import decisions
-from .inspector import Inspector
+from .inspector import ChainQueries
 from .tasks import Roster
 from .validators import validators_away
 
@@ -118,7 +118,7 @@ def _target(text: str) -> str:
         raise ParameterError(str(error)) from error
 
 
-def stored_members(inspector: Inspector) -> Members:
+def stored_members(inspector: ChainQueries) -> Members:
     """The members as a stopped node knows them."""
     home = inspector.sources.home
     lines = _member_lines(inspector, {} if home is None else load_sightings(home))
@@ -129,7 +129,7 @@ def stored_members(inspector: Inspector) -> Members:
     return _members_json(lines, {**_outage_json(risk, (), text), "has_quorum": None}, is_running=False)
 
 
-def live_members(node: "Node", inspector: Inspector, waits: Iterable[Wait], halt: Finding | None) -> Members:
+def live_members(node: "Node", inspector: ChainQueries, waits: Iterable[Wait], halt: Finding | None) -> Members:
     """The members as of the node's last `Presence.refresh`. `halt` is the finding that `health` reports."""
     presence, state = node.watch.presence, node.chain.tree
     topology, validators = presence.topology, current_validators(state)
@@ -170,7 +170,7 @@ def _members_json(lines: Mapping[AccountId, MemberLine], outage: Outage, *, is_r
 
 
 def _member_lines(
-    inspector: Inspector, sightings: Mapping[str, Sighting], waits: Iterable[Wait] = ()
+    inspector: ChainQueries, sightings: Mapping[str, Sighting], waits: Iterable[Wait] = ()
 ) -> dict[AccountId, MemberLine]:
     """A line for each account but the treasury, with its connection still unknown."""
     state, treasury = inspector.sources.state, treasury_account(inspector.sources.store.genesis.beacon)
@@ -196,7 +196,7 @@ def _member_lines(
             "name": names.get(text, ""),
             "is_own": is_own,
             "role": "validator" if account in validators else "member" if has_node else "account",
-            "standing": standing(state, account).value,
+            "standing": validator_status(state, account).value,
             "voting_power": validators.stake_of(account) / validators.total,
             "has_vote": account in votes,
             "is_away": account in away,
@@ -216,7 +216,7 @@ def _arrivals(state: StateReader) -> Iterator[tuple[str, Pending]]:
         yield account_text(AccountId(key)), {"kind": "arrival", "reference": "", "text": "start its node and catch up"}
 
 
-def _unsigned_decisions(inspector: Inspector) -> Iterator[tuple[str, Pending]]:
+def _unsigned_decisions(inspector: ChainQueries) -> Iterator[tuple[str, Pending]]:
     """The voters whose approval has not reached this home. A draft without a signature has not left it."""
     from bflnode.node.stewardship.pending_decisions import stored_decisions
 
@@ -231,7 +231,7 @@ def _unsigned_decisions(inspector: Inspector) -> Iterator[tuple[str, Pending]]:
             yield account, {"kind": "decision", "reference": code, "text": f"review decision {code}"}
 
 
-def _task_steps(inspector: Inspector) -> Iterator[tuple[str, Pending]]:
+def _task_steps(inspector: ChainQueries) -> Iterator[tuple[str, Pending]]:
     sources, state = inspector.sources, inspector.sources.state
     roster = Roster.of(state, sources.store.genesis, sources.home)
     for task in open_tasks(state):
@@ -301,7 +301,7 @@ def _outage_json(risk: OutageRisk, unreported: Iterable[AccountId], text: str) -
     }
 
 
-def _namer(inspector: Inspector) -> _Namer:
+def _namer(inspector: ChainQueries) -> _Namer:
     names = inspector.names()
 
     def name(accounts: Iterable[AccountId], conjunction: str) -> str:

@@ -41,7 +41,7 @@ from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError
 
 from .analyses import locate_analysis, stored_files
-from .inspector import Inspector
+from .inspector import ChainQueries
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ class Collected:
     header: Header
 
 
-def commit(inspector: Inspector, *, height: int) -> chain_types.SignedHeader | None:
+def commit(inspector: ChainQueries, *, height: int) -> chain_types.SignedHeader | None:
     """What makes a block final, as canonical records: header with commit, and its validators; None if unknown."""
     store = inspector.sources.store
     if not max(1, store.base) <= height <= store.tip().height:
@@ -67,14 +67,14 @@ def commit(inspector: Inspector, *, height: int) -> chain_types.SignedHeader | N
 
 
 def proof(
-    inspector: Inspector, *, kind: str, reference: str = "", number: str = "latest", task: str = "", start: int = 0
+    inspector: ChainQueries, *, kind: str, reference: str = "", number: str = "latest", task: str = "", start: int = 0
 ) -> chain_types.Proof:
     """Make a proof of a chain that stands still; see `collect` and `finish`."""
     collected = collect(inspector, kind=kind, reference=reference, number=number, task=task)
     return finish(inspector.sources.store, collected, start)
 
 
-def collect(inspector: Inspector, *, kind: str, reference: str, number: str, task: str) -> Collected:
+def collect(inspector: ChainQueries, *, kind: str, reference: str, number: str, task: str) -> Collected:
     """Take what is proven from the state, in one go: a running node calls this where its state doesn't move.
 
     Args:
@@ -155,25 +155,25 @@ def finish(store: ChainStore, collected: Collected, start: int) -> chain_types.P
     }
 
 
-def _tree(inspector: Inspector) -> StateTree:
+def _tree(inspector: ChainQueries) -> StateTree:
     state = inspector.sources.state
     assert isinstance(state, StateTree), "an inspector of a whole chain reads its tree"
     return state
 
 
-def _head(inspector: Inspector) -> Header:
+def _head(inspector: ChainQueries) -> Header:
     store = inspector.sources.store
     if store.tip().height == 0:
         raise InspectionError("the chain has no blocks yet: start the node and wait for the first")
     return store.header(store.tip().height)
 
 
-def _balance(inspector: Inspector, reference: str) -> BalanceClaim:
+def _balance(inspector: ChainQueries, reference: str) -> BalanceClaim:
     account = inspector.resolve_account(reference)
     return BalanceClaim(account, prove(_tree(inspector), ACCOUNTS.prefix + account))
 
 
-def _model(inspector: Inspector, reference: str, number: str, task: str) -> ModelClaim:
+def _model(inspector: ChainQueries, reference: str, number: str, task: str) -> ModelClaim:
     found, owner = inspector.find_round(number, task)
     if isinstance(found, LearningRound):
         raise InspectionError(
@@ -193,7 +193,7 @@ def _model(inspector: Inspector, reference: str, number: str, task: str) -> Mode
     return ModelClaim(owner.id, found.slot.number, client, *_round_states(inspector, owner.id, found.slot.number))
 
 
-def _result(inspector: Inspector, reference: str, number: str, task: str) -> Claim:
+def _result(inspector: ChainQueries, reference: str, number: str, task: str) -> Claim:
     found = inspector.find_result(task, "" if number == "latest" else number)
     aggregation = found.settled.aggregation
     for model in () if aggregation is None else aggregation.outputs[: len(aggregation.centroids)]:
@@ -207,7 +207,7 @@ def _result(inspector: Inspector, reference: str, number: str, task: str) -> Cla
     return SelectedClaim(result, found.output, claim.settled if isinstance(claim, ArchivedClaim) else None)
 
 
-def _analysis(inspector: Inspector, task: str) -> AnalysisClaim:
+def _analysis(inspector: ChainQueries, task: str) -> AnalysisClaim:
     owner, settled = locate_analysis(inspector, task)
     if settled is None or (files := stored_files(inspector.sources.blobs, owner, settled)) is None:
         raise InspectionError(f"this node has no result to prove yet: run `bflnode task result {owner.number} --wait`")
@@ -215,14 +215,14 @@ def _analysis(inspector: Inspector, task: str) -> AnalysisClaim:
     return AnalysisClaim(ResultClaim(owner.id, number, *_round_states(inspector, owner.id, number)), files)
 
 
-def _round_states(inspector: Inspector, task: Hash, number: int) -> tuple[StateProof, StateProof]:
+def _round_states(inspector: ChainQueries, task: Hash, number: int) -> tuple[StateProof, StateProof]:
     """Proofs of a settled learning round, or of the summary if it is archived, and of its task."""
     tree = _tree(inspector)
     key = SUMMARIES.prefix + task if is_archived(tree, task) else SETTLED.prefix + settled_key(task, number)
     return prove(tree, key), prove(tree, TASKS.prefix + task)
 
 
-def _with_archive(inspector: Inspector, claim: RoundClaim) -> Claim:
+def _with_archive(inspector: ChainQueries, claim: RoundClaim) -> Claim:
     """Add the round's place in its task's archive, if it has left the state."""
     about = claim.result if isinstance(claim, AnalysisClaim) else claim
     if not is_archived(inspector.sources.state, about.task):
@@ -231,7 +231,7 @@ def _with_archive(inspector: Inspector, claim: RoundClaim) -> Claim:
     return ArchivedClaim.of(claim, prove_archived(inspector.sources.history, about.task, key))
 
 
-def _transaction(inspector: Inspector, reference: str) -> tuple[TransactionClaim, Header]:
+def _transaction(inspector: ChainQueries, reference: str) -> tuple[TransactionClaim, Header]:
     store = inspector.sources.store
     stored = store.transaction(TransactionId(bytes.fromhex(inspector.transaction(reference)["id"])))
     assert stored is not None, "the inspector has just found it"

@@ -14,21 +14,21 @@ from bflnode.consensus.economy.reputation import (
     BAR,
     NEW,
     POINT,
-    Shown,
+    TaskConduct,
     advanced,
     is_barred,
     present_entry,
-    standing,
+    reputation_score,
 )
 from bflnode.consensus.economy.scheduling import requester_of
-from bflnode.consensus.store.task_tables import BOOK, MAX_GOOD, BookEntry
+from bflnode.consensus.store.task_tables import MAX_GOOD, REPUTATIONS, ReputationEntry
 from bflnode.node.api import learning_types
 from bflnode.node.state._task_reputation import bar_of, neutral_reason, replayed_tasks, score_of
 
-from .inspector import Inspector
+from .inspector import ChainQueries
 
 
-def reputation(inspector: Inspector, account: str = "", requester: str = "") -> learning_types.Reputation:
+def reputation(inspector: ChainQueries, account: str = "", requester: str = "") -> learning_types.Reputation:
     """What a requester's tasks have shown of all accounts, or of one.
 
     `new` is the standing of who isn't in the book, `bad_cost` what a bad task takes. Who has less than `bar` without
@@ -46,7 +46,7 @@ def reputation(inspector: Inspector, account: str = "", requester: str = "") -> 
     if account:
         known = [inspector.resolve_account(account)]
     else:
-        known = [AccountId(key[len(owner) :]) for key, _ in BOOK.scan(state, owner)]
+        known = [AccountId(key[len(owner) :]) for key, _ in REPUTATIONS.scan(state, owner)]
     entries = {each: present_entry(state, owner, each) for each in known}
     noted = replayed_tasks(state, owner) if any(entry.tasks > entry.good for entry in entries.values()) else ()
     return {
@@ -60,7 +60,7 @@ def reputation(inspector: Inspector, account: str = "", requester: str = "") -> 
             {
                 "account": account_text(each),
                 "is_own": each == inspector.account_id,
-                "standing": standing(state, owner, each) / POINT,
+                "standing": reputation_score(state, owner, each) / POINT,
                 **_entry_json(entry),
                 "is_barred": is_barred(state, owner, each),
                 "bar": bar_of(each, entry),
@@ -72,7 +72,7 @@ def reputation(inspector: Inspector, account: str = "", requester: str = "") -> 
 
 
 def reputation_history(
-    inspector: Inspector, account: str = "", requester: str = ""
+    inspector: ChainQueries, account: str = "", requester: str = ""
 ) -> learning_types.ReputationHistory:
     """Which of a requester's tasks made an account's standing what it is, oldest first.
 
@@ -92,12 +92,12 @@ def reputation_history(
     noted = noted_tasks(state, owner)
     tasks = _steps_json(noted, whose)
     for step, one in zip(tasks, noted, strict=True):
-        if one.shown.get(whose) is Shown.NOTHING:
+        if one.shown.get(whose) is TaskConduct.NOTHING:
             step["reason"] = neutral_reason(state, one.task, whose)
     return {
         "requester": account_text(owner),
         "account": account_text(whose),
-        "standing": standing(state, owner, whose) / POINT,
+        "standing": reputation_score(state, owner, whose) / POINT,
         "is_barred": is_barred(state, owner, whose),
         "bar": bar_of(whose, present_entry(state, owner, whose)),
         "new": score_of(NEW),
@@ -123,10 +123,10 @@ def _steps_json(noted: Sequence[NotedTask], account: AccountId) -> list[learning
     ]
 
 
-def _requester(inspector: Inspector, reference: str) -> AccountId:
+def _requester(inspector: ChainQueries, reference: str) -> AccountId:
     return inspector.resolve_account(reference) if reference else inspector.resolve_task().requester
 
 
-def _entry_json(entry: BookEntry) -> learning_types.BookEntry:
+def _entry_json(entry: ReputationEntry) -> learning_types.BookEntry:
     """What a standing is the sum of: good and bad tasks, and the advance, which shrinks with each task."""
     return {"good": entry.good, "bad": entry.bad, "tasks": entry.tasks, "advance": advanced(entry) / POINT}

@@ -23,7 +23,7 @@ from bflnode.consensus.chain.transaction import Available, Fault
 from bflnode.consensus.codec.bitmaps import has_bit
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN, AccountId, BlobId, TransactionId
-from bflnode.consensus.economy.division import earning_positions, expected_division, is_by_worth, pay_of
+from bflnode.consensus.economy.division import earning_positions, expected_division, pay_of, pays_by_shapley
 from bflnode.consensus.economy.history import found_worths
 from bflnode.consensus.economy.reputation import POINT
 from bflnode.consensus.economy.rewards import Payout, Ratio, bfln_payout
@@ -138,7 +138,7 @@ def _client_rewards(settled: SettledRound, task: Task, state: StateReader) -> It
             "aggregator_income": income,
             "balance_before": client.balance_before,
             "balance_after": client.balance_before + client.gross - client.fee + income,
-            "standing": client.standing / POINT if position in earning and is_by_worth(task.terms) else None,
+            "standing": client.standing / POINT if position in earning and pays_by_shapley(task.terms) else None,
             "worth": None if worths is None else worths.get(client.account),
             "worth_income": None if paid_for_worth is None else paid_for_worth.amount,
         }
@@ -176,7 +176,7 @@ def explain(
     """
     clients: tuple[RoundClient | SettledClient, ...] = found.clients
     position = next((index for index, client in enumerate(clients) if client.account == account), None)
-    is_valued = is_by_worth(task.terms)
+    is_valued = pays_by_shapley(task.terms)
     worth = worth_json(state, task, account) if is_valued else None
     sites = (account_text(account), None)
     findings = [one for one in round_findings(state, found, with_routine=True) if one.site in sites]
@@ -329,7 +329,7 @@ def _client_sentences(
         ]
     if client.is_unchanged:
         return ["The client received no payout.", UNCHANGED]
-    if is_by_worth(task.terms):
+    if pays_by_shapley(task.terms):
         return reputation_sentences(task, reputation_json(state, settled, task, position))
     payout, labels = _payout(settled, task), _earning_labels(settled)
     if payout is None:

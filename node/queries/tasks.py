@@ -18,7 +18,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import AccountId, ChainId, Hash
 from bflnode.consensus.economy.payment import net_round_pay
-from bflnode.consensus.economy.reputation import POINT, settled_rounds, standing
+from bflnode.consensus.economy.reputation import POINT, reputation_score, settled_rounds
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.economy.valuation import deadline_header_ms
 from bflnode.consensus.rounds.duties import last_settled
@@ -473,7 +473,7 @@ def _participant_json(
     state: StateReader, task: Task, entry: Participant, epsilon: float | None
 ) -> learning_types.TaskParticipant:
     """A participant; `standing` is what its requester's earlier tasks have shown, in points."""
-    points = None if task.terms is None else standing(state, task.requester, entry.account) / POINT
+    points = None if task.terms is None else reputation_score(state, task.requester, entry.account) / POINT
     added = {"standing": points, "epsilon": epsilon, "is_expelled": task.terms is not None and is_expelled(entry)}
     return cast(learning_types.TaskParticipant, {**record_to_json(entry), **added})
 

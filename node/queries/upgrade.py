@@ -14,13 +14,13 @@ from bflnode.consensus.store.membership import voting_members
 from bflnode.consensus.store.tables import current_edition, current_validators
 from bflnode.node.api import chain_types
 
-from .inspector import Inspector
+from .inspector import ChainQueries
 
 if TYPE_CHECKING:
     from bflnode.node.runtime.node import Node
 
 
-def edition(inspector: Inspector) -> chain_types.Edition:
+def edition(inspector: ChainQueries) -> chain_types.Edition:
     """The chain's edition, the latest one that this version knows, and who votes.
 
     `knows_latest` says whether a validator's node can follow the latest edition; None where that isn't known.
@@ -28,12 +28,12 @@ def edition(inspector: Inspector) -> chain_types.Edition:
     return _edition(inspector, {})
 
 
-async def live_edition(node: "Node", inspector: Inspector) -> chain_types.Edition:
+async def live_edition(node: "Node", inspector: ChainQueries) -> chain_types.Edition:
     """The same, with what the peers say of themselves."""
     return _edition(inspector, await node.peers.protocols())
 
 
-def _edition(inspector: Inspector, protocols: Mapping[AccountId, int]) -> chain_types.Edition:
+def _edition(inspector: ChainQueries, protocols: Mapping[AccountId, int]) -> chain_types.Edition:
     from bflnode.node.p2p.about import oldest_protocol
 
     state, own = inspector.sources.state, inspector.account_id

@@ -20,7 +20,7 @@ from bflnode.consensus.store.tables import (
     stake_of,
 )
 from bflnode.consensus.store.tree import StateReader
-from bflnode.consensus.validators.staking import standing
+from bflnode.consensus.validators.staking import validator_status
 from bflnode.node.api import chain_types
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.storage.chain_store import ChainStore
@@ -47,7 +47,7 @@ def validator_json(genesis: Genesis, reader: StateReader, account: AccountId) ->
         "index": validators.index_of(account),
         "account": account_text(account),
         "stake": stake.bonded,
-        "standing": "removed" if is_removed(reader, account) else standing(reader, account).value,
+        "standing": "removed" if is_removed(reader, account) else validator_status(reader, account).value,
         "votes": validators.stake_of(account),
         "share": validators.stake_of(account) / validators.total,
         "jailed": stake.jailed_until_ms is not None,

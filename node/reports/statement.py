@@ -11,7 +11,7 @@ from .result_table import ResultTable
 Label: TypeAlias = Callable[[str], str]
 """Gives an account's name."""
 
-_NOISY_COUNTS = "Sample counts include privacy noise, and count a person with several samples once."
+NOISY_COUNTS = "Sample counts include privacy noise, and count a person with several samples once."
 
 _MICRO = 10**6
 
@@ -196,7 +196,7 @@ def _remark(site: SiteStatement) -> str:
 
 def _notes(statement: Statement, label: Label) -> Iterator[str]:
     if statement["has_noisy_samples"] and statement["sites"]:
-        yield _NOISY_COUNTS
+        yield NOISY_COUNTS
     if statement["reserved"]:
         yield f"{_exact(statement['reserved'])} of the escrow will be paid once contributions are evaluated."
     for site in statement["sites"]:

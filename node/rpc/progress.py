@@ -9,7 +9,7 @@ from bflnode.node.api.wait_types import BASELINE, FINAL_SCORING, JobProgress, Ta
 from bflnode.node.runtime.node import Node
 from bflnode.node.state.participation import awaits_validation_key
 from bflnode.node.task_profile import profile_of
-from bflnode.node.workers.trainer import TrainerStatus
+from bflnode.node.workers.trainer import WorkerStatus
 
 _PHASES = {
     Phase.COMMIT: "training",
@@ -100,7 +100,7 @@ def _progress(node: Node, task: Task, phase: str) -> TaskProgress:
     }
 
 
-def _jobs(trainers: Sequence[TrainerStatus], task: Task) -> list[JobProgress]:
+def _jobs(trainers: Sequence[WorkerStatus], task: Task) -> list[JobProgress]:
     return [
         {"job": one.job, "fraction": one.fraction, "note": one.note}
         for one in trainers

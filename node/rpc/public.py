@@ -16,7 +16,7 @@ from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.errors import ForbiddenError
 from bflnode.node.api.wait_types import BASELINE, FINAL_SCORING, TaskProgress
 from bflnode.node.queries.dispatch import INSPECTIONS
-from bflnode.node.queries.inspector import Inspector
+from bflnode.node.queries.inspector import ChainQueries
 from bflnode.node.runtime.node import Node
 from bflnode.node.state.file_access import is_public_file, pooled_models
 from bflnode.node.state.journal import Journal, RoundEntry
@@ -123,10 +123,10 @@ class _EmptyJournal(Journal):
         return []
 
 
-class _ChainInspector(Inspector):
+class _ChainInspector(ChainQueries):
     """Takes only the members' names and the default task from the owner's inspector."""
 
-    def __init__(self, owners: Inspector) -> None:
+    def __init__(self, owners: ChainQueries) -> None:
         super().__init__(replace(owners.sources, journal=_EmptyJournal(owners.sources.journal.directory), home=None))
         self._owners = owners
 

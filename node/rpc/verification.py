@@ -9,7 +9,7 @@ import trio
 from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.node.api import chain_types
 from bflnode.node.runtime.node import Node
-from bflnode.node.sync.exchange import Exchange
+from bflnode.node.sync.exchange import BlobExchange
 from bflnode.node.sync.snapshots import base_state
 from bflnode.storage.blob_store import BlobStore
 
@@ -27,7 +27,7 @@ def verify_node(
     folder = node.home.scratch / "audit"  # one verification runs at a time, and removes what a crash left
     try:
         temporary = BlobStore(folder)
-        exchange = trio.from_thread.run_sync(Exchange, node.network, temporary, node.peers.most_wanted_first)
+        exchange = trio.from_thread.run_sync(BlobExchange, node.network, temporary, node.peers.most_wanted_first)
         attempt = partial(exchange.attempt, max_bytes=MAX_BLOB_BYTES)  # the id in a final block binds the size
         blobs = FetchingStore(node.blobs, temporary, partial(trio.from_thread.run, attempt))
 

@@ -20,7 +20,7 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.store.tables import OFFENCES, SETTLED, current_attendance, current_validators, settled_key
 from bflnode.consensus.store.tree import StateReader
-from bflnode.consensus.validators.staking import Standing, standing
+from bflnode.consensus.validators.staking import ValidatorStatus, validator_status
 from bflnode.node.config.memory import memory_limits
 from bflnode.node.duties.failures import is_enrolled, is_learning
 from bflnode.node.queries.validators import validators_away
@@ -108,7 +108,7 @@ def _readiness(node: "Node", is_owner: bool) -> Iterator[Metric]:
 
 def _stake(node: "Node") -> Iterator[Metric]:
     state, account, parameters = node.chain.tree, node.key.account, node.chain.genesis.parameters
-    standings = {name.value: name is standing(state, account) for name in Standing}
+    standings = {name.value: name is validator_status(state, account) for name in ValidatorStatus}
     yield _labelled("standing", "1 for the current validator status of this node's account", "standing", standings)
     own = [member for member in current_attendance(state).members if member.account == account]
     missed, away_ms = (own[0].count, own[0].away_ms) if own else (0, 0)

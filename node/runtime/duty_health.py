@@ -28,7 +28,7 @@ from bflnode.consensus.store.tables import (
     stake_of,
 )
 from bflnode.consensus.store.tree import StateReader
-from bflnode.consensus.validators.staking import Standing, standing
+from bflnode.consensus.validators.staking import ValidatorStatus, validator_status
 from bflnode.node.api.wait_types import duty_text
 from bflnode.node.config.account_labels import named_account
 from bflnode.node.duties.failures import PERSISTENT_FAILURES, Failure, is_enrolled, is_learning
@@ -140,7 +140,7 @@ def account_findings(
         # Without a credential it may be meant to follow the chain only.
         is_problem = is_refused or (has_credential and obstacle is not None)
         yield Rated(Finding(Cause.NO_ACCOUNT, "the network's members", text, remedy), is_problem)
-    elif standing(state, account) is Standing.TOMBSTONED and stake_of(state, account).bonded:
+    elif validator_status(state, account) is ValidatorStatus.TOMBSTONED and stake_of(state, account).bonded:
         yield Rated(Finding(Cause.TOMBSTONED, "this node", advice(genesis, state, account)), is_problem=True)
 
 
@@ -149,7 +149,11 @@ def jail_findings(genesis: Genesis, state: StateReader, account: AccountId, obst
     parameters = genesis.parameters
     for member in current_attendance(state).members:
         is_absent = member.away_ms >= parameters.jail_ms and member.count >= parameters.missed_to_jail
-        if is_absent and member.account != account and standing(state, member.account) is Standing.ACTIVE:
+        if (
+            is_absent
+            and member.account != account
+            and validator_status(state, member.account) is ValidatorStatus.ACTIVE
+        ):
             name = member.account.hex()[:12]
             text = f"validator {name} is absent for {duration(member.away_ms)}, so the network tolerates fewer outages"
             remedy = "its operator has to start it, or the members replace it with `bflnode decision draft`"

@@ -146,7 +146,7 @@ class Voter:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Facts:
+class HealthSnapshot:
     """What a running node knows of itself and of the others.
 
     Attributes:
@@ -202,7 +202,7 @@ class Facts:
         return self.stake + sum(voter.stake for voter in self.others)
 
 
-def diagnose(facts: Facts) -> tuple[Finding, ...]:
+def diagnose(facts: HealthSnapshot) -> tuple[Finding, ...]:
     """All that is wrong, what has to be ended first coming first; nothing where the node takes part as it should."""
     found = (
         _no_peers(facts),
@@ -233,7 +233,7 @@ def future_block(ahead_ms: int) -> Finding:
     return Finding(Cause.FUTURE_BLOCK, "this machine, or the operators of the validators", text, USE_NTP, goes_on)
 
 
-def _isolation_by_bans(facts: Facts) -> tuple[str, str] | None:
+def _isolation_by_bans(facts: HealthSnapshot) -> tuple[str, str] | None:
     """The cause and the remedy if this node has no peers while it bans some."""
     if facts.peers or not facts.bans:
         return None
@@ -242,12 +242,12 @@ def _isolation_by_bans(facts: Facts) -> tuple[str, str] | None:
     return text, f"`bflnode peers unban {facts.bans[0]}` lifts that ban"
 
 
-def _has_lost_testnet(facts: Facts) -> bool:
+def _has_lost_testnet(facts: HealthSnapshot) -> bool:
     """Whether this is a testnet's guest whose peers have all left, as after `testnet down`."""
     return facts.is_testnet and not (facts.stake or facts.peers) and any(voter.has_left for voter in facts.others)
 
 
-def _no_peers(facts: Facts) -> Finding | None:
+def _no_peers(facts: HealthSnapshot) -> Finding | None:
     if facts.peers or not facts.others:
         return None
     if isolation := _isolation_by_bans(facts):
@@ -261,13 +261,13 @@ def _no_peers(facts: Facts) -> Finding | None:
     return Finding(Cause.NO_PEERS, "this node", "no peer is connected", remedy)
 
 
-def _syncing(facts: Facts) -> Finding | None:
+def _syncing(facts: HealthSnapshot) -> Finding | None:
     if not facts.is_syncing:
         return None
     return Finding(Cause.SYNCING, "this node", f"it is catching up with its peers, at height {facts.height}")
 
 
-def _told(facts: Facts) -> Iterable[Finding]:
+def _told(facts: HealthSnapshot) -> Iterable[Finding]:
     """What other parts of the node say in whole sentences."""
     if facts.missing_blocks is not None:
         yield Finding(Cause.NO_BLOCKS_TO_BE_HAD, "this node", facts.missing_blocks)
@@ -275,7 +275,7 @@ def _told(facts: Facts) -> Iterable[Finding]:
         yield Finding(Cause.MODELS_QUOTA, "this node", facts.shortage)
 
 
-def _disk(facts: Facts) -> Finding | None:
+def _disk(facts: HealthSnapshot) -> Finding | None:
     if facts.free_bytes >= NEARLY_FULL_BYTES:
         return None
     text = f"only {facts.free_bytes / 1e6:.0f} MB of disk are free, and a node that cannot write stops"
@@ -283,14 +283,14 @@ def _disk(facts: Facts) -> Finding | None:
     return Finding(Cause.DISK, "this machine", text, remedy)
 
 
-def _signer(facts: Facts) -> Finding | None:
+def _signer(facts: HealthSnapshot) -> Finding | None:
     if facts.signer is None:
         return None
     goes_on = "signing resumes as soon as the signer responds"
     return Finding(Cause.SIGNER, "whoever runs the signer", facts.signer, goes_on=goes_on)
 
 
-def _no_vote(facts: Facts) -> Finding | None:
+def _no_vote(facts: HealthSnapshot) -> Finding | None:
     """This key has been silent for longer than a start explains, or no block can end its silence."""
     is_needed = not facts.is_syncing and not is_quorum(facts.total_stake - facts.stake, facts.total_stake)
     if facts.silence is None or (facts.silent_s <= facts.patience_s and not is_needed):
@@ -301,14 +301,14 @@ def _no_vote(facts: Facts) -> Finding | None:
 # Clocks
 
 
-def _clocks(facts: Facts) -> tuple[list[Voter], list[Voter]]:
+def _clocks(facts: HealthSnapshot) -> tuple[list[Voter], list[Voter]]:
     """The validators whose clocks agree with this machine's, and those whose clocks don't."""
     known = [voter for voter in facts.others if voter.clock_ms is not None]
     agreeing = [voter for voter in known if abs(voter.clock_ms or 0) <= facts.tolerance_ms]
     return agreeing, [voter for voter in known if voter not in agreeing]
 
 
-def _own_clock(facts: Facts) -> Finding | None:
+def _own_clock(facts: HealthSnapshot) -> Finding | None:
     """More stake has another time than has this one, and it agrees on it: then this machine's clock is off."""
     agreeing, differing = _clocks(facts)
     if _stake(differing) <= _stake(agreeing) + facts.stake:
@@ -329,7 +329,7 @@ def _own_clock(facts: Facts) -> Finding | None:
 # A chain that stands still
 
 
-def missing_stake(facts: Facts) -> int:
+def missing_stake(facts: HealthSnapshot) -> int:
     """The stake that does not vote, as the finding `no-quorum` counts it; 0 without that finding."""
     for view, _ in _quorum_views(facts):
         if not is_quorum(present := _voting_stake(view), view.total_stake):
@@ -337,7 +337,7 @@ def missing_stake(facts: Facts) -> int:
     return 0
 
 
-def _standstill(facts: Facts) -> Finding | None:
+def _standstill(facts: HealthSnapshot) -> Finding | None:
     """Why the next block is late: the cause that explains it best."""
     for view, since in _quorum_views(facts):
         if finding := _no_quorum(view, since):
@@ -348,11 +348,11 @@ def _standstill(facts: Facts) -> Finding | None:
     return _differing_clocks(facts, since) or _date(facts, since) or _unknown(facts, since)
 
 
-def _overdue(facts: Facts) -> str:
+def _overdue(facts: HealthSnapshot) -> str:
     return f"no new block for {_ago(facts.late_s)}, although one is due"
 
 
-def _quorum_views(facts: Facts) -> Iterator[tuple[Facts, str]]:
+def _quorum_views(facts: HealthSnapshot) -> Iterator[tuple[HealthSnapshot, str]]:
     """The facts by which to judge the quorum, each with its occasion. Until a block is late, votes are expected."""
     if facts.is_late:
         yield facts, _overdue(facts)
@@ -368,12 +368,12 @@ def _quorum_views(facts: Facts) -> Iterator[tuple[Facts, str]]:
         yield replace(facts, others=expected, silence=None, signer=None), "this node sees no quorum"
 
 
-def _voting_stake(facts: Facts) -> int:
+def _voting_stake(facts: HealthSnapshot) -> int:
     own = facts.stake if facts.silence is None and facts.signer is None else 0
     return own + sum(voter.stake for voter in facts.others if voter.takes_part)
 
 
-def _no_quorum(facts: Facts, since: str) -> Finding | None:
+def _no_quorum(facts: HealthSnapshot, since: str) -> Finding | None:
     """Too little stake takes part."""
     missing = [voter for voter in facts.others if not voter.takes_part]
     is_silent = facts.silence is not None or facts.signer is not None
@@ -406,7 +406,7 @@ def _no_quorum(facts: Facts, since: str) -> Finding | None:
     return Finding(Cause.NO_QUORUM, whose, text, remedy, goes_on)
 
 
-def _differing_clocks(facts: Facts, since: str) -> Finding | None:
+def _differing_clocks(facts: HealthSnapshot, since: str) -> Finding | None:
     """Other validators' clocks are off, by this machine's and those that agree with it."""
     _, differing = _clocks(facts)
     if not differing or _own_clock(facts) is not None:
@@ -421,7 +421,7 @@ def _differing_clocks(facts: Facts, since: str) -> Finding | None:
     return Finding(Cause.CLOCKS, _operators(differing), text, remedy, goes_on)
 
 
-def _date(facts: Facts, since: str) -> Finding | None:
+def _date(facts: HealthSnapshot, since: str) -> Finding | None:
     """The last block comes from a clock that was ahead: released nodes refuse the next one until theirs are there."""
     if facts.date_ahead_ms <= facts.tolerance_ms:
         return None
@@ -433,7 +433,7 @@ def _date(facts: Facts, since: str) -> Finding | None:
     return Finding(Cause.DATE, "the operators of the validators", text, "update them, or wait", goes_on)
 
 
-def _unknown(facts: Facts, since: str) -> Finding:
+def _unknown(facts: HealthSnapshot, since: str) -> Finding:
     text = (
         f"{since}: enough validators have voted, but they have not reached consensus on block {facts.height + 1}, now "
         f"in round {facts.round}. Their connections may be slow, or may have broken since they voted"
@@ -454,11 +454,11 @@ def _largest(voters: Iterable[Voter]) -> list[Voter]:
     return sorted(voters, key=lambda voter: (-voter.stake, voter.name))[:MAX_NAMED]
 
 
-def _share(stake: int, facts: Facts) -> str:
+def _share(stake: int, facts: HealthSnapshot) -> str:
     return f"{100 * stake / facts.total_stake:.0f} %"
 
 
-def _share_below_quorum(stake: int, facts: Facts) -> str:
+def _share_below_quorum(stake: int, facts: HealthSnapshot) -> str:
     """A share of at most two thirds, never rounded up to 67 %, which would read as a quorum."""
     if 3 * stake == 2 * facts.total_stake:
         return "exactly two thirds"

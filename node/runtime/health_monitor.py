@@ -21,7 +21,7 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.lightclient.verifier import CLOCK_DRIFT_MS
 from bflnode.consensus.store.tables import current_validators
 from bflnode.fl.data.samples import DatasetError
-from bflnode.node.bft.driver import AgreementDriver
+from bflnode.node.bft.driver import ConsensusDriver
 from bflnode.node.clock import now_ms
 from bflnode.node.config.account_labels import with_names
 from bflnode.node.config.account_names import Names, stored_chain_names
@@ -42,7 +42,7 @@ from bflnode.node.state.pruning import EVICTION_REMEDY, Pruner, eviction_text
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.stewardship.decision_relay import DecisionRelay
 from bflnode.node.sync.following import Follower
-from bflnode.node.sync.synchroniser import Synchroniser
+from bflnode.node.sync.synchroniser import BlockSync
 from bflnode.node.workers.code_stamp import REPLACED, RESTART, code_stamp
 from bflnode.storage._free_space import free_bytes
 from bflnode.storage.blob_store import BlobStore
@@ -59,7 +59,7 @@ from .duty_health import (
     with_label_findings,
 )
 from .file_routes import blocked_routes
-from .health import HALTS, Cause, Facts, Finding, Voter, diagnose, future_block, single_relay
+from .health import HALTS, Cause, Finding, HealthSnapshot, Voter, diagnose, future_block, single_relay
 from .presence import Presence
 from .round_log import RoundLog
 from .screening_health import ScreeningLog, owner_findings
@@ -116,7 +116,7 @@ _EFFECTS_OF_EXCLUSION = frozenset({Cause.NO_PEERS, *HALTS})
 class MonitoredNode(Protocol):
     """The parts of a node that the health monitor reads."""
 
-    agreement: AgreementDriver
+    agreement: ConsensusDriver
     applicant: Applicant
     blobs: BlobStore
     chain: Chain
@@ -131,7 +131,7 @@ class MonitoredNode(Protocol):
     peers: Peers
     pruner: Pruner
     started_ms: int
-    synchroniser: Synchroniser
+    synchroniser: BlockSync
     unjailer: Unjailer
 
     def awaited_sites(self) -> set[AccountId]:
@@ -141,7 +141,7 @@ class MonitoredNode(Protocol):
         """Why local metrics are missing."""
 
 
-class Watch:
+class HealthMonitor:
     """Looks at one node."""
 
     def __init__(self, node: MonitoredNode) -> None:
@@ -172,7 +172,7 @@ class Watch:
             return (Finding(Cause.NO_ACCOUNT, "the network's members", "this node is not admitted yet", obstacle),)
         return self._diagnose(self.facts(), [one.finding for one in self._rated(is_owner) if one.is_problem])
 
-    def _diagnose(self, facts: Facts, problems: list[Finding]) -> tuple[Finding, ...]:
+    def _diagnose(self, facts: HealthSnapshot, problems: list[Finding]) -> tuple[Finding, ...]:
         """All problems. A node that is shut out gets no blocks or votes, so it cannot judge its peers or the chain."""
         found = (*diagnose(facts), *problems)
         if exclusion := next((one for one in problems if one.cause in _SHUT_OUT), None):
@@ -332,7 +332,7 @@ class Watch:
                         nursery.start_soon(self._read_clock, peer)
                 await trio.sleep(LOOK_S)
 
-    def _is_time_to_ask(self, facts: Facts) -> bool:
+    def _is_time_to_ask(self, facts: HealthSnapshot) -> bool:
         """Whether to ask for clocks now; if so, the next pause begins."""
         if not self._may_clocks_differ(facts):
             self._pause_s = 0.0
@@ -342,7 +342,7 @@ class Watch:
             return True
         return False
 
-    def _may_clocks_differ(self, facts: Facts) -> bool:
+    def _may_clocks_differ(self, facts: HealthSnapshot) -> bool:
         """Whether something hints at a clock that is off, or one was that may have been corrected."""
         offsets = (*self._node.agreement.clock_distances_ms.values(), *self._clocks_ms.values())
         if self._node.follower.is_following:  # it sees no proposals, only greetings and the last block's date
@@ -385,7 +385,7 @@ class Watch:
         known = [others[account] for account in others if account in current_validators(self._node.chain.tree)]
         return -median_low(known) if known else 0
 
-    def facts(self) -> Facts:
+    def facts(self) -> HealthSnapshot:
         """What is known of the node and of the others now."""
         node, now_s, time_ms = self._node, trio.current_time(), now_ms()
         agreement, account = node.agreement, node.key.account
@@ -394,7 +394,7 @@ class Watch:
             self._silent_s = None
         elif self._silent_s is None:
             self._silent_s = now_s
-        return Facts(
+        return HealthSnapshot(
             height=node.chain.height,
             now_ms=time_ms,
             date_ahead_ms=node.chain.tip_time_ms - time_ms,

@@ -8,8 +8,8 @@ import trio
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.node.state.chain import Chain
 from bflnode.node.task_profile import profile_of
-from bflnode.node.workers.pool import TrainerPool
-from bflnode.node.workers.trainer import Trainer, TrainerError
+from bflnode.node.workers.pool import WorkerPool
+from bflnode.node.workers.trainer import WorkerError, WorkerHandle
 from bflnode.node.workers.worker_protocol import WarmUpJob
 
 _log = logging.getLogger(__name__)
@@ -19,10 +19,10 @@ REST_S = 300.0
 
 
 async def rest_between_tasks(
-    chain: Chain, pool: TrainerPool, background: Trainer | None, has_no_work: Callable[[], bool]
+    chain: Chain, pool: WorkerPool, background: WorkerHandle | None, has_no_work: Callable[[], bool]
 ) -> None:
     """Run until cancelled. `has_no_work` tells that no task is open and no work is pending."""
-    trainers: list[TrainerPool | Trainer] = [pool] if background is None else [pool, background]
+    trainers: list[WorkerPool | WorkerHandle] = [pool] if background is None else [pool, background]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_warm_up_again, chain, pool)
         while True:
@@ -32,7 +32,7 @@ async def rest_between_tasks(
                     await trainer.stop_if_idle(REST_S)
 
 
-async def _warm_up_again(chain: Chain, pool: TrainerPool) -> None:
+async def _warm_up_again(chain: Chain, pool: WorkerPool) -> None:
     """Import torch during a task's registration, as at the node's start: a round's deadline would interrupt it."""
     while True:
         await chain.changed.wait()
@@ -40,5 +40,5 @@ async def _warm_up_again(chain: Chain, pool: TrainerPool) -> None:
             pool.needs_warm_up = False
             try:
                 await pool.run(WarmUpJob())
-            except TrainerError as error:
+            except WorkerError as error:
                 _log.error("the trainer cannot be used: %s", error)

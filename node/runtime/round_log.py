@@ -17,7 +17,7 @@ from bflnode.consensus.chain.terms import Pay
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
 from bflnode.consensus.economy.history import found_worths
-from bflnode.consensus.economy.reputation import POINT, Shown, advanced, earned, present_entry, shown_by
+from bflnode.consensus.economy.reputation import POINT, TaskConduct, advanced, earned, present_entry, shown_by
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.store.tables import SETTLED, TASKS, settled_key
@@ -173,7 +173,7 @@ class RoundLog:
             return
         points, advance = earned(entry) / POINT, advanced(entry) / POINT
         text = f"reputation score {points + advance:.2f} ({points:g} earned, {advance:.2f} newcomer credit)"
-        if shown_by(state, task, found_worths(state, task.id)).get(self._account) is Shown.NOTHING:
+        if shown_by(state, task, found_worths(state, task.id)).get(self._account) is TaskConduct.NOTHING:
             text += f"; no point, because this node {neutral_reason(state, task, self._account)}"
         ROUND_LOGGER.info("task %d has ended: %s", task.number, text)
 

@@ -5,7 +5,7 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.membership import REMOVED, governance, is_bonding_closed
 from bflnode.consensus.store.tables import stake_of
 from bflnode.consensus.store.tree import StateReader
-from bflnode.consensus.validators.staking import Standing, standing
+from bflnode.consensus.validators.staking import ValidatorStatus, validator_status
 from bflnode.node.formatting import tokens_text
 
 HOW_TO_RETURN = (
@@ -22,29 +22,29 @@ def advice(genesis: Genesis, reader: StateReader, account: AccountId) -> str:
         if removal.heir is None:
             return f"a decision removed this account in block {removal.height}: stop the node; {HOW_TO_RETURN}"
         return f"a decision replaced this key in block {removal.height}: stop the node and run `bflnode keys switch`"
-    match standing(reader, account):
-        case Standing.WAITING if governance(reader).is_retired:
+    match validator_status(reader, account):
+        case ValidatorStatus.WAITING if governance(reader).is_retired:
             return "not a validator: bonding is retired, so stake comes from `bflnode decision draft --add-member`"
-        case Standing.WAITING if is_bonding_closed(reader):
+        case ValidatorStatus.WAITING if is_bonding_closed(reader):
             remedy = "not a validator: its stake is too low, and `bflnode decision draft --add-member` sets it"
             return remedy if stake.bonded else ""
-        case Standing.TOMBSTONED:
+        case ValidatorStatus.TOMBSTONED:
             return (
                 "tombstoned: this account signed two different messages for one slot, lost half its stake and never "
                 "votes again; `bflnode validator unbond AMOUNT` frees the rest, a new validator needs a new account"
             )
-        case Standing.JAILED:
+        case ValidatorStatus.JAILED:
             return (
                 f"jailed for missing {genesis.parameters.missed_to_jail} of {genesis.parameters.attendance_window} "
                 "commits: it doesn't vote; once the node has caught up (`bflnode status`) and the jail period is "
                 "over, it unjails itself; with signing.auto_unjail off, run `bflnode validator unjail`"
             )
-        case Standing.WAITING if stake.bonded < minimum:
+        case ValidatorStatus.WAITING if stake.bonded < minimum:
             return (
                 f"not a validator: {tokens_text(stake.bonded)} bonded, at least {tokens_text(minimum)} are needed; "
                 "add with `bflnode validator bond AMOUNT`"
             )
-        case Standing.WAITING:
+        case ValidatorStatus.WAITING:
             return "not a validator: others have more at stake; add with `bflnode validator bond AMOUNT`"
         case _:
             return ""

@@ -80,7 +80,7 @@ class Refusal(Exception):
     """The signer doesn't do it; the message says why."""
 
 
-class Guard:
+class SigningPolicy:
     """Answers for one key on one chain."""
 
     def __init__(self, key: SecretKey, chain_id: ChainId, wal: SignerWal, is_allowed: Callable[[Act], bool]) -> None:

@@ -26,7 +26,7 @@ from bflnode.storage.durable import is_present
 from bflnode.storage.home_lock import HomeLock
 from bflnode.storage.signer_wal import SignerWal
 
-from .guard import Guard
+from .guard import SigningPolicy
 from .permissions import Permissions
 
 _log = logging.getLogger(__name__)
@@ -89,7 +89,7 @@ async def run_signer(home: Home) -> None:
                 f"{home.signer_wal} is missing, so this key's signing history is lost: look up the network's height "
                 "(`bflnode status`), and run `bflnode signer begin HEIGHT` with the next one"
             )
-        guard = Guard(key, genesis.chain_id, wal, permissions(home).allows)
+        guard = SigningPolicy(key, genesis.chain_id, wal, permissions(home).allows)
         with trio.open_signal_receiver(*stop_signals()) as signals, _listening(home) as listening:
             async with trio.open_nursery() as nursery:
                 service = Service(guard, _owner(listening))
@@ -104,7 +104,7 @@ async def run_signer(home: Home) -> None:
 class Service:
     """Answers the connections of one user."""
 
-    def __init__(self, guard: Guard, user: int) -> None:
+    def __init__(self, guard: SigningPolicy, user: int) -> None:
         self._guard = guard
         self._user = user
         self._connections = 0

@@ -14,7 +14,7 @@ from bflnode.node.keys.private_files import make_private_folder
 from bflnode.storage.durable import sync_folder, write_durably
 from bflnode.storage.errors import disk_errors
 
-from .privacy_ledger import Event, Ledger
+from .privacy_ledger import Event, PrivacyLedger
 
 _BINDING_EVENTS = (Event.APPROVED, Event.REGISTRATION, Event.PROBE)
 """A validator that does not train has only probes."""
@@ -25,7 +25,7 @@ def ledger_note(facts: ChoiceFacts) -> str:
     return f"{facts['reason']}: {' '.join(facts['others'])}" if facts["others"] else ""
 
 
-def recorded_choice(ledger: Ledger, task: str, dataset: str = "") -> ChoiceFacts | None:
+def recorded_choice(ledger: PrivacyLedger, task: str, dataset: str = "") -> ChoiceFacts | None:
     """How a task got a dataset, by default its present one; None if no other fitted, or before version 0.10."""
     entries = [one for one in ledger.entries(task) if one.event in _BINDING_EVENTS]
     if not dataset and entries and ledger.decision(task) is not Event.REJECTED:

@@ -14,7 +14,7 @@ from bflnode.consensus.economy.scheduling import ENDED, requester_of
 from bflnode.consensus.store.archive import registrations
 from bflnode.consensus.store.membership import current_key, lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
-from bflnode.consensus.store.task_tables import BOOK, BookEntry
+from bflnode.consensus.store.task_tables import REPUTATIONS, ReputationEntry
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.reports._bars import Bar
 from bflnode.storage.task_archives import MissingArchiveError
@@ -46,7 +46,7 @@ def neutral_reason(state: StateReader, task: Task, account: AccountId) -> str:
     return f"had no positive Shapley value ({sum(worths.get(key, 0) for key in keys) / 1e6:.4f})"
 
 
-def entries_during(state: StateReader, task: Task, accounts: list[AccountId]) -> Mapping[AccountId, BookEntry]:
+def entries_during(state: StateReader, task: Task, accounts: list[AccountId]) -> Mapping[AccountId, ReputationEntry]:
     """The accounts' entries now, or just before the task ended; empty where they are unknown."""
     if task.terms is None or not accounts:
         return {}
@@ -65,7 +65,9 @@ def task_bars(state: StateReader, task: Task) -> list[Bar]:
         return []
     requester = current_key(state, task.requester)
     # An account whose tasks were all good has never been barred, which spares most requests the replay.
-    rated = [AccountId(key[len(requester) :]) for key, one in BOOK.scan(state, requester) if one.tasks > one.good]
+    rated = [
+        AccountId(key[len(requester) :]) for key, one in REPUTATIONS.scan(state, requester) if one.tasks > one.good
+    ]
     registered = {current_key(state, one.account) for one in registrations(state, task.id)} if rated else set()
     entries = entries_during(state, task, [account for account in rated if account not in registered])
     return [bar for account, entry in entries.items() if (bar := bar_of(account, entry))]
@@ -76,7 +78,7 @@ def task_bar(state: StateReader, task: Task, account: AccountId) -> Bar | None:
     return next((bar for bar in task_bars(state, task) if bar["account"] == account_text(account)), None)
 
 
-def bar_of(account: AccountId, entry: BookEntry) -> Bar | None:
+def bar_of(account: AccountId, entry: ReputationEntry) -> Bar | None:
     """The bar that an entry causes, if any."""
     if earned(entry) >= BAR:
         return None
@@ -89,6 +91,6 @@ def bar_of(account: AccountId, entry: BookEntry) -> Bar | None:
     }
 
 
-def score_of(entry: BookEntry) -> float:
+def score_of(entry: ReputationEntry) -> float:
     """An entry's reputation score, in points."""
     return (earned(entry) + advanced(entry)) / POINT

@@ -7,7 +7,7 @@ are updates, sums, probe and validation sets, and the models and solver states o
 from collections import Counter
 from contextlib import suppress
 
-from bflnode.consensus.chain.specification import Combination
+from bflnode.consensus.chain.specification import AggregationFunctionId
 from bflnode.consensus.chain.task import Aggregation, Task, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, optimiser_of
 from bflnode.consensus.codec.types import AccountId, BlobId
@@ -103,7 +103,7 @@ def pooled_models(task: Task, aggregation: Aggregation) -> list[BlobId]:
     A cluster of one site has that site's update as its model, and Krum selects one update. If the global model contains
     a cluster of one, subtracting the other clusters' models from it would leave that update too.
     """
-    if task.specification.combination is Combination.KRUM:
+    if task.specification.combination is AggregationFunctionId.KRUM:
         return []
     sizes, outputs = Counter(aggregation.labels), aggregation.outputs
     clusters = [] if optimiser_of(task.terms) else [outputs[label] for label, size in sizes.items() if size > 1]

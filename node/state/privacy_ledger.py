@@ -71,7 +71,7 @@ class Event(StrEnum):
     """The owner took that back."""
 
 
-_WITHDRAWAL_NOTE = "withdrawal"
+WITHDRAWAL_NOTE = "withdrawal"
 """The note of an `ADDED` entry that stores a dataset again without the people who have withdrawn."""
 
 RELEASES = frozenset(
@@ -87,7 +87,7 @@ ACTIONS = frozenset(
 """Events that a person causes, and that are recorded with an actor."""
 
 PIN = "pin"
-"""The key in `Entry.footprint` of the id of a pin; see `privacy.disclosure.pin_files`."""
+"""The key in `LedgerEntry.footprint` of the id of a pin; see `privacy.disclosure.pin_files`."""
 
 
 class Approval(StrEnum):
@@ -100,7 +100,7 @@ class Approval(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Entry:
+class LedgerEntry:
     """One decision or release.
 
     Attributes:
@@ -159,18 +159,18 @@ class Entry:
     view: str = ""
     actor: str = field(default="", compare=False)
 
-    def has_data_of(self, other: "Entry") -> bool:
+    def has_data_of(self, other: "LedgerEntry") -> bool:
         """Whether two entries of a task are about the same data. Columns that it does not read may differ."""
         return self.version == other.version or (bool(self.view) and self.view == other.view)
 
 
-_ENTRY = TypeAdapter(Entry)
+_ENTRY = TypeAdapter(LedgerEntry)
 
 
 class Tally(Protocol):
     """A running result over all entries of a ledger."""
 
-    def add(self, entry: Entry) -> None:
+    def add(self, entry: LedgerEntry) -> None:
         """Take the next entry."""
 
 
@@ -187,13 +187,13 @@ class _ParsedFile:
 
     def __init__(self) -> None:
         self.lock = Lock()
-        self.entries: list[Entry] = []
-        self.by_task: dict[str, list[Entry]] = defaultdict(list)
+        self.entries: list[LedgerEntry] = []
+        self.by_task: dict[str, list[LedgerEntry]] = defaultdict(list)
         self.offset = 0
         self._last_line = b""
         self._status = (0, 0, 0)
 
-    def add(self, entries: Iterable[Entry]) -> None:
+    def add(self, entries: Iterable[LedgerEntry]) -> None:
         for entry in entries:
             self.entries.append(entry)
             self.by_task[entry.task].append(entry)
@@ -232,7 +232,7 @@ class _ParsedFile:
             file.seek(self.offset - len(self._last_line))
             return file.read(len(self._last_line)) == self._last_line
 
-    def _parse(self, path: Path, line: bytes) -> Entry:
+    def _parse(self, path: Path, line: bytes) -> LedgerEntry:
         checksum, _, text = line.partition(b" ")
         try:
             if checksum == b"%08x" % zlib.crc32(text):
@@ -246,12 +246,12 @@ class _ParsedFile:
 
 
 _parsed_files: WeakValueDictionary[Path, _ParsedFile] = WeakValueDictionary()
-"""By absolute path. A process holds each file's entries once, for as long as it has a `Ledger` of that file."""
+"""By absolute path. A process holds each file's entries once, for as long as it has a `PrivacyLedger` of that file."""
 
 _opening = Lock()
 
 
-class Ledger:
+class PrivacyLedger:
     """The ledger of one home, shared by threads and processes. Instances for one file share its entries in memory.
 
     Methods raise `HomeError` if it is damaged, and `StorageError` if the disk fails.
@@ -263,9 +263,9 @@ class Ledger:
             self._file = _parsed_files.setdefault(path.absolute(), _ParsedFile())
         self._has_own_copy = False
         self._tallying = RLock()
-        self._tallies: dict[object, tuple[list[Entry], int, Tally]] = {}
+        self._tallies: dict[object, tuple[list[LedgerEntry], int, Tally]] = {}
 
-    def entries(self, task: str | None = None) -> tuple[Entry, ...]:
+    def entries(self, task: str | None = None) -> tuple[LedgerEntry, ...]:
         """All entries, or those of one task, oldest first."""
         with self._reading() as file:
             return tuple(file.entries if task is None else file.by_task.get(task, ()))
@@ -283,7 +283,7 @@ class Ledger:
             self._tallies[kind] = entries, end, tally
             yield cast(TallyType, tally)
 
-    def binding(self, task: str) -> Entry | None:
+    def binding(self, task: str) -> LedgerEntry | None:
         """The latest approval or registration of a task, which names its dataset; None after a rejection."""
         last = self._last(task, Event.APPROVED, Event.REGISTRATION, Event.REJECTED)
         return None if last is None or last.event is Event.REJECTED else last
@@ -302,7 +302,7 @@ class Ledger:
                 sync_folder(self.path.parent.parent)
             return exclusive_lock(os.open(self.path.with_suffix(".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
 
-    def append(self, *entries: Entry) -> None:
+    def append(self, *entries: LedgerEntry) -> None:
         """Add entries durably; the caller holds `locked`."""
         named = (replace(one, actor=current_actor()) if one.event in ACTIONS else one for one in entries)
         texts = [_ENTRY.dump_json(entry) for entry in named]
@@ -318,14 +318,14 @@ class Ledger:
             if not end:
                 sync_folder(self.path.parent)
 
-    def assume(self, entries: Sequence[Entry]) -> None:
+    def assume(self, entries: Sequence[LedgerEntry]) -> None:
         """Count entries in this instance only, for commands that must not write to the home."""
         with self._reading() as file:
             own = file if self._has_own_copy else file.copy()
             own.add(entries)
             self._file, self._has_own_copy = own, True
 
-    def _last(self, task: str, *events: Event) -> Entry | None:
+    def _last(self, task: str, *events: Event) -> LedgerEntry | None:
         return next((entry for entry in reversed(self.entries(task)) if entry.event in events), None)
 
     @contextmanager
@@ -343,7 +343,7 @@ class _Approvals:
     def __init__(self) -> None:
         self.tasks: set[str] = set()
 
-    def add(self, entry: Entry) -> None:
+    def add(self, entry: LedgerEntry) -> None:
         if entry.event is Event.REJECTED:
             self.tasks.discard(entry.task)
         elif entry.approval is Approval.MANUAL:
@@ -351,9 +351,9 @@ class _Approvals:
 
 
 @lru_cache(maxsize=1)
-def _shared_ledger(path: Path) -> Ledger:
+def _shared_ledger(path: Path) -> PrivacyLedger:
     """A node asks for its approvals again and again, and parses only the new lines."""
-    return Ledger(path)
+    return PrivacyLedger(path)
 
 
 def approved_tasks(home: Home) -> frozenset[str]:
@@ -364,5 +364,5 @@ def approved_tasks(home: Home) -> frozenset[str]:
 
 def bound_dataset(home: Home, task: str) -> str:
     """The name of the dataset that a task is bound to; empty if there is none."""
-    binding = Ledger(home.privacy_ledger).binding(task)
+    binding = PrivacyLedger(home.privacy_ledger).binding(task)
     return "" if binding is None else binding.dataset

@@ -17,7 +17,7 @@ from bflnode.node.config.home import Home, HomeError
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.durable import write_durably
 
-from .privacy_ledger import Approval, Ledger, approved_tasks
+from .privacy_ledger import Approval, PrivacyLedger, approved_tasks
 from .testnet_series import is_in_series
 
 
@@ -103,7 +103,7 @@ def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: 
 
 def _was_approved_automatically(home: Home | None, task: Task) -> bool:
     """False in a home that has lost its record of the task."""
-    entries = () if home is None else Ledger(home.privacy_ledger).entries(task.id.hex())
+    entries = () if home is None else PrivacyLedger(home.privacy_ledger).entries(task.id.hex())
     return any(one.approval is Approval.AUTOMATIC for one in entries)
 
 

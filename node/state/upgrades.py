@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass
 from itertools import pairwise
 from pathlib import Path
 
-from bflnode.consensus.chain.edition import Rules, rules_of
+from bflnode.consensus.chain.edition import EditionRules, rules_of
 from bflnode.consensus.chain.transaction import Approval, Upgrade
 from bflnode.consensus.codec.keys import AccountKey, account_text, parse_account
 from bflnode.consensus.codec.rejection import Rejection
@@ -54,9 +54,9 @@ class ApprovalFile:
 
 
 def corrections(present: int, edition: int) -> dict[str, str]:
-    """What an upgrade from one edition to another corrects: the fields of `Rules` with what their docstrings say."""
+    """What an upgrade between two editions corrects: the fields of `EditionRules`, with their docstrings."""
     before, after = asdict(rules_of(present)), asdict(rules_of(edition))
-    [definition] = ast.parse(inspect.getsource(Rules)).body
+    [definition] = ast.parse(inspect.getsource(EditionRules)).body
     assert isinstance(definition, ast.ClassDef)
     words = {
         field.target.id: " ".join(text.value.value.split())

@@ -18,7 +18,7 @@ from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.recipes.process import interpreter
 from bflnode.fl.recipes.settings import declared_settings, resolve_settings, settings_summary
 from bflnode.node.data.recipes import NodeConfig, RecipeStore
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.disclosure._task_consents import CODE, NO_PRIVACY, TASK_CONSENTS
 from bflnode.node.privacy.disclosure.consent import needed_consents
 from bflnode.node.privacy.gate import Gate
@@ -117,7 +117,7 @@ class ApprovalPlan:
 
 def plan_approval(
     gate: Gate,
-    context: Context,
+    context: GateContext,
     task: TaskView,
     request: ApprovalRequest,
     ask: Callable[[Sequence[str]], str] | None = None,
@@ -184,7 +184,7 @@ def plan_approval(
     )
 
 
-def needed_embedding(gate: Gate, context: Context, task: TaskView, dataset: str) -> Embedding | None:
+def needed_embedding(gate: Gate, context: GateContext, task: TaskView, dataset: str) -> Embedding | None:
     """The import of remembered images, if the task has no fitting dataset. `dataset` is the owner's choice."""
     if task.takes_part or (embedding := plan_embedding(gate.store.home, task, dataset)) is None:
         return None

@@ -14,7 +14,7 @@ from bflnode.fl.tables.schemas._stored_mapping import StoredMapping, entry_names
 from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import IMAGES
-from bflnode.node.data.ingest import Source
+from bflnode.node.data.ingest import DataSource
 from bflnode.node.formatting import listed
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets._image_sources import ImageSource, has_lost_people, image_sources
@@ -43,7 +43,7 @@ class Embedding:
     name: str
     policy: Policy
     encoder: EncoderSpec
-    source: Source
+    source: DataSource
     text: str
     problems: tuple[str, ...]
 
@@ -137,7 +137,7 @@ def _plan(
         name=name,
         policy=policy,
         encoder=encoder,
-        source=Source(data=(IMAGES, record.path), labels=labels),
+        source=DataSource(data=(IMAGES, record.path), labels=labels),
         text=text,
         problems=tuple(problems),
     )

@@ -1,7 +1,7 @@
 """The settings that the owner of a restored or rebuilt home confirms, besides its withdrawal list."""
 
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets._lost_exports import lost_exports, lost_text
 from bflnode.node.privacy.datasets.offered_columns import load_offers
 from bflnode.node.privacy.datasets.rebuilt_home import load_former_use
@@ -14,7 +14,7 @@ from .descriptions import policy_facts
 _SHOWN = ("policy", "requesters", "exact sums", "privacy unit")
 
 
-def safeguard_lines(store: DatasetStore, context: Context) -> list[str]:
+def safeguard_lines(store: DatasetStore, context: GateContext) -> list[str]:
     """The approval mode, the sandbox, the privacy limit and each dataset's policy, and how to change them."""
     home, offers = store.home, load_offers(store.home)
     lines = [

@@ -11,7 +11,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.governance.votes import gives_vote
 from bflnode.node.api.decision_types import Decision, Decisions, Member
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.config.account_labels import with_names
 from bflnode.node.config.account_names import ChainNames, Names, namesakes, stored_chain_names
 from bflnode.node.config.home import Home, HomeError, read_account, read_account_key
@@ -19,7 +19,7 @@ from bflnode.node.config.settings import load_configuration
 from bflnode.node.formatting import short
 from bflnode.node.signing.rotation import next_key_file
 from bflnode.node.state.decision_file import DecisionFile, describe
-from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry, PrivacyLedger
 from bflnode.node.wait_notices import long_step, print_to_stderr
 
 from .lapsed_requests import lapse_steps, lapse_warnings
@@ -37,7 +37,7 @@ def is_awaited(member: Member) -> bool:
     return member.get("offer") is not None and not member["votes"]
 
 
-def consortium_after_arrival(reader: Questions, home: Home) -> Decisions:
+def consortium_after_arrival(reader: NodeApi, home: Home) -> Decisions:
     """The members and decisions, once this home's node has accepted any vote that it was offered."""
     own, deadline_s = account_text(home.load_account()), time.monotonic() + OWN_VOTE_S
     with long_step(print_to_stderr, "waiting for this node to catch up and accept its vote"):
@@ -104,7 +104,7 @@ def named_summary(home: Home, chain: Decisions, file: DecisionFile) -> list[str]
     return summary
 
 
-def review(reader: Questions, home: Home, file: DecisionFile) -> dict[str, Any]:
+def review(reader: NodeApi, home: Home, file: DecisionFile) -> dict[str, Any]:
     """The decision in words, with its effects on the reader's chain; raises `HomeError` if it is invalid."""
     if SentDecisions(home).is_revoked(file):
         raise HomeError(f"decision {file.code} has ended, because {REVOKED}: the site needs a new one to join")
@@ -140,7 +140,7 @@ def _includes_join_request(home: Home, file: DecisionFile) -> bool:
     return any(includes_actions(file.decision.actions, request.decision.actions) for request in requests)
 
 
-def _early_vote_warnings(reader: Questions, file: DecisionFile) -> Iterator[str]:
+def _early_vote_warnings(reader: NodeApi, file: DecisionFile) -> Iterator[str]:
     """Before edition 7, the key of an abandoned join request gets a vote that nobody can cast."""
     if rules_of(reader.edition()["edition"]).votes_on_arrival or not reader.decisions()["has_member_votes"]:
         return
@@ -155,7 +155,7 @@ def _early_vote_warnings(reader: Questions, file: DecisionFile) -> Iterator[str]
         )
 
 
-def add_pending(reader: Questions, home: Home, file: DecisionFile) -> DecisionFile:
+def add_pending(reader: NodeApi, home: Home, file: DecisionFile) -> DecisionFile:
     """Make a valid decision pending at this member, and return it with all approvals that are here."""
     chain = reader.decisions()
     if file.chain_id.hex() != chain["chain_id"]:
@@ -165,7 +165,7 @@ def add_pending(reader: Questions, home: Home, file: DecisionFile) -> DecisionFi
     return store_decision(home, chain, file)
 
 
-def upload(reader: Questions, home: Home, file: DecisionFile) -> DecisionFile:
+def upload(reader: NodeApi, home: Home, file: DecisionFile) -> DecisionFile:
     """`add_pending` for a file that a user brings, which the audit report records."""
     file = add_pending(reader, home, file)
     record_action(home, Event.UPLOADED, file)
@@ -204,9 +204,9 @@ def sign(home: Home, file: DecisionFile, keys: list[Path]) -> DecisionFile:
 
 def record_action(home: Home, event: Event, file: DecisionFile) -> None:
     """Record for the audit report what the current user does with a decision."""
-    ledger = Ledger(home.privacy_ledger)
+    ledger = PrivacyLedger(home.privacy_ledger)
     with ledger.locked():
-        ledger.append(Entry(event=event, note=f"decision {file.decision.number} with code {file.code}"))
+        ledger.append(LedgerEntry(event=event, note=f"decision {file.decision.number} with code {file.code}"))
 
 
 def next_steps(home: Home, file: DecisionFile) -> Iterator[str]:

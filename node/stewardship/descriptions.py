@@ -14,7 +14,7 @@ MAX_REASON = 500
 
 NEXT_ROUND = "the node takes part from the next round"
 
-_AT_START = "the node takes part once the task starts"
+AT_START = "the node takes part once the task starts"
 
 ENDED = "the task has ended meanwhile, so the node does not register"
 
@@ -45,7 +45,7 @@ def next_step(found: "learning_types.Task", task: "TaskView", *, has_account: bo
         if task.profile.pins_cohort and not found.get("cohort"):
             return f"the first round, which pins the cohort, has begun without this node, {unless}"
     warning = few_rounds_warning(found, task)
-    when = _AT_START if found["status"] == "registration" and found["round"] <= 1 else NEXT_ROUND
+    when = AT_START if found["status"] == "registration" and found["round"] <= 1 else NEXT_ROUND
     return f"{when}, but {warning}" if warning else when
 
 

@@ -6,9 +6,9 @@ from functools import partial
 from bflnode.consensus.chain.terms import scores_initial_model, selection_of
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.node.api.errors import STORAGE_FAILED, InspectionError, RpcError
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.formatting import short
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.new_splits import sources_with_other_split
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.exact import is_evaluation
@@ -20,18 +20,18 @@ UNKNOWN_ORIGIN = (
 )
 
 
-def model_origins(reader: Questions, context: Context) -> dict[str, str]:
+def model_origins(reader: NodeApi, context: GateContext) -> dict[str, str]:
     """The origin of the model of each open task that scores its requester's weights, by task id."""
     return {task.key: _origin(reader, context, task) for task in context.open_tasks if _scores_supplied_model(task)}
 
 
-def split_sources(reader: Questions, store: DatasetStore, context: Context) -> dict[str, list[TaskView]]:
+def split_sources(reader: NodeApi, store: DatasetStore, context: GateContext) -> dict[str, list[TaskView]]:
     """`sources_with_other_split` of each open task, by task id."""
     may_have_trained = partial(_may_have_trained, reader)
     return {task.key: sources_with_other_split(store, context, task, may_have_trained) for task in context.open_tasks}
 
 
-def _may_have_trained(reader: Questions, task: Hash, model: BlobId) -> bool:
+def _may_have_trained(reader: NodeApi, task: Hash, model: BlobId) -> bool:
     """A task whose records cannot be read may have trained any model."""
     try:
         return any(line["id"] == model.hex() for line in reader.models(task=task.hex()))
@@ -50,7 +50,7 @@ def _scores_supplied_model(task: TaskView) -> bool:
     return selection is not None and (not selection.trains or scores_initial_model(task.terms))
 
 
-def _origin(reader: Questions, context: Context, task: TaskView) -> str:
+def _origin(reader: NodeApi, context: GateContext, task: TaskView) -> str:
     """A task that only started from the same weights does not vouch for them."""
     model, architecture = task.specification.initial_model, task.specification.architecture
     for other in reversed(context.tasks):

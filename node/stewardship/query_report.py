@@ -8,14 +8,14 @@ from bflnode.node.api.chain_types import PendingTask
 from bflnode.node.api.query_types import Query, QueryPart, QueryRisk
 
 if TYPE_CHECKING:
-    from bflnode.node.privacy.context import Context
+    from bflnode.node.privacy.context import GateContext
     from bflnode.node.privacy.gate import Gate
 
 MAX_LINE = 4000
 """Characters of one analysis: several hundred columns."""
 
 
-def queries_of(gate: "Gate", context: "Context", datasets: Mapping[str, str]) -> dict[str, Query]:
+def queries_of(gate: "Gate", context: "GateContext", datasets: Mapping[str, str]) -> dict[str, Query]:
     """The queries of the tasks on tables among `datasets`, which maps task ids to dataset names or empty texts."""
     from bflnode.node.privacy.owner.query import task_query
 

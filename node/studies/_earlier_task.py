@@ -46,7 +46,7 @@ from bflnode.node.state._disagreement import comparison_obstacle
 from bflnode.node.task_profile import TaskProfile, task_profile
 from bflnode.node.tasks._generated_probe import has_generated_probe
 from bflnode.node.tasks.assembly import assemble, resolve_settings
-from bflnode.node.tasks.builder import OrderError, Spelling, TaskInputs
+from bflnode.node.tasks.builder import Spelling, TaskInputs, TaskSettingsError
 from bflnode.node.tasks.evaluation import model_settings
 from bflnode.node.tasks.min_steps import default_min_steps
 from bflnode.node.tasks.plans import plan_of
@@ -108,7 +108,7 @@ class EarlierTask:
             inputs = self._inputs()
             flat = self._with_differences({**inputs, **self._basic_settings(), **files})
         except (HomeError, ValueError) as error:
-            raise OrderError(
+            raise TaskSettingsError(
                 printable(f"task {self.number} cannot be copied ({error}): write a task file instead")
             ) from error
         if self._profile.defines_inputs:
@@ -139,7 +139,7 @@ class EarlierTask:
         is_same_model &= task_profile(specification, terms).method == self._profile.method
         has_other_start = specification.initial_model != self.specification.initial_model
         if is_same_model and has_other_start and not {"initial", "evaluate", "seed"}.intersection(assigned):
-            raise OrderError(
+            raise TaskSettingsError(
                 f"task {self.number} began with {FILE_KEYS['initial']}, or with another seed. Neither is copied: add "
                 f"{self.spell('initial', 'PATH')}, or {self.spell('seed', '1')} for new random weights"
             )
@@ -184,7 +184,7 @@ class EarlierTask:
         try:
             return task_model(self.specification.architecture, self.files.get(self.terms.manifest, b""))
         except UnknownArchitecture as error:
-            raise OrderError(f"task {self.number} has no valid model ({error}): write a task file") from error
+            raise TaskSettingsError(f"task {self.number} has no valid model ({error}): write a task file") from error
 
     def _required_files(self, assigned: Mapping[str, Any]) -> dict[str, str]:
         """A stand-in for each file that the task had and that the user must name again."""
@@ -197,13 +197,13 @@ class EarlierTask:
         is_unvalued = assigned.get("pay", "shapley") != "shapley"
         unneeded = {"validation": is_unvalued, "probe": assigned.get("similarity") == "updates"}
         for key in (key for key in used if used[key] and key not in assigned and not unneeded.get(key)):
-            raise OrderError(
+            raise TaskSettingsError(
                 f"task {self.number} used {FILE_KEYS[key]}. Only a task's settings and schema are copied: add "
                 f"{self.spell(key, 'PATH')}"
             )
         if self._profile.needs_code_approval and not self._evaluates and assigned.keys().isdisjoint(["recipe"]):
             option = self.spell("recipe", "FOLDER")
-            raise OrderError(f"the chain has only the hash of task {self.number}'s recipe: add {option}")
+            raise TaskSettingsError(f"the chain has only the hash of task {self.number}'s recipe: add {option}")
         return {key: key for key in used if used[key]} | ({"initial": "initial"} if self._needs_initial else {})
 
     def _require_dictionary(self, assigned: Collection[str]) -> None:
@@ -211,7 +211,7 @@ class EarlierTask:
         roles = [key for key in ("outcome", "event", "columns") if key in assigned]
         is_table_model = self._profile.has_model and self.terms.schema != NO_BLOB
         if roles and is_table_model and not {"schema", "analysis", "analyses"}.intersection(assigned):
-            raise OrderError(
+            raise TaskSettingsError(
                 f"the schema of task {self.number} fixes its outcome and columns. To choose {listed(roles)} from a "
                 f"data dictionary, add {self.spell('schema', 'DICTIONARY.toml')}"
                 + f" and {self.spell('outcome', 'COLUMN')}"
@@ -277,7 +277,7 @@ class EarlierTask:
             tried.add(ordered[0])
             flat = flat | self._stated(ordered[0])
         if lost := [key for key in differing if key not in NETWORK_KEYS]:
-            raise OrderError(f"no task file gives its {listed(lost)} on this chain")
+            raise TaskSettingsError(f"no task file gives its {listed(lost)} on this chain")
         return flat
 
     def _built(self, flat: Mapping[str, Any]) -> tuple[TaskSpecification, Terms]:
@@ -289,7 +289,7 @@ class EarlierTask:
             settings = resolve_settings(with_recipe(settings, recipe)[0], PUBLISHED)
         plan, planned = self.files.get(plan_id(terms), b""), plan_of(settings)
         if plan != (planned.to_bytes() if planned else b""):
-            raise OrderError("no task file gives its analysis plan")
+            raise TaskSettingsError("no task file gives its analysis plan")
         inputs = TaskInputs(
             *(old.architecture, old.classes, old.model_bytes, old.initial_model, old.probe_set, old.validation_set),
             schema=terms.schema,

@@ -14,7 +14,7 @@ from bflnode.node.config.toml_file import TomlFileError
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.operations.errors import NodeStoppedError, OperationError
 from bflnode.node.reports.analysis_plots import FigureError
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.testnets.processes import TestnetError
 from bflnode.node.workers.launcher_messages import LauncherError
 from bflnode.storage.errors import StorageError
@@ -56,7 +56,7 @@ def translated(kind: type[StudyError] = StudyError) -> Iterator[None]:
     """Turn the errors of operations into public exceptions; `kind` is for those without their own."""
     try:
         yield
-    except (OrderError, PlanError, TomlFileError, DatasetError, FigureError) as error:
+    except (TaskSettingsError, PlanError, TomlFileError, DatasetError, FigureError) as error:
         if isinstance(failure := error.__cause__, RecipeError) and failure.output.strip():
             context = str(error).removesuffix(str(failure))
             raise SettingsError(f"{context}the model's code cannot be used: {recipe_cause(failure)}") from None

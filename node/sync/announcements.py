@@ -13,14 +13,14 @@ from bflnode.consensus.chain.finality import verify_final
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.codec.types import AccountId, ChainId
 from bflnode.consensus.store.tables import current_validators, previous_validators
-from bflnode.consensus.tendermint.messages import AgreementStatus, Step
-from bflnode.node.bft.driver import AgreementDriver, FinalBlockReceived
+from bflnode.consensus.tendermint.messages import ConsensusStatus, Step
+from bflnode.node.bft.driver import ConsensusDriver, FinalBlockReceived
 from bflnode.node.p2p.messages import MAX_GOSSIP_BYTES, STATUS, FinalBlock, blocks_topic
 from bflnode.node.p2p.network import Network, PeerId
 from bflnode.node.p2p.peers import Peers
 from bflnode.node.state.chain import Chain
 
-from .synchroniser import Synchroniser
+from .synchroniser import BlockSync
 
 MAX_FINALS = 8
 """Final blocks that wait to be gossiped: later ones make them superfluous."""
@@ -38,8 +38,8 @@ class FinalBlocks:
         chain: Chain,
         network: Network,
         peers: Peers,
-        agreement: AgreementDriver,
-        synchroniser: Synchroniser,
+        agreement: ConsensusDriver,
+        synchroniser: BlockSync,
         audience: Callable[[], Iterable[PeerId]] | None = None,
     ) -> None:
         self._audience = audience or peers.ids
@@ -79,7 +79,7 @@ class FinalBlocks:
         if self._synchroniser.knows_of_more and now_s < self._told_s + TELL_PAUSE_S:
             return
         self._told_s = now_s
-        status = AgreementStatus(self._chain.height + 1, 0, Step.PROPOSE, ()).to_bytes()
+        status = ConsensusStatus(self._chain.height + 1, 0, Step.PROPOSE, ()).to_bytes()
         for peer in self._audience():
             self._network.push(peer, STATUS, status)
 

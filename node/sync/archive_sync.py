@@ -40,7 +40,7 @@ from bflnode.node.task_profile import profile_of
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import QuotaError
 
-from .exchange import Exchange
+from .exchange import BlobExchange
 
 _log = logging.getLogger(__name__)
 
@@ -106,7 +106,7 @@ async def fetch_archives(chain: Chain, network: Network, peers: Peers) -> None:
             _log.info("the records of all archived tasks are here")
 
 
-async def fetch_queries(chain: Chain, exchange: Exchange, account: AccountId) -> None:
+async def fetch_queries(chain: Chain, exchange: BlobExchange, account: AccountId) -> None:
     """Fetch the schemas and plans of an account's ended exact tasks, from which a restored home takes its pins.
 
     Until they are here, the privacy gate treats such a task's rows as unknown. This follows the chain until cancelled,

@@ -4,7 +4,7 @@
     requester --chunk?--> relay --chunk?-----> the holder
 
 The relay verifies each chunk and stores none, so relaying cannot fill its disk. A failed search is not remembered: the
-holder may publish the blob a moment later, as with masked vectors, and `Exchange.fetch` tries again.
+holder may publish the blob a moment later, as with masked vectors, and `BlobExchange.fetch` tries again.
 Holders treat a relay like any other peer, so it relays only the files that it may have itself.
 
 A relay that shares the download serves its own chunks, and announces them. Any other relay keeps the last chunks in
@@ -34,12 +34,12 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportError
 from bflnode.node.p2p.peers import Peers
-from bflnode.node.p2p.protection.peer_slots import Worth
+from bflnode.node.p2p.protection.peer_slots import PeerPriority
 from bflnode.node.p2p.relays import REDUNDANCY
 from bflnode.node.p2p.transport.rate_limits import Rate, RateLimits
 from bflnode.storage.blob_store import BlobStore
 
-from .exchange import MAX_REQUEST_BYTES, Exchange
+from .exchange import MAX_REQUEST_BYTES, BlobExchange
 
 _log = logging.getLogger(__name__)
 
@@ -83,8 +83,8 @@ def requested_blob(protocol: str, data: bytes) -> BlobId:
     return ManifestRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES).blob
 
 
-class RelayingExchange(Exchange):
-    """An `Exchange` that uses relays, and is a relay for peers with an account."""
+class RelayingExchange(BlobExchange):
+    """An `BlobExchange` that uses relays, and is a relay for peers with an account."""
 
     def __init__(
         self,
@@ -123,7 +123,7 @@ class RelayingExchange(Exchange):
             peer
             for peer, account in accounts.items()
             if peer not in self._paused_until_s
-            and (self._has_account(account) or self._registry.worth_of(peer) is Worth.RESERVED)
+            and (self._has_account(account) or self._registry.worth_of(peer) is PeerPriority.RESERVED)
         ]
         request = LocateRequest(blob, tuple(accounts.values())[:MAX_LISTED_ACCOUNTS]).to_bytes()
         for peer in random.sample(usable, min(REDUNDANCY, len(usable))):

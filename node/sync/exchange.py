@@ -35,7 +35,7 @@ from bflnode.storage.errors import CorruptBlobError, MissingError
 from .bundles import Bundles
 from .scheduling import BACKGROUND, DOWNLOAD_TASK, AdaptiveWindow, Progress, Slots
 from .sharing import MAX_HOLDINGS_BYTES, Holdings, Sharing, Swarm
-from .transfer import PATIENCE_S, SLOWEST_CHUNK_S, Outlets, Transfer
+from .transfer import PATIENCE_S, SLOWEST_CHUNK_S, Transfer, TransferCallbacks
 
 _log = logging.getLogger(__name__)
 
@@ -100,7 +100,7 @@ class _Shared:
     author: PeerId | None
 
 
-class Exchange:
+class BlobExchange:
     """Fetches blobs from peers and serves the own ones."""
 
     def __init__(
@@ -382,7 +382,7 @@ class Exchange:
         def timeout_s(peer: PeerId) -> float:
             return HOLDER_TIMEOUT_S if peer == holder else REQUEST_TIMEOUT_S
 
-        outlets = Outlets(
+        outlets = TransferCallbacks(
             lambda peer, index: self._request_chunk(peer, blob, index, timeout_s=timeout_s(peer)),
             self._network.punish,
             patience_s=REQUEST_TIMEOUT_S,

@@ -19,7 +19,7 @@ from bflnode.consensus.chain.quorum import exceeds_third
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.tables import current_validators
-from bflnode.node.bft.driver import AgreementDriver
+from bflnode.node.bft.driver import ConsensusDriver
 from bflnode.node.p2p.address_book import MAX_HEARSAY, MAX_PROVEN
 from bflnode.node.p2p.messages import (
     FOLLOW,
@@ -34,13 +34,13 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import Network, PeerId, TransportError
 from bflnode.node.p2p.peers import Peers
-from bflnode.node.p2p.protection.peer_slots import Worth
+from bflnode.node.p2p.protection.peer_slots import PeerPriority
 from bflnode.node.p2p.relays import Relays
 from bflnode.node.state.chain import Chain
 
 from .block_feed import BlockFeed
 from .sources import SOURCES, Sources, Timing
-from .synchroniser import Synchroniser
+from .synchroniser import BlockSync
 
 _log = logging.getLogger(__name__)
 
@@ -88,8 +88,8 @@ class FollowerParts:
     chain: Chain
     network: Network
     peers: Peers
-    agreement: AgreementDriver
-    synchroniser: Synchroniser
+    agreement: ConsensusDriver
+    synchroniser: BlockSync
     feed: BlockFeed
     relays: Relays
     awaited_sites: Callable[[], Iterable[AccountId]]
@@ -168,7 +168,7 @@ class Follower:
         if has_honest and len(connected) >= min(SOURCES, len(validators)):
             return False
         others = [peer for peer, account in accounts.items() if account not in validators]
-        return sum(self._peers.worth_of(peer) >= Worth.MEMBER for peer in others) < MAX_DETOURS
+        return sum(self._peers.worth_of(peer) >= PeerPriority.MEMBER for peer in others) < MAX_DETOURS
 
     def _validates(self) -> bool:
         return self._peers.own_account in current_validators(self._chain.tree)
@@ -261,7 +261,7 @@ class Follower:
         self._missing = missing
         self._links = {peer: self._links.get(peer) or _Link() for peer in accounts}
         ranks = {
-            peer: 2 if accounts[peer] in validators else int(self._peers.worth_of(peer) >= Worth.MEMBER)
+            peer: 2 if accounts[peer] in validators else int(self._peers.worth_of(peer) >= PeerPriority.MEMBER)
             for peer, link in self._links.items()
             if link.paused_until_s <= now_s
         }

@@ -26,7 +26,7 @@ from bflnode.node.state.file_access import public_files
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.errors import QuotaError
 
-from .exchange import Exchange
+from .exchange import BlobExchange
 
 _log = logging.getLogger(__name__)
 
@@ -37,7 +37,7 @@ MAX_PAUSE_S = 10.0
 """While a manifest is unavailable, the pause doubles up to this."""
 
 
-async def keep_manifests(chain: Chain, exchange: Exchange) -> None:
+async def keep_manifests(chain: Chain, exchange: BlobExchange) -> None:
     """Fetch missing manifests until cancelled."""
     exchange.are_sites_uploading = lambda: any(one.phase is Phase.AVAILABLE for one in running_rounds(chain.tree))
     pause_s, listed_at, limits = PAUSE_S, None, dict[BlobId, int]()

@@ -27,7 +27,7 @@ from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.errors import MissingError, QuotaError
 
-from .exchange import Exchange
+from .exchange import BlobExchange
 from .scheduling import BACKGROUND, DOWNLOAD_TASK
 
 _log = logging.getLogger(__name__)
@@ -54,7 +54,7 @@ class ResultFetcher:
         unavailable: the wanted files that no peer has sent at the last attempt.
     """
 
-    def __init__(self, chain: Chain, exchange: Exchange, account: AccountId) -> None:
+    def __init__(self, chain: Chain, exchange: BlobExchange, account: AccountId) -> None:
         self._chain = chain
         self._exchange = exchange
         self._account = account

@@ -50,9 +50,9 @@ from bflnode.node.p2p.messages import (
     SnapshotsRequest,
 )
 from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, TransportError
-from bflnode.node.p2p.peers import OwnSide, make_peers
+from bflnode.node.p2p.peers import LocalPeerInfo, make_peers
 from bflnode.node.p2p.protection.bans import Bans
-from bflnode.node.p2p.protection.peer_slots import Worth
+from bflnode.node.p2p.protection.peer_slots import PeerPriority
 from bflnode.node.p2p.transport.late_nursery import LateNursery
 from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.p2p.transport.tunnel import usable_proxy
@@ -62,7 +62,7 @@ from bflnode.storage.errors import CorruptStore, from_os_error
 from bflnode.storage.home_lock import HomeLock
 from bflnode.storage.snapshot_store import SnapshotStore
 
-from .exchange import Exchange
+from .exchange import BlobExchange
 from .peer_access import present_credential
 
 _log = logging.getLogger(__name__)
@@ -224,10 +224,10 @@ def _network_config(home: Home, configuration: Configuration) -> NetworkConfig:
     )
 
 
-def _own_side(home: Home, configuration: Configuration) -> OwnSide:
+def _own_side(home: Home, configuration: Configuration) -> LocalPeerInfo:
     """What the node says of itself while it has no chain."""
     genesis = home.load_genesis()
-    return OwnSide(
+    return LocalPeerInfo(
         key=home.load_account_key(),
         genesis=genesis,
         version=version("bflnode")[:MAX_VERSION_LENGTH],
@@ -357,7 +357,7 @@ class _Search:
             return None
         holders = [peer for peer in candidate.offers if peer not in self._ignored]
         _log.info("fetching the state of height %d from %d peers", snapshot.height, len(holders))
-        exchange = Exchange(self.network, self._store.blobs, lambda: holders)
+        exchange = BlobExchange(self.network, self._store.blobs, lambda: holders)
         for part in snapshot.parts:
             if not await exchange.attempt(part, max_bytes=MAX_BLOB_BYTES):
                 self._fault = f"the state of height {snapshot.height} is incomplete; the downloaded chunks are kept"
@@ -448,7 +448,7 @@ class _Search:
 _OfferKey = tuple[int, BlockId, tuple[BlobId, ...], int]
 
 
-def ranked(offers: Iterable[tuple[PeerId, Snapshot]], worth_of: Callable[[PeerId], Worth]) -> list[Candidate]:
+def ranked(offers: Iterable[tuple[PeerId, Snapshot]], worth_of: Callable[[PeerId], PeerPriority]) -> list[Candidate]:
     """What is offered, best first: by peers that the operator named, lest strangers' offers without end be tried first.
 
     Then the latest block, and of several states of one block that with most holders.

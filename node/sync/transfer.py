@@ -52,7 +52,7 @@ STEAL_AFTER_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
-class Outlets:
+class TransferCallbacks:
     """What a transfer needs of the network.
 
     Attributes:
@@ -112,7 +112,7 @@ class _Source:
 class Transfer:
     """Fetches what is missing of one download."""
 
-    def __init__(self, download: Download, peers: Iterable[PeerId], outlets: Outlets) -> None:
+    def __init__(self, download: Download, peers: Iterable[PeerId], outlets: TransferCallbacks) -> None:
         self._download = download
         self._swarm = outlets.swarm
         self._partners = self._swarm.partners if self._swarm else {}

@@ -11,7 +11,7 @@ from operator import attrgetter
 
 from bflnode.fl.data.manifest import ModuleSpec
 
-from .builder import OrderError, Spelling, toml_spelling
+from .builder import Spelling, TaskSettingsError, toml_spelling
 from .task_file import DEFAULTS, TaskSettings
 
 SETTING = re.compile(r"<([a-z0-9_.]+)(?:=([^>]+))?>")
@@ -123,6 +123,6 @@ def spelled(template: str, settings: TaskSettings, spell: Spelling = toml_spelli
 
 
 def refuse(conflicts: Iterable[Conflict], settings: TaskSettings, spell: Spelling = toml_spelling) -> None:
-    """Raise `OrderError` for the first of the conflicts that the settings have."""
+    """Raise `TaskSettingsError` for the first of the conflicts that the settings have."""
     for _, message in violations(conflicts, settings, spell):
-        raise OrderError(message)
+        raise TaskSettingsError(message)

@@ -9,7 +9,7 @@ from typing import Any
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.fl.recipes.declaration import Declaration
 
-from .builder import OrderError, Spelling, toml_spelling
+from .builder import Spelling, TaskSettingsError, toml_spelling
 from .task_file import TaskSettings, value_faults
 
 AGGREGATION_KEYS = ("combination", "server_optimiser", "rule", "weighting", "clusters", "server_step", "momentum")
@@ -52,14 +52,14 @@ def declared_settings(
             own = {key: own[key] for key in _FOR_ANY_AGGREGATION if key in own}
     try:
         if declaration.refusal and not chosen:
-            raise OrderError(declaration.refusal)
+            raise TaskSettingsError(declaration.refusal)
         notes += _convert_krum(own, settings.participants, is_chosen=bool(chosen))
         for key, fault in value_faults(TaskSettings, own):
             if not is_given(key):
-                raise OrderError(f"its {key} is {own[key]} ({fault})")
-    except OrderError as error:
+                raise TaskSettingsError(f"its {key} is {own[key]} ({fault})")
+    except TaskSettingsError as error:
         subject = f"the aggregation of {name or 'the app'}"
-        raise OrderError(f"{subject} is not supported, because {error}: {_remedy(spell)}") from error
+        raise TaskSettingsError(f"{subject} is not supported, because {error}: {_remedy(spell)}") from error
     for key in [key for key in own if is_given(key)]:
         if (value := own.pop(key)) != getattr(settings, key) and key != "rounds":  # the app is told the task's rounds
             notes.append(f"the task's {spell(key, '')} replaces the app's, which is {json.dumps(value)}")
@@ -73,11 +73,11 @@ def explaining(declared: Declared, spell: Spelling = toml_spelling) -> Iterator[
     """Add to a refusal of the settings that some of them come from the app."""
     try:
         yield
-    except OrderError as error:
+    except TaskSettingsError as error:
         if declared.settings.keys() <= {"rounds"}:
             raise
         remedy = _remedy(spell) if declared.settings.keys() - {*_FOR_ANY_AGGREGATION} else "change the app or the task"
-        raise OrderError(f"{error}. The app asks for {settings_text(declared.settings)}: {remedy}") from error
+        raise TaskSettingsError(f"{error}. The app asks for {settings_text(declared.settings)}: {remedy}") from error
 
 
 def _remedy(spell: Spelling) -> str:
@@ -102,7 +102,7 @@ def _convert_krum(own: dict[str, Any], sites: int, *, is_chosen: bool) -> list[s
     if obstacle and is_chosen:
         return [f"the task's aggregation differs from the app's: {obstacle}"]
     if obstacle:
-        raise OrderError(obstacle)
+        raise TaskSettingsError(obstacle)
     own["hostile"] = -(-PERMILLE * malicious // sites) / PERMILLE
     notes = [f"the task assumes {malicious} of {sites} sites to be malicious, and that proportion of any other number"]
     return notes + ["multi-krum gives the selected models equal weights, and Flower weights them"] * (selected != 1)

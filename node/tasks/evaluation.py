@@ -15,13 +15,13 @@ from bflnode.fl.tensors.weights import MAX_FILE_SIZE
 from bflnode.node.config.home import expanded
 from bflnode.node.task_profile import defines_inputs
 
-from .builder import OrderError
+from .builder import TaskSettingsError
 from .inputs import encoder_setting
 from .task_file import TaskSettings
 
 
 def with_model_description(table: Mapping[str, Any]) -> dict[str, Any]:
-    """A table of settings, completed from the file in `evaluate`; raises `OrderError`."""
+    """A table of settings, completed from the file in `evaluate`; raises `TaskSettingsError`."""
     path = table.get("evaluate")
     return {
         **(_described_settings(expanded(path), table.get("select")) if path and isinstance(path, str) else {}),
@@ -30,12 +30,12 @@ def with_model_description(table: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def with_evaluated_model(settings: TaskSettings, folder: Path) -> TaskSettings:
-    """The settings, completed from the model file if they evaluate one; raises `OrderError`."""
+    """The settings, completed from the model file if they evaluate one; raises `TaskSettingsError`."""
     if not settings.initial or not (settings.analysis == "evaluate" or (settings.evaluate and settings.select)):
         return settings
     described = _described_settings(folder / expanded(settings.initial), settings.select)
     if not (described or settings.architecture or settings.needs_code_approval):
-        raise OrderError(
+        raise TaskSettingsError(
             f"{settings.initial} does not describe its inputs: name its task in evaluate, use a file from "
             "`bflnode model get`, or give its schema or architecture"
         )
@@ -48,7 +48,7 @@ def with_evaluated_model(settings: TaskSettings, folder: Path) -> TaskSettings:
 
 
 def input_settings(path: Path) -> dict[str, Any]:
-    """The settings that give a training task the model and inputs of a described file; raises `OrderError`."""
+    """The settings that give a training task the model and inputs of a described file; raises `TaskSettingsError`."""
     return _described_settings(path, None, trains=True)
 
 
@@ -71,13 +71,15 @@ def _described_settings(path: Path, metric: object, *, trains: bool = False) -> 
         if not defines_inputs(description.architecture):
             task_model(description.architecture, description.manifest.encode())
     except OSError as error:
-        raise OrderError(f"cannot read the model {path}: {error.strerror}: correct `evaluate`") from error
+        raise TaskSettingsError(f"cannot read the model {path}: {error.strerror}: correct `evaluate`") from error
     except ModelFileError as error:
-        raise OrderError(f"{path} {error}") from error
+        raise TaskSettingsError(f"{path} {error}") from error
     except ValueError as error:
-        raise OrderError(f"{path}: {error}") from error
+        raise TaskSettingsError(f"{path}: {error}") from error
     if not (defines_inputs(description.architecture) or metric or trains):
-        raise OrderError('a recipe\'s model is evaluated by one of its own metrics: name it, as in select = "loss"')
+        raise TaskSettingsError(
+            'a recipe\'s model is evaluated by one of its own metrics: name it, as in select = "loss"'
+        )
     return model_settings(description.architecture, description.class_names, schema, manifest, trains=trains)
 
 

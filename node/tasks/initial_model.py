@@ -16,7 +16,7 @@ from bflnode.fl.serving.warm_start import MismatchError, ModelInterface, input_w
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, parse, serialize
 from bflnode.node.config.home import expanded
 
-from .builder import OrderError
+from .builder import TaskSettingsError
 from .task_file import TaskSettings
 
 LARGEST_START = 4
@@ -77,7 +77,7 @@ def initial_model(settings: TaskSettings, folder: Path, model: Architecture, tas
             return InitialModel(stored.weights)
         weights, warnings = _fitted(stored, model, task, is_evaluated=not settings.has_model)
     except MismatchError as error:
-        raise OrderError(f"the model in {path.name} {error}") from error
+        raise TaskSettingsError(f"the model in {path.name} {error}") from error
     return InitialModel(weights, tuple(f"Warning: the model in {path.name} {text}." for text in warnings))
 
 
@@ -177,7 +177,7 @@ def _first_bytes(path: Path, max_bytes: int) -> bytes:
             return file.read(max_bytes)
     except OSError as error:
         remedy = "put the file there, or name another one in `initial`; only `bflnode task publish` also takes a task"
-        raise OrderError(f"cannot read the initial model {path}: {error.strerror}: {remedy}") from error
+        raise TaskSettingsError(f"cannot read the initial model {path}: {error.strerror}: {remedy}") from error
 
 
 def read_stored(
@@ -199,7 +199,7 @@ def read_stored(
     content = _first_bytes(path, most + 1)
     if len(content) > most:
         size = f"more than {most} bytes, the architecture's weights have {model.size_bytes}"
-        raise OrderError(f"{path.name} is not a model of {model.id} ({size}): {_REMEDY}")
+        raise TaskSettingsError(f"{path.name} is not a model of {model.id} ({size}): {_REMEDY}")
     weights, description, network = content, None, model
     with suppress(ModelFileError, UnknownArchitecture, KeyError, TypeError):  # `parse` says what is wrong
         weights, description = read_model(content)
@@ -221,6 +221,6 @@ def read_stored(
                 if (kind := description.architecture.partition("/")[0]) in (SPLINES, TREES, GAM):
                     remedy = f"training cannot continue from {kind}, so leave out initial"
             # Only the name: a task's result is exported to a temporary folder.
-            raise OrderError(f"{path.name} is not a model of {model.id} ({detail}): {remedy}") from error
+            raise TaskSettingsError(f"{path.name} is not a model of {model.id} ({detail}): {remedy}") from error
         return StoredModel(published, model, is_published=True)
     return StoredModel(weights, network, description)

@@ -21,7 +21,7 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.node.data.datasets import summary
 
-from .builder import OrderError, Spelling, toml_spelling
+from .builder import Spelling, TaskSettingsError, toml_spelling
 from .task_file import TaskSettings
 
 MAX_LISTED_CLASSES = 20
@@ -41,14 +41,18 @@ def preprocessing_of(settings: TaskSettings, folder: Path, spell: Spelling = tom
     try:
         encoder = resolve_encoder(settings.encoder, folder)
     except EncoderError as error:
-        raise OrderError(str(error)) from error
+        raise TaskSettingsError(str(error)) from error
     columns = f"{spell('text', '')} and {spell('target', '')}"
     if encoder.modality == "image" and (settings.text or settings.target):
-        raise OrderError(f"{encoder.name} encodes images: leave out {columns}, or use {spell('encoder', 'minilm')}")
+        raise TaskSettingsError(
+            f"{encoder.name} encodes images: leave out {columns}, or use {spell('encoder', 'minilm')}"
+        )
     if encoder.modality == "text" and settings.intensity:
-        raise OrderError(f"{encoder.name} encodes text: leave out intensity, which is for images")
+        raise TaskSettingsError(f"{encoder.name} encodes text: leave out intensity, which is for images")
     if encoder.modality == "text" and not (settings.text and settings.target) and settings.has_model:
-        raise OrderError(f"{encoder.name} encodes text from a table: name its text and label columns in {columns}")
+        raise TaskSettingsError(
+            f"{encoder.name} encodes text from a table: name its text and label columns in {columns}"
+        )
     return Preprocessing(encoder=encoder, intensity=settings.intensity)
 
 
@@ -112,12 +116,12 @@ def log_drafted_classes(shards: Iterable[Shard], classes: Sequence[str]) -> None
 
 
 def classifier_manifest(class_names: tuple[str, ...], preprocessing: Preprocessing) -> bytes:
-    """The manifest of a built-in classifier; raises `OrderError`."""
+    """The manifest of a built-in classifier; raises `TaskSettingsError`."""
     try:
         content = TaskManifest(class_names=class_names, preprocessing=preprocessing).to_bytes()
         TaskManifest.from_bytes(content)  # validators also check its size
     except ManifestError as error:
-        raise OrderError(f"{error}: rename the classes") from error
+        raise TaskSettingsError(f"{error}: rename the classes") from error
     return content
 
 

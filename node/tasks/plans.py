@@ -8,7 +8,7 @@ from bflnode.fl.sums.plans.building import build_plan
 from bflnode.fl.sums.plans.keys import PLAN_KEYS, SHARED_KEYS
 from bflnode.fl.tables.views.roles import offered
 
-from .builder import OrderError
+from .builder import TaskSettingsError
 from .task_file import TaskSettings
 
 
@@ -24,7 +24,7 @@ def plan_of(settings: TaskSettings) -> Plan | None:
     try:
         return build_plan([{**shared, **own} for own in settings.analyses or ({},)], settings.columns)
     except PlanError as error:
-        raise OrderError(str(error)) from error
+        raise TaskSettingsError(str(error)) from error
 
 
 def with_used_columns(settings: TaskSettings) -> TaskSettings:

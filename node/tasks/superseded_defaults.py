@@ -4,7 +4,7 @@ A task's records do not show which values its requester chose. A value counts as
 edition under which the task began. The numbers here describe stored tasks: they must not follow today's defaults.
 """
 
-from bflnode.consensus.chain.specification import Rule, TaskSpecification, Weighting
+from bflnode.consensus.chain.specification import StrategyId, TaskSpecification, Weighting
 from bflnode.consensus.chain.terms import (
     FOURTH_TRAINING_VERSION,
     NO_BLOB,
@@ -29,7 +29,7 @@ def superseded_defaults(specification: TaskSpecification, terms: Terms) -> froze
     is_before_13 = terms.training_version < FOURTH_TRAINING_VERSION
     is_linear_table = terms.schema != NO_BLOB and specification.architecture.startswith("linear/")
     found: dict[str, bool] = {}
-    if specification.rule is Rule.PRIOR_ROWS and terms.schema == NO_BLOB and not terms.epsilon_milli:
+    if specification.rule is StrategyId.PRIOR_ROWS and terms.schema == NO_BLOB and not terms.epsilon_milli:
         found["shared"] = is_before_9 and specification.shared_permille == 300  # it pulls all groups to one model
         found["clusters"] = is_before_7 and specification.clusters == 2
         found["min_steps"] = is_before_7 and not terms.min_steps  # small sites take too few steps

@@ -20,7 +20,7 @@ REGISTRATION_S = 120
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Venue:
+class EntryPoint:
     """An entry point that creates tasks.
 
     Attributes:
@@ -52,9 +52,9 @@ class Venue:
 
 _HELD_OUT = "held out from the dataset"
 
-PUBLISHED = Venue(name="`task publish`", unsupported=CONFLICTS[Scope.NETWORK], required=CONFLICTS[Scope.SAMPLES])
+PUBLISHED = EntryPoint(name="`task publish`", unsupported=CONFLICTS[Scope.NETWORK], required=CONFLICTS[Scope.SAMPLES])
 
-FOUNDING = Venue(
+FOUNDING = EntryPoint(
     name="founding",
     defaults={"rounds": STANDARD_TASK.rounds, "reward": int(DEFAULTS.reward)},
     computed={
@@ -81,7 +81,7 @@ TRIAL = replace(
 )
 """Founding with `--data` or `--sites`. One owner has all the data, and so can hold out a validation set."""
 
-TESTNET = Venue(
+TESTNET = EntryPoint(
     name="testnets",
     defaults={"rounds": 5, "reward": DEFAULTS.reward, "times.registration": REGISTRATION_S},
     computed={
@@ -109,7 +109,7 @@ TESTNET = Venue(
 )
 """A testnet that partitions one dataset."""
 
-EXPERIMENT = Venue(
+EXPERIMENT = EntryPoint(
     name="experiments",
     defaults={"reward": DEFAULTS.reward, "participants": 20, "min_participants": 1, "max_participants": MAX_CLIENTS},
     computed={

@@ -7,7 +7,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.node.api._dataset_choice import choice_text
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner._binding import candidates_with_all_consents, choose_dataset
@@ -25,7 +25,7 @@ def recipe_dataset(home: Home, task: TaskPublish, dataset: str) -> str:
     return FIRST
 
 
-def settle_dataset(gate: Gate, context: Context, task: TaskView, dataset: str, notify: Notify) -> None:
+def settle_dataset(gate: Gate, context: GateContext, task: TaskView, dataset: str, notify: Notify) -> None:
     """Fix and report a site's dataset for a task; `dataset` counts as named if the site has it."""
     home, names = gate.store.home, gate.store.names()
     found = candidates_with_all_consents(gate, context, task) if names[1:] else dict.fromkeys(names, "")

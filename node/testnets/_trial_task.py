@@ -20,7 +20,7 @@ from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
 from bflnode.node.data._examples import split_source
 from bflnode.node.founding.network_file import NetworkFile, TrialFile
 from bflnode.node.founding.sites import NETWORK_FILE
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.publish import with_absolute_paths
 from bflnode.node.tasks.schema_file import with_schema_content
 from bflnode.node.tasks.task_file import TaskSettings, flatten, merge_settings, nest
@@ -107,13 +107,13 @@ class Trial:
         if named is not None:
             return flat
         if not folder:
-            raise OrderError(f"{self.file} has only the hash of its recipe: add --set recipe=FOLDER")
+            raise TaskSettingsError(f"{self.file} has only the hash of its recipe: add --set recipe=FOLDER")
         try:
             is_same = recipe_digest(Path(folder)) == tried_digest
         except RecipeError as error:
-            raise OrderError(f"cannot read the trial's recipe ({error}): add --set recipe=FOLDER") from error
+            raise TaskSettingsError(f"cannot read the trial's recipe ({error}): add --set recipe=FOLDER") from error
         if not is_same:
-            raise OrderError(
+            raise TaskSettingsError(
                 f"the recipe has changed since the trial: to publish the changed code, add {_option('recipe', folder)}"
             )
         return flat | {"recipe": folder}
@@ -122,19 +122,19 @@ class Trial:
         named = with_absolute_paths({key: assigned[key] for key in assigned.keys() & FILE_KEYS}, Path())
         for key, source in named.items():
             if self._holds(key, source):
-                raise OrderError(
+                raise TaskSettingsError(
                     f"{key} names a file in the trial's folder, whose data and models are never published: name "
                     "another file"
                 )
         if assigned.get("pay", flat.get("pay")) == "shapley" and not (flat.get("validation") or "validation" in named):
-            raise OrderError(
+            raise TaskSettingsError(
                 "the trial's validation set is part of your data, and is never published. For Shapley pay, add --set "
                 "validation=PATH with samples that every node may read; or add --set pay=bfln"
             )
         for key, description in FILE_KEYS.items():
             if key not in named and _path(key, source := flat.get(key)):
                 option = _option(key, "PATH" if self._holds(key, source) else str(source))
-                raise OrderError(
+                raise TaskSettingsError(
                     f"the trial used {description}. A trial gives a task only its settings, dictionary and code: to "
                     f"publish that file too, add {option}"
                 )

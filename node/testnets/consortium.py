@@ -122,7 +122,7 @@ def _genesis(testnet: Testnet, seed: int | None) -> Genesis:
 def approve_code(
     testnet: Testnet, folder: Path, readable: tuple[Path, ...] = (), dataset_of: Callable[[Home], str] | None = None
 ) -> None:
-    """Approve a recipe at every site, for validation and for one dataset, by default its first; raises `OrderError`."""
+    """Approve a recipe at all sites for validation and a dataset, by default the first; raises `TaskSettingsError`."""
     for index, home in enumerate(testnet.homes):
         place = {"partition-id": index, "num-partitions": len(testnet.nodes)}
         with recipe_errors(f"{home.root.name}: "):

@@ -24,7 +24,7 @@ from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_models import model_of
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.declared import Declared, declared_settings
 from bflnode.node.tasks.notes import task_notes
 from bflnode.node.tasks.publish import with_absolute_paths
@@ -42,9 +42,9 @@ _log = logging.getLogger(__name__)
 def with_model_settings(options: TestnetOptions) -> TestnetOptions:
     """The options with their encoder and recipe among the task settings."""
     if options.python and not options.recipe:
-        raise OrderError("--python is the interpreter of a recipe: give --recipe, or leave it out")
+        raise TaskSettingsError("--python is the interpreter of a recipe: give --recipe, or leave it out")
     if options.node_config and not options.recipe:
-        raise OrderError("--node-config is a setting of a recipe: give --recipe, or leave it out")
+        raise TaskSettingsError("--node-config is a setting of a recipe: give --recipe, or leave it out")
     named = {key: value for key in ("encoder", "recipe") if (value := getattr(options, key))}
     with recipe_errors():
         python = options.python and interpreter(options.python)  # `testnet add` may run in another directory
@@ -52,17 +52,19 @@ def with_model_settings(options: TestnetOptions) -> TestnetOptions:
 
 
 def require_approval(options: TestnetOptions, settings: Mapping[str, Any]) -> None:
-    """Refuse a recipe that only a file names; raises `OrderError`."""
+    """Refuse a recipe that only a file names; raises `TaskSettingsError`."""
     if settings.get("recipe") and not options.recipe:
-        raise OrderError(
+        raise TaskSettingsError(
             "the task has a recipe, which runs as code on this machine: review it, then give --recipe FOLDER"
         )
 
 
 def refuse_code_on_one_table(options: TestnetOptions) -> None:
-    """Raise `OrderError` if a recipe would get the table in `data`."""
+    """Raise `TaskSettingsError` if a recipe would get the table in `data`."""
     if options.recipe:
-        raise OrderError("a recipe reads a table by itself, so it cannot be divided: give --sites a file per node")
+        raise TaskSettingsError(
+            "a recipe reads a table by itself, so it cannot be divided: give --sites a file per node"
+        )
 
 
 def runs_in_containers(options: TestnetOptions) -> bool:

@@ -29,9 +29,17 @@ from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.node.config._testnet_homes import OWN_DATA
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place
-from bflnode.node.data.ingest import Source
+from bflnode.node.data.ingest import DataSource
 from bflnode.node.founding.network_file import TrialFile, read_agreement
-from bflnode.node.founding.sites import NETWORK_FILE, Site, Wish, agreed_by, draft_options, plain_name, stated_settings
+from bflnode.node.founding.sites import (
+    NETWORK_FILE,
+    Site,
+    SiteNetworkOptions,
+    agreed_by,
+    draft_options,
+    plain_name,
+    stated_settings,
+)
 from bflnode.node.tasks.inputs import drafted_intensity
 from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings
 from bflnode.node.wait_notices import Notify
@@ -176,7 +184,7 @@ def make_of_dataset(directory: Path, options: TestnetOptions, progress: Progress
         if needs_hold_out(agreement):
             agreement, (whole,) = hold_out(agreement, [whole])
         held = total - len(whole.train) - len(held_out(whole))
-        sources = {name: Source(shard=Path(scratch, f"{name}.npz")) for name in names}
+        sources = {name: DataSource(shard=Path(scratch, f"{name}.npz")) for name in names}
         for name, part in zip(names, _parts(whole, path, options, key), strict=True):
             save_shard(Path(scratch, f"{name}.npz"), part)
         testnet = found_testnet(agreement, options, settings, sources, progress=progress, notify=notify)
@@ -226,7 +234,7 @@ def _recorded_warnings() -> Iterator[list[str]]:
         logger.removeHandler(recorder)
 
 
-def usable_schema_beside(path: Path, wish: Wish) -> Schema | None:
+def usable_schema_beside(path: Path, wish: SiteNetworkOptions) -> Schema | None:
     """The schema in the table's folder, unless the options ask for another."""
     schema = None if wish.cuts or wish.drafting or "columns" in wish.settings else schema_beside(path)
     if schema is None or schema.is_dictionary or name_key(wish.target or schema.target) != name_key(schema.target):
@@ -234,7 +242,9 @@ def usable_schema_beside(path: Path, wish: Wish) -> Schema | None:
     return schema
 
 
-def _with_schema(path: Path, wish: Wish, settings: TaskSettings, progress: Progress) -> tuple[Wish, frozenset[str]]:
+def _with_schema(
+    path: Path, wish: SiteNetworkOptions, settings: TaskSettings, progress: Progress
+) -> tuple[SiteNetworkOptions, frozenset[str]]:
     """The wish with the schema beside the table, or else with a draft; and the columns that the draft leaves out."""
     unused = frozenset[str]()
     if (schema := usable_schema_beside(path, wish)) is not None:

@@ -42,7 +42,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.config.testnet_notes import without_notes
 from bflnode.node.privacy.guarantee import epsilon_asked, founding_privacy_text
 from bflnode.node.queries.analyses import analysis
-from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.queries.manifests import known_model
 from bflnode.node.queries.rounds import clusters_json, round_view
 from bflnode.node.queries.selection import selection_json
@@ -351,8 +351,8 @@ class _Reporter:
             return None
         return analysis(self._inspector(node), task.id.hex())
 
-    def _inspector(self, node: StoppedNode, home: Home | None = None) -> Inspector:
-        return Inspector(Sources(node.store, self._chain.state, node.blobs, node.journal, node.account, home))
+    def _inspector(self, node: StoppedNode, home: Home | None = None) -> ChainQueries:
+        return ChainQueries(Sources(node.store, self._chain.state, node.blobs, node.journal, node.account, home))
 
     def _final_models(self) -> dict[str, SiteModels]:
         task, found = all_tasks(self._chain.state)[0], {}

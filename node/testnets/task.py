@@ -65,11 +65,11 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
         HomeError: a setting is invalid, or cannot work here.
     """
     from bflnode.node.tasks.assembly import resolve_settings
-    from bflnode.node.tasks.builder import OrderError, default_minimum
+    from bflnode.node.tasks.builder import TaskSettingsError, default_minimum
     from bflnode.node.tasks.evaluation import with_model_description
 
     if options.clients and options.nodes > MAX_CLIENTS:
-        raise OrderError(f"a task has at most {MAX_CLIENTS} sites, not {options.nodes}: lower --clients")
+        raise TaskSettingsError(f"a task has at most {MAX_CLIENTS} sites, not {options.nodes}: lower --clients")
     if options.repeats and not has_chosen(options, "training.batch_size"):
         options = replace(options, batch_size=REPEATING_BATCH_SIZE)
     defaults = option_values(TestnetOptions())
@@ -88,7 +88,7 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
         settings = settings.with_default("rounds")  # class means have their own number
     needed = max(settings.min_participants or 0, settings.participants)
     if needed > options.nodes:
-        raise OrderError(
+        raise TaskSettingsError(
             f"a round needs {needed} clients but there are {options.nodes} nodes: "
             "lower --min-participants or participants, or raise -v"
         )

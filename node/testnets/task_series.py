@@ -22,7 +22,7 @@ from bflnode.node.operations.drafting import draft_task
 from bflnode.node.operations.publishing import publish_draft
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.testnet_series import series_name
-from bflnode.node.tasks.builder import OrderError, needs_probe_set
+from bflnode.node.tasks.builder import TaskSettingsError, needs_probe_set
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.workers.launcher_messages import StartProcess
 from bflnode.storage.errors import InUseError, StorageError
@@ -63,18 +63,18 @@ def validation_sets(options: TestnetOptions) -> int:
 
 
 def check_series(options: TestnetOptions) -> None:
-    """Raise `OrderError` if a testnet cannot run its number of tasks."""
+    """Raise `TaskSettingsError` if a testnet cannot run its number of tasks."""
     if options.tasks == 1:
         return
     if not 1 <= options.tasks <= MAX_TASKS:
-        raise OrderError(f"--tasks is {options.tasks}: give 1 to {MAX_TASKS}")
+        raise TaskSettingsError(f"--tasks is {options.tasks}: give 1 to {MAX_TASKS}")
     if not options.has_planted_groups:
-        raise OrderError(
+        raise TaskSettingsError(
             "--tasks needs the demo's data: add --demo, or start the testnet with `bflnode testnet init` and `up`, "
             "and add tasks with `bflnode task publish`"
         )
     if task_settings(options).probe_mode != "public":
-        raise OrderError("a published task needs a public probe set: leave out --probe-mode or --tasks")
+        raise TaskSettingsError("a published task needs a public probe set: leave out --probe-mode or --tasks")
 
 
 def save_later_validation(directory: Path, sets: Sequence[LabelledData]) -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 import trio
 
 from .gpus import Gpus
-from .trainer import JobRunner, OnProgress, StartWorker, Trainer, TrainerError, TrainerStatus, make_trainer
+from .trainer import JobRunner, OnProgress, StartWorker, WorkerError, WorkerHandle, WorkerStatus, make_worker
 from .worker_protocol import (
     CoalitionsJob,
     CompareJob,
@@ -76,7 +76,7 @@ _LANES: dict[type, Lane] = {
 class _Member:
     """A trainer, its job, and the time at which it last became busy or idle."""
 
-    trainer: Trainer
+    trainer: WorkerHandle
     job: Job | None = None
     since_s: float = -math.inf
 
@@ -92,7 +92,7 @@ class _FrozenWeights:
     holder: _Member | None = None
 
 
-class TrainerPool(JobRunner):
+class WorkerPool(JobRunner):
     """The trainers of a node.
 
     Args:
@@ -119,20 +119,20 @@ class TrainerPool(JobRunner):
         self._directory = run_directory
         self._start = start
         self._stack = stack
-        self._members = [_Member(make_trainer(run_directory, start, stack, self.gpus))]
+        self._members = [_Member(make_worker(run_directory, start, stack, self.gpus))]
         self._lanes = {lane: trio.Semaphore(parallel_jobs) for lane in Lane}
         self._released = trio.Event()
         self._jobs = 0
         self._frozen: dict[bytes, _FrozenWeights] = {}
 
-    def status(self) -> TrainerStatus:
+    def status(self) -> WorkerStatus:
         """The job that has run longest, and the number of jobs that have not begun."""
         busy = [member for member in self._members if member.job is not None]
         idle = next((member for member in self._members if member.has_process), self._members[0])
         shown = min(busy, key=lambda member: member.since_s, default=idle)
         return replace(shown.trainer.status(), waiting=self._jobs - len(busy))
 
-    def running_jobs(self) -> list[TrainerStatus]:
+    def running_jobs(self) -> list[WorkerStatus]:
         """The status of each trainer that has a job."""
         return [status for member in self._members if (status := member.trainer.status()).job]
 
@@ -237,9 +237,9 @@ class TrainerPool(JobRunner):
     def _add_member(self) -> _Member:
         directory = self._directory / f"worker-{len(self._members)}"
         try:
-            self._members.append(_Member(make_trainer(directory, self._start, self._stack, self.gpus)))
+            self._members.append(_Member(make_worker(directory, self._start, self._stack, self.gpus)))
         except OSError as error:
-            raise TrainerError(f"cannot start another trainer process in {directory}: {error}") from error
+            raise WorkerError(f"cannot start another trainer process in {directory}: {error}") from error
         return self._members[-1]
 
 

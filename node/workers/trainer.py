@@ -69,11 +69,11 @@ JOB_TASK: ContextVar[bytes] = ContextVar("job_task", default=b"")
 _log = logging.getLogger(__name__)
 
 
-class TrainerError(Exception):
+class WorkerError(Exception):
     """The trainer process couldn't be started or ended in the middle of a job. The next job starts a fresh one."""
 
 
-class JobError(TrainerError):
+class JobError(WorkerError):
     """A job that the trainer refused; the process is well.
 
     Attributes:
@@ -121,7 +121,7 @@ Answer = TypeVar("Answer", bound=Result)
 
 
 @dataclass(frozen=True, slots=True)
-class TrainerStatus:
+class WorkerStatus:
     """What a trainer is doing, for status pages.
 
     Attributes:
@@ -179,7 +179,7 @@ class JobRunner(ABC):
         return cast(Answer, await self._execute(job, on_progress))
 
     @abstractmethod
-    def status(self) -> TrainerStatus:
+    def status(self) -> WorkerStatus:
         """The job in progress."""
 
     @abstractmethod
@@ -193,7 +193,7 @@ class JobRunner(ABC):
     async def _execute(self, job: Job, on_progress: OnProgress | None) -> Result: ...
 
 
-class Trainer(JobRunner):
+class WorkerHandle(JobRunner):
     """Runs jobs in one worker process, one at a time, in the order in which they were asked for."""
 
     def __init__(
@@ -233,9 +233,9 @@ class Trainer(JobRunner):
         if not self._turn.locked() and trio.current_time() >= self._used_s + idle_s:
             await self.stop()
 
-    def status(self) -> TrainerStatus:
+    def status(self) -> WorkerStatus:
         """What is going on right now."""
-        return TrainerStatus(
+        return WorkerStatus(
             job=type(self._job).__name__ if self._job else None,
             fraction=self._fraction,
             note=self._note,
@@ -324,7 +324,7 @@ class Trainer(JobRunner):
         if self._is_kept_warm:
             try:
                 await self.run(WarmUpJob())
-            except TrainerError as error:
+            except WorkerError as error:
                 _log.warning("the trainer process was not warmed up again: %s", error)
 
     async def stop(self) -> None:
@@ -368,7 +368,7 @@ class Trainer(JobRunner):
         try:
             process = await self._start(self._socket_path, self._log_path)
         except OSError as error:
-            raise TrainerError(f"the trainer process couldn't be started: {error}") from error
+            raise WorkerError(f"the trainer process couldn't be started: {error}") from error
         ended: list[str] = []
         worker: _LiveWorker | None = None
         is_started = False
@@ -392,7 +392,7 @@ class Trainer(JobRunner):
                     await process.wait()
         if worker is None:
             how = ended[0] if ended else f"it didn't connect within {START_DEADLINE_S} s"
-            raise TrainerError(f"the trainer process didn't start ({how}).{self._log_tail(log_start)}")
+            raise WorkerError(f"the trainer process didn't start ({how}).{self._log_tail(log_start)}")
         _log.info("trainer process %d started", process.pid)
         return worker
 
@@ -427,11 +427,11 @@ class Trainer(JobRunner):
         worker.process.kill()  # it closed its socket, so it is ending or beyond use
         with trio.move_on_after(KILL_DEADLINE_S):
             how = await worker.process.wait()
-            raise TrainerError(
+            raise WorkerError(
                 f"the trainer process {worker.process.pid} ended during {type(job).__name__} ({how}). "
                 f"The next job starts another.{self._log_tail(worker.log_start)}"
             )
-        raise TrainerError(
+        raise WorkerError(
             f"the trainer process {worker.process.pid} hangs: it survives SIGKILL for {KILL_DEADLINE_S} s"
         )
 
@@ -444,7 +444,9 @@ def _recipe_of(job: Job) -> RecipeRun | None:
     return getattr(job.matrix if isinstance(job, UnsettledJob) else job, "recipe", None)
 
 
-def make_trainer(run_directory: Path, start: StartWorker, stack: AsyncExitStack, gpus: Gpus | None = None) -> Trainer:
+def make_worker(
+    run_directory: Path, start: StartWorker, stack: AsyncExitStack, gpus: Gpus | None = None
+) -> WorkerHandle:
     """A trainer whose socket and log are in `run_directory`; its process ends with the stack.
 
     Raises:
@@ -455,7 +457,7 @@ def make_trainer(run_directory: Path, start: StartWorker, stack: AsyncExitStack,
     listening = stack.enter_context(trio.socket.from_stdlib_socket(bound))
     bound.bind(os.fspath(socket_path))
     bound.listen(4)
-    trainer = Trainer(trio.SocketListener(listening), socket_path, run_directory / "trainer.log", start, gpus)
+    trainer = WorkerHandle(trio.SocketListener(listening), socket_path, run_directory / "trainer.log", start, gpus)
     stack.push_async_callback(trainer.stop)
     return trainer
 

@@ -20,7 +20,7 @@ from bflnode.storage.known_process import KnownProcess
 from .code_stamp import REPLACED, RESTART, code_stamp
 from .launcher_client import LAUNCHER_VARIABLE, LauncherClient
 from .launcher_messages import LauncherError
-from .trainer import StartWorker, TrainerError, WorkerProcess
+from .trainer import StartWorker, WorkerError, WorkerProcess
 
 _log = logging.getLogger(__name__)
 
@@ -90,7 +90,7 @@ def worker_starter(threads: int = 1, niceness: int = 0) -> StartWorker:
 
     async def start(socket_path: Path, log_path: Path) -> WorkerProcess:
         if code_stamp() != loaded:
-            raise TrainerError(f"{REPLACED}, so it starts no trainer process: {RESTART}")
+            raise WorkerError(f"{REPLACED}, so it starts no trainer process: {RESTART}")
         worker = await start_anyhow(socket_path, log_path)
         # It may have ended, which its trainer will notice, or belong to a launcher with more privileges than this node.
         with contextlib.suppress(ProcessLookupError, PermissionError):

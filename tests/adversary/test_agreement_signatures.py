@@ -14,7 +14,7 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import ChainId, Signature
 from bflnode.consensus.ledger import validate_block
 from bflnode.consensus.store.tables import current_validators
-from bflnode.consensus.tendermint.votes import VoteBook, votes_in
+from bflnode.consensus.tendermint.votes import HeightVoteSet, votes_in
 from tests.consensus.harness import opened
 
 
@@ -43,7 +43,7 @@ def test_two_signatures_of_one_vote_count_once_prove_nothing_and_make_one_commit
     votes = votes_in(commit, validators)
     again = signed_again(harness.keys[0], harness.genesis.chain_id, votes[0])
 
-    book = VoteBook(validators)
+    book = HeightVoteSet(validators)
     assert [book.add(vote).is_new for vote in (votes[0], again)] == [True, False]
     assert book.add(again).contradicted is None
     with pytest.raises(Rejection) as caught:

@@ -29,7 +29,7 @@ from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import Signature
-from bflnode.consensus.tendermint.messages import AgreementStatus, Step
+from bflnode.consensus.tendermint.messages import ConsensusStatus, Step
 from bflnode.node.bft.driver import MessageReceived
 from bflnode.node.clock import now_ms
 from bflnode.node.config.settings import change_settings
@@ -363,7 +363,7 @@ async def test_a_node_that_catches_up_cannot_be_made_to_pass_on_what_others_ban_
         stranger.silent_on.add(BLOCKS)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(node.synchroniser.run)
-            stranger.push(STATUS, AgreementStatus(1000, 0, Step.PROPOSE, ()).to_bytes())
+            stranger.push(STATUS, ConsensusStatus(1000, 0, Step.PROPOSE, ()).to_bytes())
             await eventually(lambda: node.synchroniser.is_syncing)
             assert node.on_gossip(topic, STRANGER, Batch((transfer(node, 2),)).to_bytes()) is True
             nursery.start_soon(node.agreement.run)

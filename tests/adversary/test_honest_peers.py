@@ -11,7 +11,7 @@ from bflnode.consensus.chain.block import NIL, ProposalMessage, VoteKind, sign_v
 from bflnode.consensus.chain.transaction import Transaction, Transfer, sign_transaction
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import Signature
-from bflnode.consensus.tendermint.messages import AgreementStatus, Step
+from bflnode.consensus.tendermint.messages import ConsensusStatus, Step
 from bflnode.node.bft.driver import MessageReceived, StatusReceived
 from bflnode.node.bft.status_exchange import ANSWERED_VOTES, ANSWERS
 from bflnode.node.p2p.messages import (
@@ -132,7 +132,7 @@ async def test_who_says_again_and_again_that_it_has_nothing_does_not_take_all_ti
             assert site.driver.deliver(MessageReceived(vote, STRANGERS[0]))
         object.__setattr__(site.driver._outlets, "push", lambda _peer, *message: sent.append(message) or True)
         for _ in range(200):
-            assert site.driver.deliver(StatusReceived(AgreementStatus(1, 0, Step.PROPOSE, ()), STRANGERS[0]))
+            assert site.driver.deliver(StatusReceived(ConsensusStatus(1, 0, Step.PROPOSE, ()), STRANGERS[0]))
         await eventually(lambda: site.driver._receive.statistics().current_buffer_used == 0)
         await trio.testing.wait_all_tasks_blocked()
         answers = [data for protocol, data in sent if protocol == CERTIFICATES]

@@ -8,8 +8,8 @@ import trio
 
 from bflnode.node.p2p.network import PeerId, TransportError
 from bflnode.node.p2p.protection import peer_slots as limits
-from bflnode.node.p2p.protection.peer_slots import Placement, Places, Worth
-from bflnode.node.p2p.transport.gate import Gate
+from bflnode.node.p2p.protection.peer_slots import PeerPriority, PeerSlots, Placement
+from bflnode.node.p2p.transport.gate import ConnectionGater
 from bflnode.node.p2p.transport.memory import ConnectionMemory
 from bflnode.node.p2p.transport.streams import PeerSession, Traffic
 from tests.node.networks import eventually
@@ -27,7 +27,7 @@ async def no_stream(protocol: str) -> None:
 
 async def test_strangers_with_connections_to_spare_do_not_keep_out_who_has_none() -> None:
     """Thirty-six strangers with four connections each: a validator whose peer nobody knew yet got none."""
-    places = Places(MAX_PEERS, BESIDE, lambda peer: Worth[peer.split()[0]], trio.current_time)
+    places = PeerSlots(MAX_PEERS, BESIDE, lambda peer: PeerPriority[peer.split()[0]], trio.current_time)
     sessions = {}
     for number in range(36):
         peer = PeerId(f"STRANGER {number}")
@@ -57,7 +57,9 @@ async def test_a_validators_key_gives_a_place_to_one_peer_and_no_more(tmp_path: 
 
 
 def test_an_account_that_comes_from_everywhere_does_not_push_out_configured_hosts() -> None:
-    places = Places(MAX_PEERS, BESIDE, lambda peer: Worth.RESERVED if peer == "friend" else Worth.MEMBER, lambda: 0.0)
+    places = PeerSlots(
+        MAX_PEERS, BESIDE, lambda peer: PeerPriority.RESERVED if peer == "friend" else PeerPriority.MEMBER, lambda: 0.0
+    )
     places.reserve_host("192.0.2.1", PeerId("friend"))
     for number in range(2 * limits.MAX_RESERVED_PEERS):
         places.reserve_host(f"198.51.100.{number}", PeerId(f"member {number}"))
@@ -65,7 +67,9 @@ def test_an_account_that_comes_from_everywhere_does_not_push_out_configured_host
 
 
 def test_one_reserved_host_does_not_take_all_sockets_that_are_kept_free() -> None:
-    gate = Gate(lambda _: False, 64, lambda: 0.0, max_sockets=40, is_reserved=lambda host: host.startswith("192."))
+    gate = ConnectionGater(
+        lambda _: False, 64, lambda: 0.0, max_sockets=40, is_reserved=lambda host: host.startswith("192.")
+    )
     for number in range(40):
         assert gate.enter(f"198.51.100.{number}")
     assert [gate.enter("192.0.2.66") for _ in range(64)].count(True) <= 4
@@ -78,7 +82,7 @@ def test_a_validator_that_holds_most_is_cut_before_a_client_that_fetches_a_model
     """However little stake it had, all others went first, whenever they had half a megabyte under way."""
     monkeypatch.setattr("bflnode.node.p2p.transport.memory.MAX_HELD_BYTES", 10 * MIB)
     memory = ConnectionMemory(int)
-    client, hog = Holding(str(int(Worth.MEMBER)), 1 * MIB), Holding(str(int(Worth.RESERVED)), 9 * MIB + 1)
+    client, hog = Holding(str(int(PeerPriority.MEMBER)), 1 * MIB), Holding(str(int(PeerPriority.RESERVED)), 9 * MIB + 1)
     for holder in (client, hog):
         memory.note(holder)
     assert (client.is_cut, hog.is_cut) == (False, True)

@@ -27,12 +27,12 @@ from bflnode.node.invitations.join_client import KEY_REMOVED
 from bflnode.node.privacy.accounting.history import IMPORT_NOTE
 from bflnode.node.privacy.datasets.recorded_policy import policy_note, recorded_policy
 from bflnode.node.privacy.guarantee import privacy_text
-from bflnode.node.privacy.outputs.label_warnings import _DATASET_PREFIX
+from bflnode.node.privacy.outputs.label_warnings import DATASET_PREFIX
 from bflnode.node.privacy.outputs.task_files import WITH_SITE_RATES, described_kind
 from bflnode.node.queries.task_remarks import round_remarks
 from bflnode.node.state.decision_file import FEW_VALIDATORS, FEW_VOTERS
 from bflnode.node.state.participation import NOT_NAMED
-from bflnode.node.state.privacy_ledger import _WITHDRAWAL_NOTE, Entry, Event
+from bflnode.node.state.privacy_ledger import WITHDRAWAL_NOTE, Event, LedgerEntry
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.sync.synchroniser import FIRST_BLOCK
 from bflnode.node.testnets.trial_summary import is_class_count
@@ -90,8 +90,8 @@ def test_a_testnets_stored_note_on_its_classes_is_recognised():
         ),
         (IMPORT_NOTE, "imported from an earlier version"),
         (SECRET_SEEDS, "secret seeds"),
-        (_WITHDRAWAL_NOTE, "withdrawal"),
-        (_DATASET_PREFIX, "in dataset {}, "),
+        (WITHDRAWAL_NOTE, "withdrawal"),
+        (DATASET_PREFIX, "in dataset {}, "),
         (NOTE, "# Rare cells, if any, are omitted for privacy.\n"),
         (_OMISSION_NOTE, "# Rare cells, if any, are omitted for privacy.\n"),
     ],
@@ -160,7 +160,7 @@ def test_a_policy_in_the_ledger_is_read_and_written_as_in_0_12():
         f"privacy required; requesters: {account}; exact analyses allowed with consent per task; min_cell 10; "
         f"max_leverage 0.5; peers: {account}; min_colluders 2; budget year2; privacy unit patient_id"
     )
-    entry = Entry(event=Event.POLICY, dataset="shard", budget="year2", note=note)
+    entry = LedgerEntry(event=Event.POLICY, dataset="shard", budget="year2", note=note)
     policy = recorded_policy(SimpleNamespace(entries=lambda _: [entry]), "shard")
     assert (policy.privacy, policy.asks_exact, policy.min_cell, policy.unit) == ("required", True, 10, "patient_id")
     assert policy_note(policy) == note

@@ -256,7 +256,7 @@ def test_the_genesis_state_names_exactly_the_terms_that_the_chain_sets() -> None
 
 
 def test_the_genesis_state_names_every_key_and_every_optional_field_of_a_task_that_it_has() -> None:
-    setup = make_setup(**REPEATING, members=4, has_fixed_validators=True, rule=specification.Rule.PAA)
+    setup = make_setup(**REPEATING, members=4, has_fixed_validators=True, rule=specification.StrategyId.PAA)
     state = genesis_state(setup.genesis(make_keys(4)))
     [(_, first)] = tables.TASKS.scan(state, b"")
     named = {field.name for field in fields(first) if field.default not in (MISSING, getattr(first, field.name))}
@@ -275,9 +275,9 @@ def test_the_genesis_state_names_every_key_and_every_optional_field_of_a_task_th
         ("mode", genesis.Mode),
         ("probe_mode", specification.ProbeMode),
         ("weighting", specification.Weighting),
-        ("rule", specification.Rule),
+        ("rule", specification.StrategyId),
         ("similarity", specification.Similarity),
-        ("combination", specification.Combination),
+        ("combination", specification.AggregationFunctionId),
         ("election", terms.Election),
         ("pay", terms.Pay),
         ("local_training", terms.LocalTraining),

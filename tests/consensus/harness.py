@@ -20,7 +20,7 @@ from bflnode.consensus.chain.block import (
 )
 from bflnode.consensus.chain.evidence import make_evidence
 from bflnode.consensus.chain.genesis import task_id
-from bflnode.consensus.chain.specification import ProbeMode, Rule
+from bflnode.consensus.chain.specification import ProbeMode, StrategyId
 from bflnode.consensus.chain.task import LearningRound, Participant, Phase, SettledRound, Task
 from bflnode.consensus.chain.terms import NO_BLOB, has_group_models
 from bflnode.consensus.chain.transaction import (
@@ -462,7 +462,7 @@ class Harness:
             history = round_history(self.tree, self.task, current)
             chosen, _ = round_clusters(triangle, accounts, (), clusters, history, bases, roster)
             found, source = set(chosen), result_source(roster, accounts, bases, (), chosen)
-        is_for_all = self.task.specification.rule is Rule.PRIOR_ROWS and not has_group_models(self.task.terms)
+        is_for_all = self.task.specification.rule is StrategyId.PRIOR_ROWS and not has_group_models(self.task.terms)
         outputs = tuple(blob("output", self.slot, 0 if is_for_all else label) for label in sorted(found))
         if len(source.clusters) == 1:
             outputs = (*outputs, outputs[source.clusters[0]])

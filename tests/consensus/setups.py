@@ -9,11 +9,11 @@ from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import Genesis, GenesisAccount, GenesisTask, Mode, Parameters, default_parameters
 from bflnode.consensus.chain.specification import (
-    Combination,
+    AggregationFunctionId,
     Deadlines,
     ProbeMode,
-    Rule,
     Similarity,
+    StrategyId,
     TaskSpecification,
     Weighting,
 )
@@ -69,8 +69,8 @@ SPECIFICATION = TaskSpecification(
     probe_set=BlobId(sha256(b"probe set").digest()),
     validation_set=BlobId(bytes(32)),
     weighting=Weighting.UNIFORM,
-    rule=Rule.PAA,
-    combination=Combination.MEAN,
+    rule=StrategyId.PAA,
+    combination=AggregationFunctionId.MEAN,
     hostile_permille=200,
     clip_permille=1000,
     step_permille=1000,

@@ -15,12 +15,12 @@ from bflnode.consensus.economy.contribution import (
     Coalition,
     RoundPlayers,
     agree,
+    approximate_shapley_values,
     coalitions,
     expected_losses,
     is_complete,
     packed,
     unpacked,
-    worth,
 )
 from tests.shapley import exact_values
 
@@ -62,7 +62,7 @@ def answered(played: Sequence[PairedRound]) -> bytes:
 
 
 def worth_of(*played: PairedRound) -> dict[AccountId, int]:
-    return worth([own.players for own in played], answered(played))
+    return approximate_shapley_values([own.players for own in played], answered(played))
 
 
 def plain(*alone: int) -> PairedRound:

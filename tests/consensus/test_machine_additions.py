@@ -14,7 +14,7 @@ from bflnode.consensus.tendermint.messages import (
     MAX_STATUS_BYTES,
     ROUNDS_AHEAD,
     ROUNDS_BEHIND,
-    AgreementStatus,
+    ConsensusStatus,
     Contradiction,
     Decide,
     Effect,
@@ -208,7 +208,7 @@ def test_a_proposal_that_contradicts_itself_is_rejected_and_changes_nothing(
     with pytest.raises(Rejection) as caught:
         propose(machine, message)
     assert caught.value.reason is reason
-    assert machine.status() == AgreementStatus(HEIGHT, 0, Step.PROPOSE, ())
+    assert machine.status() == ConsensusStatus(HEIGHT, 0, Step.PROPOSE, ())
     assert not machine.is_awake
 
 
@@ -325,7 +325,7 @@ def test_a_peer_many_rounds_behind_is_brought_to_the_present() -> None:
 
 def test_a_peer_at_another_height_gets_nothing_from_this_machine() -> None:
     machine, _ = locked_machine()
-    assert machine.missing(AgreementStatus(2, 0, Step.PROPOSE, ())) == Missing((), ())
+    assert machine.missing(ConsensusStatus(2, 0, Step.PROPOSE, ())) == Missing((), ())
 
 
 def test_a_proposal_that_a_peer_would_not_keep_does_not_block_the_others() -> None:
@@ -334,7 +334,7 @@ def test_a_proposal_that_a_peer_would_not_keep_does_not_block_the_others() -> No
     propose(machine, proposal_of(0, block_of(0)))
     propose(machine, proposal_of(1, block_of(1)))
     full = RoundStatus(1, (block_of(1, time_ms=7).id, block_of(1, time_ms=8).id), (), ())
-    missing = machine.missing(AgreementStatus(HEIGHT, 0, Step.PROPOSE, (full,)))
+    missing = machine.missing(ConsensusStatus(HEIGHT, 0, Step.PROPOSE, (full,)))
     assert missing.proposals == (proposal_of(0, block_of(0)),)
 
 
@@ -342,7 +342,7 @@ def test_a_bitmap_that_is_too_short_reads_as_zeros() -> None:
     machine = started(0)
     vote(machine, PREVOTE, 0, NIL, (3,))
     empty = RoundStatus(0, (), (Tally(NIL, b""),), ())
-    assert machine.missing(AgreementStatus(HEIGHT, 0, Step.PROPOSE, (empty,))).votes == (vote_of(3, PREVOTE, 0, NIL),)
+    assert machine.missing(ConsensusStatus(HEIGHT, 0, Step.PROPOSE, (empty,))).votes == (vote_of(3, PREVOTE, 0, NIL),)
 
 
 def test_a_status_survives_the_wire() -> None:
@@ -350,11 +350,11 @@ def test_a_status_survives_the_wire() -> None:
     vote(machine, PREVOTE, 0, NIL, (3,))
     vote(machine, PRECOMMIT, 0, block.id, (1,))
     status = machine.status()
-    assert AgreementStatus.from_bytes(status.to_bytes(), max_bytes=MAX_STATUS_BYTES) == status
+    assert ConsensusStatus.from_bytes(status.to_bytes(), max_bytes=MAX_STATUS_BYTES) == status
 
 
 def test_the_same_inputs_give_the_same_effects() -> None:
-    def run() -> tuple[tuple[Effect, ...], AgreementStatus]:
+    def run() -> tuple[tuple[Effect, ...], ConsensusStatus]:
         machine, block = locked_machine()
         effects = go_to_round(machine, 2) + vote(machine, PRECOMMIT, 0, block.id, (1, 2))
         return effects, machine.status()

@@ -28,7 +28,7 @@ from bflnode.consensus.chain.transaction import (
     Transaction,
 )
 from bflnode.consensus.codec.types import TOKEN, BlobId, Hash
-from bflnode.consensus.economy.reputation import POINT, is_barred, standing
+from bflnode.consensus.economy.reputation import POINT, is_barred, reputation_score
 from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.rounds import duties as owed
 from bflnode.consensus.rounds.clustering import cluster, matrix_from_triangle
@@ -42,7 +42,7 @@ from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.data.datasets import data_commitment, summary
 from bflnode.node.keys.sealing import open_sealed
 from bflnode.node.tasks.publish import Draft, build_draft
-from bflnode.node.tasks.task_file import Order
+from bflnode.node.tasks.task_file import TaskFile
 from bflnode.node.workers.aggregation_jobs import AggregationFiles, aggregate_job
 from bflnode.node.workers.worker_protocol import (
     LookAhead,
@@ -95,7 +95,7 @@ class Learning(Harness):
 
     def order(self, number: int, rounds: int) -> None:
         """Have the requester publish a task."""
-        wanted = Order(
+        wanted = TaskFile(
             name=f"digits {number}",
             architecture="mlp",
             rounds=rounds,
@@ -234,7 +234,7 @@ def play(folder: Path, *, tasks: int, rounds: int, seed: int) -> Iterator[Record
             missed=tuple(missed[account] for account in accounts),
             left=sum(event.kind is EventKind.CLIENT_LEFT for event in network.events),
             barred=sum(is_barred(network.tree, requester, account) for account in accounts),
-            standings=tuple(standing(network.tree, requester, account) / POINT for account in accounts),
+            standings=tuple(reputation_score(network.tree, requester, account) / POINT for account in accounts),
         )
 
 

@@ -34,11 +34,11 @@ from bflnode.node.keys.signer_messages import VERSION, Outcome, Question, Reques
 from bflnode.node.p2p.messages import hello_payload
 from bflnode.node.p2p.network import TransportError, parse_address
 from bflnode.node.queries.dispatch import INSPECTIONS, bind
-from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.rpc.access import browser_fault
 from bflnode.node.rpc.methods import UnknownMethodError
 from bflnode.node.rpc.server import answer_request, encoded
-from bflnode.node.signing.guard import Guard
+from bflnode.node.signing.guard import SigningPolicy
 from bflnode.node.state.journal import Journal
 from bflnode.node.workers import worker_protocol
 from bflnode.node.workers.process_messages import FrameReader, ProcessMessageError
@@ -240,9 +240,9 @@ def _wal_files() -> Sequence[bytes]:
 
 
 @cache
-def _guard() -> Guard:
+def _guard() -> SigningPolicy:
     wal = SignerWal(scratch() / "guarded.wal", KEY, chain().chain_id)
-    return Guard(KEY, chain().chain_id, wal, lambda _: True)
+    return SigningPolicy(KEY, chain().chain_id, wal, lambda _: True)
 
 
 def _signer(data: bytes) -> None:
@@ -287,7 +287,7 @@ def _worker_frames() -> Sequence[bytes]:
 
 
 @cache
-def _inspector() -> Inspector:
+def _inspector() -> ChainQueries:
     """A stopped node's answers over a real chain."""
     folder = scratch() / "inspected"
     store_chain(chain(), folder / "chain")
@@ -295,7 +295,7 @@ def _inspector() -> Inspector:
     sources = Sources(
         store, store.load_state(), BlobStore(folder / "blobs"), Journal(folder / "rounds"), chain().keys[0].account
     )
-    return Inspector(sources)
+    return ChainQueries(sources)
 
 
 def _rpc(data: bytes) -> None:

@@ -29,7 +29,7 @@ from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.rounds.clustering import centroids, cluster, matrix_from_triangle, triangle_from_matrix
 from bflnode.consensus.store.state_proof import MAX_PROOF_BYTES, StateProof, prove, verify_proof
-from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, AgreementStatus, RoundStatus, Step, Tally
+from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, ConsensusStatus, RoundStatus, Step, Tally
 from bflnode.fl.tensors.compression import DecodedModel, encoded, update_format
 from bflnode.fl.tensors.weights import InvalidWeights, Tensor, parse, read_table, serialize, table_of
 from bflnode.node.invitations.invitation import DialBackRequest, JoinMessage, JoinStep, JoinTerms, Role
@@ -109,11 +109,11 @@ def proposals() -> Sequence[ProposalMessage]:
     return (first, ProposalMessage(make(round_=2, valid_round=1), block, votes(block)))
 
 
-def statuses() -> Sequence[AgreementStatus]:
+def statuses() -> Sequence[ConsensusStatus]:
     block = blocks()[-1]
     tally = Tally(block.id, b"\x0f")
     rounds = (RoundStatus(0, (block.id,), (tally, Tally(NIL, b"\x01")), ()), RoundStatus(1, (), (tally,), (tally,)))
-    return (AgreementStatus(block.height, 1, Step.PREVOTE, rounds), AgreementStatus(1, 0, Step.PROPOSE, ()))
+    return (ConsensusStatus(block.height, 1, Step.PREVOTE, rounds), ConsensusStatus(1, 0, Step.PROPOSE, ()))
 
 
 def hellos() -> Sequence[Hello]:
@@ -328,7 +328,7 @@ def wire_targets() -> dict[str, Target]:
         "certificate": of_record(Certificate, (Certificate(votes(block)),), MAX_CERTIFICATE_BYTES),
         "proposal": of_record(ProposalMessage, proposals(), MAX_PUSH_BYTES),
         "commit": of_record(BlockCommit, (harness.last_commit, *commits()[-1:])),
-        "status": of_record(AgreementStatus, statuses(), MAX_STATUS_BYTES),
+        "status": of_record(ConsensusStatus, statuses(), MAX_STATUS_BYTES),
         "hello": of_record(Hello, hellos(), 16 * 1024),
         "about": of_record(AboutRequest, (AboutRequest(about(1), harness.account(0)),), MAX_ABOUT_BYTES),
         "about-answer": Target(

@@ -14,9 +14,9 @@ from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Premature
 from bflnode.consensus.codec.types import TOKEN, Hash
 from bflnode.consensus.store.tables import ACCOUNTS
-from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, AgreementStatus
-from bflnode.node.bft.callbacks import Outlets
-from bflnode.node.bft.driver import AgreementDriver, MessageReceived, StatusReceived
+from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, ConsensusStatus
+from bflnode.node.bft.callbacks import DriverCallbacks
+from bflnode.node.bft.driver import ConsensusDriver, MessageReceived, StatusReceived
 from bflnode.node.bft.mempool import Mempool
 from bflnode.node.clock import now_ms
 from bflnode.node.p2p.messages import CERTIFICATES, MAX_PUSH_BYTES, PROPOSALS, STATUS, VOTES, Certificate
@@ -79,7 +79,7 @@ class Site:
             lambda rejection: isinstance(rejection, Premature),
             trio.current_time,
         )
-        outlets = Outlets(
+        outlets = DriverCallbacks(
             push=lambda peer, protocol, data: network.carry(self.id, peer, protocol, data),
             peers=lambda: {peer: site.key.account for peer, site in network.sites.items() if peer != self.id},
             punish=lambda peer, reason: self.punished.append(f"{peer}: {reason}"),
@@ -88,7 +88,7 @@ class Site:
             accuse=self.accused.append,
             now_ms=now_ms,
         )
-        self.driver = AgreementDriver(self.chain, self.key.account, self.wal, self.mempool, outlets)
+        self.driver = ConsensusDriver(self.chain, self.key.account, self.wal, self.mempool, outlets)
         self.driver.gathering.end()  # nobody comes later
 
     def submit(self, transaction: Transaction) -> None:
@@ -148,7 +148,7 @@ class Wires:
             message = ProposalMessage.from_bytes(data, max_bytes=MAX_PUSH_BYTES)
             return site.driver.deliver(MessageReceived(message, sender))
         assert protocol == STATUS
-        return site.driver.deliver(StatusReceived(AgreementStatus.from_bytes(data, max_bytes=MAX_STATUS_BYTES), sender))
+        return site.driver.deliver(StatusReceived(ConsensusStatus.from_bytes(data, max_bytes=MAX_STATUS_BYTES), sender))
 
 
 @asynccontextmanager

@@ -12,7 +12,14 @@ import numpy as np
 
 from bflnode.consensus.chain.block import Block, BlockCommit, CommitSignature, Validator, VoteKind, sign_vote
 from bflnode.consensus.chain.genesis import Genesis, GenesisTask, Mode, default_parameters, default_task
-from bflnode.consensus.chain.specification import Combination, ProbeMode, Rule, Similarity, TaskSpecification, Weighting
+from bflnode.consensus.chain.specification import (
+    AggregationFunctionId,
+    ProbeMode,
+    Similarity,
+    StrategyId,
+    TaskSpecification,
+    Weighting,
+)
 from bflnode.consensus.chain.task import LearningRound, Phase
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
@@ -85,8 +92,8 @@ class LearningChain:
         *,
         probe_mode: ProbeMode = ProbeMode.PUBLIC,
         weighting: Weighting = Weighting.UNIFORM,
-        rule: Rule = Rule.PAA,
-        combination: Combination = Combination.MEAN,
+        rule: StrategyId = StrategyId.PAA,
+        combination: AggregationFunctionId = AggregationFunctionId.MEAN,
         step_permille: int = 1000,
         shared_permille: int = 1000,
         similarity: Similarity = Similarity.PROTOTYPES,

@@ -6,7 +6,7 @@ from typing import Any
 import tomli_w
 
 from bflnode.consensus.chain.genesis import Genesis, format_genesis
-from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.ledger import validate_block
@@ -78,7 +78,7 @@ def learning_keys() -> tuple[SecretKey, ...]:
     return tuple(sorted((SecretKey(bytes([seed]) * 32) for seed in range(1, CLIENTS + 1)), key=lambda key: key.account))
 
 
-def learning_home(root: Path, rounds: int = 2, rule: Rule = Rule.PAA) -> Home:
+def learning_home(root: Path, rounds: int = 2, rule: StrategyId = StrategyId.PAA) -> Home:
     """The home of the first client of a network that trained real models, which are all in it."""
     chain = LearningChain(root / "data", rule=rule)
     chain.learn(rounds)

@@ -4,14 +4,14 @@ from dataclasses import asdict, replace
 
 import pytest
 
-from bflnode.consensus.chain.specification import Rule, Similarity
+from bflnode.consensus.chain.specification import Similarity, StrategyId
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.terms import Compression, LocalTraining, Pay, RecipeTraining
 from bflnode.node.task_profile import task_profile
 from tests.consensus.economy.contract_harness import ORDER, TERMS
 from tests.consensus.rounds.test_sums import terms as sum_terms
 
-PLAIN = replace(ORDER, rule=Rule.PAA, similarity=Similarity.UPDATES)
+PLAIN = replace(ORDER, rule=StrategyId.PAA, similarity=Similarity.UPDATES)
 PAID = replace(TERMS, pay=Pay.BFLN)
 REGULARISED = replace(PAID, local_training=LocalTraining.REGULARISED)
 RECIPE = replace(PLAIN, architecture="recipe/" + "0" * 56)
@@ -87,12 +87,12 @@ KINDS = {
     "without terms": (PLAIN, None, {}),
     "PAA keeps the paper's training": (PLAIN, REGULARISED, {}),
     "regularised": (
-        replace(PLAIN, rule=Rule.PRIOR_ROWS),
+        replace(PLAIN, rule=StrategyId.PRIOR_ROWS),
         REGULARISED,
         WITH_PRIOR | {"keeps_personal_model": True},
     ),
     "DP-SGD is never regularised": (
-        replace(PLAIN, rule=Rule.PRIOR_ROWS),
+        replace(PLAIN, rule=StrategyId.PRIOR_ROWS),
         replace(REGULARISED, epsilon_milli=2000),
         PROTECTED | {"personalisation": "fine-tuning"},
     ),
@@ -102,7 +102,7 @@ KINDS = {
         {"torch_validation": "computing prototypes"},
     ),
     "paid by contribution": (PLAIN, replace(PAID, pay=Pay.SHAPLEY), {"torch_validation": "contribution evaluation"}),
-    "label prior": (replace(PLAIN, rule=Rule.PRIOR_ROWS), PAID, WITH_PRIOR),
+    "label prior": (replace(PLAIN, rule=StrategyId.PRIOR_ROWS), PAID, WITH_PRIOR),
     "compressed": (
         PLAIN,
         replace(PAID, compression=Compression.INT8),
@@ -115,7 +115,7 @@ KINDS = {
         | {"smooths_rates": True, "boosts_small_sites": True},
     ),
     "DP-SGD": (
-        replace(PLAIN, rule=Rule.PRIOR_ROWS),
+        replace(PLAIN, rule=StrategyId.PRIOR_ROWS),
         replace(PAID, epsilon_milli=2_000),
         PROTECTED | {"personalisation": "fine-tuning"},
     ),
@@ -176,7 +176,7 @@ def test_a_kind_differs_from_plain_gradient_training_in_these_consequences(kind)
         (RECIPE, replace(PAID, recipe_training=RecipeTraining.MODULE), "last-model"),
         (RECIPE, PAID, "none"),
         (PLAIN, sum_terms(Method.MEAN, 2_000), "fine-tuning"),
-        (replace(PLAIN, rule=Rule.PRIOR_ROWS), PAID, "label-prior"),
+        (replace(PLAIN, rule=StrategyId.PRIOR_ROWS), PAID, "label-prior"),
         (replace(PLAIN, architecture="linear/1x1x4/2"), replace(PAID, schema=bytes([1]) * 32), "newton-steps"),
     ],
 )

@@ -6,7 +6,7 @@ from itertools import combinations
 from random import Random
 
 from bflnode.consensus.chain import transaction as transactions
-from bflnode.consensus.chain.edition import Rules
+from bflnode.consensus.chain.edition import EditionRules
 from bflnode.consensus.chain.label_grades import encode_report
 from bflnode.consensus.chain.screen_records import (
     CONFUSED,
@@ -17,7 +17,7 @@ from bflnode.consensus.chain.screen_records import (
     ScreenContext,
 )
 from bflnode.consensus.chain.selection_terms import SelectionTerms
-from bflnode.consensus.chain.specification import Combination, Rule, Similarity, TaskSpecification
+from bflnode.consensus.chain.specification import AggregationFunctionId, Similarity, StrategyId, TaskSpecification
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.task import LearningRound, Phase, RoundClient, Task
 from bflnode.consensus.chain.terms import NO_BLOB, Election, Pay, Screen, Terms, is_masked, sums_of
@@ -41,7 +41,7 @@ USUAL_NORM, USUAL_AGREEMENT = 10**6, 7_000
 USUAL_SKETCH, OPPOSED_SKETCH = b"\xf1" * SKETCH_BYTES, b"\x1f" * SKETCH_BYTES
 
 
-def random_task(random: Random, rules: Rules, *, is_founding: bool) -> tuple[TaskSpecification, Terms]:
+def random_task(random: Random, rules: EditionRules, *, is_founding: bool) -> tuple[TaskSpecification, Terms]:
     """A founding task repeats where it can, so it has neither Shapley pay nor masks."""
     least = random.randint(1, 4)
     specification = replace(
@@ -51,8 +51,8 @@ def random_task(random: Random, rules: Rules, *, is_founding: bool) -> tuple[Tas
         clients_min=least,
         clients_start=random.randint(least, 6),
         clusters=random.choice([1, 2, 3, 8]),
-        rule=random.choice(list(Rule)),
-        combination=Combination.MEDIAN if random.random() < 0.25 else Combination.MEAN,
+        rule=random.choice(list(StrategyId)),
+        combination=AggregationFunctionId.MEDIAN if random.random() < 0.25 else AggregationFunctionId.MEAN,
         momentum_permille=random.choice([0, 700]),
         validation_set=blob("validation"),
     )
@@ -67,8 +67,8 @@ def random_task(random: Random, rules: Rules, *, is_founding: bool) -> tuple[Tas
         selection=selection,
     )
     is_default = (specification.rule, specification.combination, terms.pay) == (
-        Rule.PRIOR_ROWS,
-        Combination.MEAN,
+        StrategyId.PRIOR_ROWS,
+        AggregationFunctionId.MEAN,
         Pay.BFLN,
     )
     if rules.has_group_models and is_default and terms.election is not Election.STAKE:
@@ -78,15 +78,15 @@ def random_task(random: Random, rules: Rules, *, is_founding: bool) -> tuple[Tas
 
 
 def _sum_task(
-    random: Random, rules: Rules, specification: TaskSpecification, selection: SelectionTerms | None
+    random: Random, rules: EditionRules, specification: TaskSpecification, selection: SelectionTerms | None
 ) -> tuple[TaskSpecification, Terms]:
     summed = replace(
         specification,
         clients_min=3,
         clients_start=4,
         clusters=1,
-        rule=Rule.PAA,
-        combination=Combination.MEAN,
+        rule=StrategyId.PAA,
+        combination=AggregationFunctionId.MEAN,
         momentum_permille=0,
         similarity=Similarity.UPDATES,
     )

@@ -21,7 +21,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from bflnode.consensus.chain.block import NIL, VoteKind, sign_vote
 from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.store.tables import ACCOUNTS, all_tasks
-from bflnode.consensus.validators.staking import Standing, standing
+from bflnode.consensus.validators.staking import ValidatorStatus, validator_status
 from bflnode.node.config.home import Home
 from bflnode.node.p2p.messages import VOTES
 from bflnode.node.p2p.network import Network
@@ -179,7 +179,7 @@ async def consensus(folder, patch):
                 found["Syncing"] = await get(node)
             await until(node, lambda: validators_away(node.chain.tree), 2 * DEADLINE_S)
             found["FewValidators"] = found["NearJail"] = await get(node)
-            await until(node, lambda: standing(node.chain.tree, key.account) is Standing.JAILED)
+            await until(node, lambda: validator_status(node.chain.tree, key.account) is ValidatorStatus.JAILED)
             found["Jailed"] = await get(node)
         async with stranger_of(peer, key=offender.key) as twin:
             for block in (NIL, bytes([7]) * 32):
@@ -187,7 +187,9 @@ async def consensus(folder, patch):
                 vote = sign_vote(offender.key, chain.genesis.chain_id, VoteKind.PREVOTE, chain.height + 1, 0, block)
                 twin.push(VOTES, vote.to_bytes())
             await eventually(lambda: len(peer.accusations))
-        await until(offender, lambda: standing(offender.chain.tree, offender.key.account) is Standing.TOMBSTONED)
+        await until(
+            offender, lambda: validator_status(offender.chain.tree, offender.key.account) is ValidatorStatus.TOMBSTONED
+        )
         found["Slashed"] = await get(offender)
     async with running(others[:1], training=IDLE) as [alone]:
         found["Problem"] = await get(alone)

@@ -19,7 +19,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.privacy.held import HeldFiles, own_model_path
 from bflnode.node.privacy.outputs.masking import MaskingClient
-from bflnode.node.state.privacy_ledger import Event, Ledger
+from bflnode.node.state.privacy_ledger import Event, PrivacyLedger
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import TestnetOptions
 from bflnode.node.testnets.homes import make_testnet
@@ -81,7 +81,7 @@ def run(directory: Path, *, seed: int, say: Callable[[str], None]) -> Outcome:
         eventually("the round has ended", lambda: not any(any(folder.iterdir()) for folder in held), DEADLINE_S)
     finally:
         processes.down(testnet)
-    events = [entry.event for entry in Ledger(victim.privacy_ledger).entries() if entry.round]
+    events = [entry.event for entry in PrivacyLedger(victim.privacy_ledger).entries() if entry.round]
     assert events == [Event.MODEL, Event.MASKED], f"the victim trained or released again: {events}"
     [checked] = read("chain", "verify", "--reexecute", "--home", victim.root)["reexecution"]
     assert checked["reexecuted"] == 1, checked

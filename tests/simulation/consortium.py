@@ -8,7 +8,7 @@ from dataclasses import replace
 from random import Random
 from unittest.mock import patch
 
-from bflnode.consensus.chain.specification import ProbeMode, Rule, Similarity
+from bflnode.consensus.chain.specification import ProbeMode, Similarity, StrategyId
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.terms import BFLN_TERMS, Election
 from bflnode.consensus.chain.transaction import Action, ActionKind, Approval, Decide, sign_transaction
@@ -38,7 +38,7 @@ class GovernanceError(ViolationError):
 
 def draw_tasks(random, setting):
     """Two or three tasks with terms, some of them masked, beside the genesis' plain one."""
-    (plain,) = genesis_of(replace(setting.cast, probe_mode=ProbeMode.PUBLIC, rule=Rule.PAA, rounds=2)).tasks
+    (plain,) = genesis_of(replace(setting.cast, probe_mode=ProbeMode.PUBLIC, rule=StrategyId.PAA, rounds=2)).tasks
     for number in range(random.choice([2, 2, 3])):
         specification = replace(plain.specification, name=f"task {number}", rounds=random.choice([1, 1, 2]))
         terms = replace(BFLN_TERMS, head_start_ms=200, approval_ms=3_000, waits_for_all=random.random() < 0.3)

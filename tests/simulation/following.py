@@ -14,7 +14,7 @@ from unittest.mock import patch
 from bflnode.consensus.chain.block import ProposalMessage, Vote
 from bflnode.node.p2p.messages import MAX_FINAL_BLOCK_BYTES, MAX_PUSH_BYTES, FinalBlock, PushedBlock
 from bflnode.node.p2p.network import TransportError
-from bflnode.node.p2p.protection.peer_slots import Worth
+from bflnode.node.p2p.protection.peer_slots import PeerPriority
 from bflnode.node.sync import following
 from bflnode.node.sync.block_feed import BlockFeed
 from bflnode.node.sync.sources import Timing
@@ -134,7 +134,7 @@ class Parts:
         return self.peers.values()
 
     def worth_of(self, peer):
-        return Worth.MEMBER
+        return PeerPriority.MEMBER
 
     def subscribers(self):
         return ()

@@ -11,7 +11,7 @@ from random import Random
 from typing import Protocol
 
 from bflnode.consensus.chain.genesis import Genesis
-from bflnode.consensus.chain.specification import PERMILLE, ProbeMode, Rule
+from bflnode.consensus.chain.specification import PERMILLE, ProbeMode, StrategyId
 from bflnode.consensus.chain.terms import is_masked
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
@@ -235,7 +235,7 @@ class Learner:
         is_false = self._client.habit is Habit.FALSE_AGGREGATOR
         seed = duty.slot.to_bytes() + self._client.account
         specification = duty.specification
-        is_for_all = specification.rule is Rule.PRIOR_ROWS and specification.shared_permille == PERMILLE
+        is_for_all = specification.rule is StrategyId.PRIOR_ROWS and specification.shared_permille == PERMILLE
         outputs = (sha256(seed + bytes([0 if is_for_all else label])).digest() for label in found)
         marked = (FALSE_OUTPUT + output[len(FALSE_OUTPUT) :] if is_false else output for output in outputs)
         if is_masked(duty.terms):

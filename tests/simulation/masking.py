@@ -23,7 +23,7 @@ import trio
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.rounds import phases as learning_round
 from bflnode.fl.sums import ring
-from bflnode.node.duties.client import ClientWork
+from bflnode.node.duties.client import ClientDuties
 from bflnode.node.privacy.accounting import budget
 from bflnode.node.privacy.disclosure import cohorts, exact
 from bflnode.node.privacy.outputs import masking
@@ -45,7 +45,7 @@ SCENARIOS = {
 
 ACCIDENTS = (Site.restart, Site.back_up, Site.back_up, Site.restore, Site.lose_disk, Site.withdraw_patient)
 
-_mask = ClientWork.mask
+_mask = ClientDuties.mask
 
 
 async def _mask_and_serve(work, duty):
@@ -61,7 +61,7 @@ def _nothing(*_):
 _NO_CHAIN_PINS = (learning_round, "pin_cohort", _nothing)
 
 MUTANTS = {
-    "no-holding-back": [(ClientWork, "mask", _mask_and_serve)],
+    "no-holding-back": [(ClientDuties, "mask", _mask_and_serve)],
     "no-cohort-pinning": [_NO_CHAIN_PINS, (cohorts, "released_cohort", _nothing)],
     "no-data-pinning": [(cohorts, "has_registered_content", lambda *_: True)],
     "no-pinning-across-tasks": [(exact, "other_analyses", _nothing)],

@@ -29,10 +29,10 @@ from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.config.home import Home, write_seed
-from bflnode.node.duties.client import ClientWork
-from bflnode.node.duties.context import Tools
+from bflnode.node.duties.client import ClientDuties
+from bflnode.node.duties.context import DutyContext
 from bflnode.node.duties.errors import CannotFulfilError
-from bflnode.node.privacy.context import OPEN, Context, ContextReader
+from bflnode.node.privacy.context import OPEN, ContextReader, GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner.importing import store_dataset
@@ -83,7 +83,7 @@ class Site:
         self.gate, self.blobs = Gate(DatasetStore(home)), BlobStore(home.blobs)
         self.reader, self.done, self.snapshot = ContextReader(chain.genesis, self.account), set(), (None, None)
         parts = (chain.chain_id, chain.keys[self.actor], self.blobs, self, None, self, Journal(home.rounds), home.shard)
-        self.work = ClientWork(Tools(*parts, home.scratch, "cpu", gate=self.gate, context=self.context))
+        self.work = ClientDuties(DutyContext(*parts, home.scratch, "cpu", gate=self.gate, context=self.context))
 
     def context(self):
         chain = self.world.chain
@@ -107,11 +107,11 @@ class Site:
     def lose_disk(self):
         """Only the configuration survives, and the owner adds the table again."""
         shutil.rmtree(self.home.root / "data")
-        store_dataset(DatasetStore(self.home), Context(), "shard", table(self.actor))
+        store_dataset(DatasetStore(self.home), GateContext(), "shard", table(self.actor))
         self.restart()
 
     def withdraw_patient(self):
-        store_dataset(self.gate.store, Context(), "shard", table(self.actor, ROWS - 1))
+        store_dataset(self.gate.store, GateContext(), "shard", table(self.actor, ROWS - 1))
 
     def duties(self):
         """What it owes the present task, and has not done since its last start."""

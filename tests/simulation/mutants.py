@@ -19,7 +19,7 @@ from bflnode.consensus.rounds import phases as learning_round
 from bflnode.consensus.rounds.copies import Repeats
 from bflnode.consensus.store.workspace import Workspace
 from bflnode.consensus.tendermint.machine import Machine
-from bflnode.consensus.tendermint.votes import Added, VoteBook
+from bflnode.consensus.tendermint.votes import Added, HeightVoteSet
 from bflnode.storage import signer_wal
 from bflnode.storage.signer_wal import Mark, SignerWal
 
@@ -128,7 +128,7 @@ def _forgets_valid_value(begin: Any) -> Any:
 
 
 def _counts_twice(add: Any) -> Any:
-    def mutated(self: VoteBook, vote: Vote) -> Added:
+    def mutated(self: HeightVoteSet, vote: Vote) -> Added:
         added = add(self, vote)
         if not added.is_new:
             slot = self._slots[vote.round, vote.kind]
@@ -139,7 +139,7 @@ def _counts_twice(add: Any) -> Any:
 
 
 def _counts_heads(has_quorum: Any) -> Any:
-    def mutated(self: VoteBook, round_: int, kind: VoteKind, block_id: Any) -> bool:
+    def mutated(self: HeightVoteSet, round_: int, kind: VoteKind, block_id: Any) -> bool:
         return 3 * len(self.votes_for(round_, kind, block_id)) > 2 * len(self._validators)
 
     return mutated
@@ -147,7 +147,7 @@ def _counts_heads(has_quorum: Any) -> Any:
 
 def _third_is_enough(of: VoteKind) -> Callable[[Any], Any]:
     def wrap(has_quorum: Any) -> Any:
-        def mutated(self: VoteBook, round_: int, kind: VoteKind, block_id: Any) -> bool:
+        def mutated(self: HeightVoteSet, round_: int, kind: VoteKind, block_id: Any) -> bool:
             if kind is not of:
                 return has_quorum(self, round_, kind, block_id)
             return self._validators.exceeds_third(self._slot(round_, kind).weights.get(block_id, 0))
@@ -158,7 +158,7 @@ def _third_is_enough(of: VoteKind) -> Callable[[Any], Any]:
 
 
 def _any_is_enough(has_quorum: Any) -> Any:
-    def mutated(self: VoteBook, round_: int, kind: VoteKind, block_id: Any) -> bool:
+    def mutated(self: HeightVoteSet, round_: int, kind: VoteKind, block_id: Any) -> bool:
         return (kind is VoteKind.PREVOTE and block_id != NIL) or has_quorum(self, round_, kind, block_id)
 
     return mutated
@@ -282,21 +282,21 @@ MUTANTS = (
         replaced(quorum, "is_quorum", lambda _: lambda w, total: 3 * w >= 2 * total),
         seeds=(1,),
     ),
-    Mutant("quorum by heads, not stake", replaced(VoteBook, "has_quorum_for", _counts_heads), seeds=(4, 1)),
-    Mutant("vote counted twice", replaced(VoteBook, "add", _counts_twice), seeds=(65, 45)),
+    Mutant("quorum by heads, not stake", replaced(HeightVoteSet, "has_quorum_for", _counts_heads), seeds=(4, 1)),
+    Mutant("vote counted twice", replaced(HeightVoteSet, "add", _counts_twice), seeds=(65, 45)),
     Mutant(
         "precommit without quorum of prevotes",
-        replaced(VoteBook, "has_quorum_for", _any_is_enough),
+        replaced(HeightVoteSet, "has_quorum_for", _any_is_enough),
         scripts=("new block against the lock",),
     ),
     Mutant(
         "precommit with a third",
-        replaced(VoteBook, "has_quorum_for", _third_is_enough(VoteKind.PREVOTE)),
+        replaced(HeightVoteSet, "has_quorum_for", _third_is_enough(VoteKind.PREVOTE)),
         scripts=("amnesia (killed)",),
     ),
     Mutant(
         "decision with a third",
-        replaced(VoteBook, "has_quorum_for", _third_is_enough(VoteKind.PRECOMMIT)),
+        replaced(HeightVoteSet, "has_quorum_for", _third_is_enough(VoteKind.PRECOMMIT)),
         scripts=("new block against the lock",),
     ),
     # Rounds
@@ -338,7 +338,7 @@ MUTANTS = (
     ),
     Mutant("log not read at the start", replaced(Machine, "start", _restores_nothing), scripts=("amnesia (killed)",)),
     # Evidence
-    Mutant("contradicting votes ignored", replaced(VoteBook, "add", _sees_no_contradiction), seeds=(0,)),
+    Mutant("contradicting votes ignored", replaced(HeightVoteSet, "add", _sees_no_contradiction), seeds=(0,)),
     Mutant(
         "contradicting proposals ignored",
         replaced(Machine, "_contradicted", does_nothing()),

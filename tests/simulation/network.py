@@ -11,7 +11,7 @@ from typing import Protocol, TypeAlias
 
 from bflnode.consensus.chain.block import ProposalMessage, Vote, VoteKind
 from bflnode.consensus.chain.transaction import Transaction
-from bflnode.consensus.tendermint.messages import AgreementStatus
+from bflnode.consensus.tendermint.messages import ConsensusStatus
 
 from .scheduler import Scheduler
 from .simulated_chain import Decided
@@ -34,7 +34,7 @@ class Topic(Enum):
     TRANSACTIONS = "transactions"
 
 
-Message: TypeAlias = Vote | ProposalMessage | AgreementStatus | Decided | Pending
+Message: TypeAlias = Vote | ProposalMessage | ConsensusStatus | Decided | Pending
 Deliver: TypeAlias = Callable[[int, int, Message], None]
 
 
@@ -61,7 +61,7 @@ def topic_of(message: Message) -> Topic:
             return Topic.PROPOSALS
         case Vote(kind):
             return Topic.PREVOTES if kind is VoteKind.PREVOTE else Topic.PRECOMMITS
-        case AgreementStatus() | Decided():
+        case ConsensusStatus() | Decided():
             return Topic.PULLS
         case Pending():
             return Topic.TRANSACTIONS

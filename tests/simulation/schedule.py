@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from random import Random
 
-from bflnode.consensus.chain.specification import ProbeMode, Rule
+from bflnode.consensus.chain.specification import ProbeMode, StrategyId
 from bflnode.consensus.chain.task import MAX_ATTEMPTS
 from bflnode.consensus.chain.transaction import Body, Bond, Transaction, Transfer, Unbond, sign_transaction
 from bflnode.consensus.codec.types import TOKEN, AccountId
@@ -134,7 +134,7 @@ def draw_setting(random: Random, style: Style) -> Setting:
         habits=habits,
         rounds=random.choice([1, 1, 2]) if style is Style.LEARNING else 0,
         probe_mode=random.choice(list(ProbeMode)),
-        rule=Rule.PRIOR_ROWS if sum(stakes) % 2 else Rule.PAA,
+        rule=StrategyId.PRIOR_ROWS if sum(stakes) % 2 else StrategyId.PAA,
     )
 
 

@@ -22,7 +22,7 @@ from bflnode.consensus.chain.genesis import (
     default_task,
 )
 from bflnode.consensus.chain.quorum import ValidatorSet
-from bflnode.consensus.chain.specification import Deadlines, ProbeMode, Rule
+from bflnode.consensus.chain.specification import Deadlines, ProbeMode, StrategyId
 from bflnode.consensus.chain.transaction import Transaction
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Rejection
@@ -88,7 +88,7 @@ class Cast:
     clients: tuple[AccountId, ...] = ()
     rounds: int = 0
     probe_mode: ProbeMode = ProbeMode.PUBLIC
-    rule: Rule = Rule.PAA
+    rule: StrategyId = StrategyId.PAA
     parameters: Parameters = PARAMETERS
     deadlines: Deadlines = DEADLINES
     payers: tuple[AccountId, ...] = ()
@@ -136,7 +136,7 @@ def _task(cast: Cast, requester: AccountId) -> GenesisTask:
         probe_mode=cast.probe_mode,
         rule=cast.rule,
         deadlines=cast.deadlines,
-        **DEFAULTS_BY_RULE[cast.rule if cast.probe_mode is ProbeMode.PUBLIC else Rule.PAA],
+        **DEFAULTS_BY_RULE[cast.rule if cast.probe_mode is ProbeMode.PUBLIC else StrategyId.PAA],
     )
     return GenesisTask(specification, requester, cast.rounds * specification.reward)
 

@@ -16,14 +16,14 @@ from bflnode.consensus.chain.transaction import Evidence, Transaction, sign_tran
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.tables import current_attendance, previous_validators
-from bflnode.consensus.tendermint.block_time import Moment
+from bflnode.consensus.tendermint.block_time import BlockClock
 from bflnode.consensus.tendermint.collection import first_receivers
 from bflnode.consensus.tendermint.machine import Machine
 from bflnode.consensus.tendermint.messages import (
-    AgreementStatus,
     BlockBuilt,
     BuildBlock,
     CertificateDue,
+    ConsensusStatus,
     Contradiction,
     Decide,
     Effect,
@@ -135,7 +135,7 @@ class SimulatedNode:
             DecidedVotes(previous_validators(self.chain.tree), self.chain.last_commit),
             ProposalChecks(self.chain.is_valid, self._is_timely),
         )
-        start = Moment.at_start(self.chain.genesis.parameters, self.local_ms, self.chain.time_ms)
+        start = BlockClock.at_start(self.chain.genesis.parameters, self.local_ms, self.chain.time_ms)
         self._decided_ms = self._steady_ms - start.passed_ms
         self._chain_then_ms = start.chain_then_ms
         self._every(STATUS_INTERVAL_MS, self._send_status)
@@ -233,12 +233,12 @@ class SimulatedNode:
                     self._take_decided(message)
                 case Pending(transactions):
                     self._take_transactions(transactions)
-                case AgreementStatus():
+                case ConsensusStatus():
                     self._answer(sender, message)
         except Rejection as rejection:
             self.around.trace(f"{self.number} refuses a {type(message).__name__} from {sender}: {rejection}")
 
-    def _answer(self, sender: int, status: AgreementStatus) -> None:
+    def _answer(self, sender: int, status: ConsensusStatus) -> None:
         if status.height < self.machine.height:
             for decided in self.chain.decisions[status.height - 1 :][:MAX_BLOCKS_IN_ANSWER]:
                 self._send(sender, decided)
@@ -248,7 +248,7 @@ class SimulatedNode:
                 self._send(sender, message)
 
     def _take_agreement(self, sender: int, message: Vote | ProposalMessage) -> None:
-        """As `AgreementDriver._take_message`; what an honest node sends is never refused."""
+        """As `ConsensusDriver._take_message`; what an honest node sends is never refused."""
         if isinstance(message, ProposalMessage):
             self.around.oracle.blocks.setdefault(message.block.id, message.block)
         try:
@@ -282,8 +282,8 @@ class SimulatedNode:
             self.around.oracle.timely.add((self.number, message.block.id))
         return is_timely
 
-    def _moment(self) -> Moment:
-        return Moment(
+    def _moment(self) -> BlockClock:
+        return BlockClock(
             parameters=self.chain.genesis.parameters,
             clock_ms=self.local_ms,
             parent_ms=self.chain.time_ms,
@@ -292,7 +292,7 @@ class SimulatedNode:
         )
 
     def _take_decided(self, decided: Decided) -> None:
-        """As `AgreementDriver._take_final`: checked by its commit, whatever the own machine thinks."""
+        """As `ConsensusDriver._take_final`: checked by its commit, whatever the own machine thinks."""
         block, commit = decided.block, decided.commit
         if block.height != self.machine.height:
             return
@@ -331,7 +331,7 @@ class SimulatedNode:
         self.chain.check(transaction, self._moment().expected_ms)
 
     def _wake(self) -> None:
-        """As `AgreementDriver._work_in_ms`: tell the machine when there is work, else look again when it is due."""
+        """As `ConsensusDriver._work_in_ms`: tell the machine when there is work, else look again when it is due."""
         if self.machine.is_awake:
             return
         wait_ms = self._moment().work_in_ms(ledger.next_deadline_ms(self.chain.genesis, self.chain.tree))
@@ -418,7 +418,7 @@ class SimulatedNode:
             self._feed(timeout)
 
     def _look_for_leader(self, timeout: TimeoutElapsed | CertificateDue) -> None:
-        """As `AgreementDriver._sleep_timeout`; the time-out comes again in the end, and changes nothing then."""
+        """As `ConsensusDriver._sleep_timeout`; the time-out comes again in the end, and changes nothing then."""
         connected = self.around.connected(self.number)
         if is_in_vain(timeout, self.machine.leader, connected, self.chain.validators):
             self._time_out(timeout)
@@ -479,7 +479,7 @@ class SimulatedNode:
                 self._broadcast(Pending((transaction,)))
 
     def _build(self, height: int, round_: int) -> None:
-        """As `AgreementDriver._build`: once who should be waited for had its time."""
+        """As `ConsensusDriver._build`: once who should be waited for had its time."""
         parameters, attendance = self.chain.genesis.parameters, current_attendance(self.chain.tree)
         latest_ms = BUILD_MS + self.around.company_ms + min(PATIENCE_MS, parameters.vote_timeout_ms)
         time_ms = self.next_ms
@@ -547,7 +547,7 @@ class SimulatedNode:
         self._drain()
 
     def _show_presence(self) -> None:
-        """As `AgreementDriver._show_presence`."""
+        """As `ConsensusDriver._show_presence`."""
         precommit = self._filter.decided.precommit_of(self.account)
         if precommit is not None and self.around.collects:
             for number in [number for number, account in self._peers.items() if account == self.machine.leader]:

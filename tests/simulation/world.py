@@ -7,7 +7,7 @@ from hashlib import sha256
 from random import Random
 
 from bflnode.consensus.chain.genesis import GenesisTask, Parameters
-from bflnode.consensus.chain.specification import Deadlines, ProbeMode, Rule
+from bflnode.consensus.chain.specification import Deadlines, ProbeMode, StrategyId
 from bflnode.consensus.chain.transaction import Transaction
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import AccountId, TransactionId
@@ -81,7 +81,7 @@ class Setting:
     habits: dict[int, Habit] = field(default_factory=dict)
     rounds: int = 0
     probe_mode: ProbeMode = ProbeMode.PUBLIC
-    rule: Rule = Rule.PAA
+    rule: StrategyId = StrategyId.PAA
     training_ms: dict[int, int] = field(default_factory=dict)
     samples: dict[int, int] = field(default_factory=dict)
     parameters: Parameters = PARAMETERS

@@ -25,9 +25,9 @@ from bflnode.consensus.validators.leaders import current_leader
 from bflnode.fl.data.manifest import Preprocessing
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.encoders import resolve_encoder
-from bflnode.fl.methods.method import Sent, Update
+from bflnode.fl.methods.method import ClientUpdate, Update
 from bflnode.fl.models.networks import load_classifier
-from bflnode.fl.simulation.client_round import ClientJob, ClientResult, Player, in_groups, read_tensors
+from bflnode.fl.simulation.client_round import ClientJob, ClientResult, ClientRunner, in_groups, read_tensors
 from bflnode.fl.simulation.population import Population, population_of_sites
 from bflnode.fl.tensors.arithmetic import moved
 from bflnode.fl.tensors.weights import Tensors
@@ -95,7 +95,7 @@ def _job_key(job: ClientJob) -> tuple[object, ...]:
     return repr(rest), *(sha256(file).digest() for file in files)
 
 
-class _Pool(Player):
+class _Pool(ClientRunner):
     """Trains the sites. It measures nothing, and fits personalised models only in the last round."""
 
     def __init__(
@@ -182,7 +182,7 @@ class CellRun(Run):
         largest = true.histogram.index(max(true.histogram))
         return replace(true, histogram=tuple(true.samples * (label == largest) for label in range(len(true.histogram))))
 
-    def _gather(self, number: int, results: Mapping[int, ClientResult]) -> dict[int, Sent]:
+    def _gather(self, number: int, results: Mapping[int, ClientResult]) -> dict[int, ClientUpdate]:
         sent, event = super()._gather(number, results), self._cell.event
         for site in self._cell.faulty:
             own, start = sent[site], self._training_start(sent[site], number)
@@ -194,7 +194,7 @@ class CellRun(Run):
                 sent[site] = replace(own, tensors=moved(start, own.tensors, SCALES[event.fault]))
         return sent
 
-    def _training_start(self, sent: Sent, number: int) -> Tensors:
+    def _training_start(self, sent: ClientUpdate, number: int) -> Tensors:
         """The base model with the look-ahead momentum. Call this once in every round."""
         earlier, self._earlier_bases[sent.client] = self._earlier_bases.get(sent.client), sent.received
         duty, momentum = self.chain.training(sent.client), (self._private or self._method).momentum
@@ -203,7 +203,7 @@ class CellRun(Run):
         share = share_of_last_round(momentum, number)
         return looked_ahead(sent.received, earlier, share, self._architecture.roles.statistics)
 
-    def _random_step(self, sent: Sent, start: Tensors, number: int) -> Sent:
+    def _random_step(self, sent: ClientUpdate, start: Tensors, number: int) -> ClientUpdate:
         step = np.concatenate([(sent.tensors[name] - start[name]).ravel() for name in start])
         generator, spread = np.random.default_rng((self._plan.seed, number, sent.client)), np.sqrt(np.mean(step**2))
         return replace(sent, tensors={name: generator.normal(start[name], spread).astype(np.float32) for name in start})

@@ -100,14 +100,15 @@ class LocalTensors:
 
 def warn_of_omitted_parameters(module: Any, weights: Mapping[str, Any]) -> None:
     """Name the trainable parameters that are not among `weights`, unless other names there may stand for them."""
-    if names := _omitted_parameters(module, weights):
+    if names := omitted_parameters(module, weights):
         warn(
             f"get_weights omits trainable parameters: {name_list(names)}. Each site keeps its own, and the task's "
             "model file lacks them: unless they are personal, return them too, or freeze them"
         )
 
 
-def _omitted_parameters(module: Any, weights: Mapping[str, Any]) -> list[str]:
+def omitted_parameters(module: Any, weights: Mapping[str, Any]) -> list[str]:
+    """The trainable parameters that the weights lack; none if the weights are not of this module."""
     state = module.state_dict(keep_vars=True)
     if not weights.keys() <= state.keys():
         return []

@@ -6,7 +6,7 @@ import numpy as np
 
 from bflnode.fl.models._gam import Column, spans
 from bflnode.fl.sums.linalg import Array, dot, ordered_sum
-from bflnode.fl.sums.newton_step import _log
+from bflnode.fl.sums.newton_step import portable_log
 
 from .calibration import person_rows
 from .design import Design
@@ -81,4 +81,4 @@ def _intercept(design: Design, rates: Array, error: float) -> Array:
         mean = TARGET_RANGE * (rates[1:] - rates[:1])
         ratio = TARGET_RANGE * sqrt(2) * error / MEAN_SPREAD
         return mean / (1 + ratio * ratio)
-    return _log(rates[1:] / rates[0] if design.classes == 2 else rates)
+    return portable_log(rates[1:] / rates[0] if design.classes == 2 else rates)

@@ -9,7 +9,7 @@ from pathlib import Path
 from bflnode.fl.tables.schemas.columns import comparable
 from bflnode.fl.tables.schemas.derived import operands
 from bflnode.fl.tables.schemas.findings import Finding
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.translation import distinct
 from bflnode.fl.tables.values.table import MIN_PERSONS, Table
 
@@ -20,7 +20,7 @@ WARNING_START = "For privacy, this model's column mapping omits"
 """Identifies the warning. It concerns the model rather than the rows, so a loaded model gives it once per source."""
 
 
-def may_need_omitted_cells(table: Table, shared: Answers, own: Answers) -> bool:
+def may_need_omitted_cells(table: Table, shared: ColumnMapping, own: ColumnMapping) -> bool:
     """Whether an omitted cell could be among a parsed table's inputs, in an entry that its own mapping lacks."""
     for name, column in table.parsed.items():
         for source in (column.name, *operands(column.name)):

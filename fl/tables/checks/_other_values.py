@@ -8,7 +8,7 @@ from bflnode.fl.data.samples import printable
 from bflnode.fl.tables.schemas._unlisted import unanswered
 from bflnode.fl.tables.schemas.columns import CategoryColumn, comparable
 from bflnode.fl.tables.schemas.findings import SHOWN_VALUES, mapping_line, share_text
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.translation import OTHER, translated
 from bflnode.fl.tables.values.table import Table
@@ -32,7 +32,7 @@ class OtherValues:
     rows: int
 
     @classmethod
-    def find(cls, table: Table, schema: Schema, answers: Answers, name: str) -> Self:
+    def find(cls, table: Table, schema: Schema, answers: ColumnMapping, name: str) -> Self:
         """Collect the values of a categorical column that the table has."""
         column = next(one for one in schema.columns if one.name == name)
         found = translated(table, column, answers)

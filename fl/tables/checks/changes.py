@@ -6,7 +6,7 @@
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.persons import likely_persons
 from bflnode.fl.tables.schemas.translation import Translated, distinct
 from bflnode.fl.tables.values.table import Table
@@ -26,7 +26,9 @@ UNLISTED = 4
 """Only in a registered table: the value is no level of the dictionary. A view makes it `other`, or else missing."""
 
 
-def value_changes(table: Table, found: Translated, answers: Answers, unlisted: int = MADE_MISSING) -> NDArray[np.uint8]:
+def value_changes(
+    table: Table, found: Translated, answers: ColumnMapping, unlisted: int = MADE_MISSING
+) -> NDArray[np.uint8]:
     """(rows,): `MERGED`, `MADE_MISSING` or 0. A value that the site has mapped itself is not a change.
 
     `unlisted` is the code of an unlisted value that became missing.

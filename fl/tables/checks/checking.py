@@ -15,7 +15,7 @@ from bflnode.fl.tables.schemas._finding_kinds import AbsentFinding
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable
 from bflnode.fl.tables.schemas.derived import operands
 from bflnode.fl.tables.schemas.findings import Finding, counts_text, mapping_line, rows_text
-from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
+from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, ColumnMapping
 from bflnode.fl.tables.schemas.persons import is_identifier
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import toml_key, toml_value
@@ -53,7 +53,7 @@ class Checked:
         return not any(finding.is_serious for finding in self.findings)
 
 
-def checked(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -> Checked:
+def checked(table: Table, schema: Schema, answers: ColumnMapping = NOTHING_ANSWERED) -> Checked:
     """Hold a table against the schema.
 
     A column that isn't there is looked for under other names, and then checked as if that were answered.
@@ -94,7 +94,7 @@ def checked(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -
     return Checked(tuple(findings), rows, unlabelled)
 
 
-def _check_outcomes(table: Table, schema: Schema, answers: Answers) -> Iterator[Finding]:
+def _check_outcomes(table: Table, schema: Schema, answers: ColumnMapping) -> Iterator[Finding]:
     """Refuse a numeric target or survival time without values, and negative times."""
     for column in schema.outcome_columns:
         found = translated(table, column, answers)
@@ -107,14 +107,14 @@ def _check_outcomes(table: Table, schema: Schema, answers: Answers) -> Iterator[
             yield Finding(column.name, f"{text} {mapping_line('missing', own, ['…'])}", is_serious=True)
 
 
-def _ambiguous_markers(table: Table, name: str, own: Column, answers: Answers) -> Iterator[Finding]:
+def _ambiguous_markers(table: Table, name: str, own: Column, answers: ColumnMapping) -> Iterator[Finding]:
     if counts := Counter(unread_cells(table, own, answers, ambiguous=True).values()):
         line = mapping_line("value", name, "…", next(iter(counts)))
         text = f'has {counts_text(counts)}, which count as missing. Write {line} with a value, or with "" to confirm'
         yield Finding(name, text)
 
 
-def _na_as_level(found: Translated, answers: Answers) -> Iterator[Finding]:
+def _na_as_level(found: Translated, answers: ColumnMapping) -> Iterator[Finding]:
     """Ask whether cells that count as the schema's level NA are R's missing values."""
     column, own = found.column, found.own
     if own is None or not isinstance(column, CategoryColumn) or "NA" not in column.levels:
@@ -128,7 +128,7 @@ def _na_as_level(found: Translated, answers: Answers) -> Iterator[Finding]:
         yield Finding(column.name, text)
 
 
-def _idle_answers(schema: Schema, answers: Answers) -> Iterator[Finding]:
+def _idle_answers(schema: Schema, answers: ColumnMapping) -> Iterator[Finding]:
     """Answers about columns that the schema doesn't have: typing errors."""
     names = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
     for key in ("column", "factor", "offset", "value"):
@@ -137,7 +137,7 @@ def _idle_answers(schema: Schema, answers: Answers) -> Iterator[Finding]:
             yield Finding(name, text, is_serious=True)
 
 
-def _lost_columns(table: Table, schema: Schema, answers: Answers) -> tuple[dict[str, str], tuple[str, ...]]:
+def _lost_columns(table: Table, schema: Schema, answers: ColumnMapping) -> tuple[dict[str, str], tuple[str, ...]]:
     """What columns that aren't found by name are probably called here, or "", and the file's columns that are left."""
     levels = tuple({comparable(value) for value in target_values(schema)})
     classes = [CategoryColumn(name=schema.target, levels=levels)] if schema.classes else []
@@ -183,7 +183,7 @@ def _about_lost(lost: Mapping[str, str], unused: Sequence[str], schema: Schema) 
         yield Finding("", f"Columns of the file that are not in the schema: {named}")
 
 
-def _without_names(table: Table, schema: Schema, answers: Answers) -> Finding | None:
+def _without_names(table: Table, schema: Schema, answers: ColumnMapping) -> Finding | None:
     """What to do about a file without a header; None if it has one."""
     places = [f"column {place}" for place in range(1, len(table.columns) + 1)]
     if [own.name for own in table.columns] != places or table.has(schema.columns[0].name):

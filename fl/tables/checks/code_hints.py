@@ -21,7 +21,7 @@ from bflnode.fl.support.bulk import FIRST_ROWS, first_rows
 from bflnode.fl.tables.schemas._finding_kinds import CodeFinding, RecodedFinding
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable, text_of
 from bflnode.fl.tables.schemas.findings import SHOWN_VALUES, Finding, mapping_line, share_text
-from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
+from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, ColumnMapping
 from bflnode.fl.tables.schemas.persons import likely_persons
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.translation import NOTHING, OTHER, distinct, own_column, translated, translated_labels
@@ -159,7 +159,7 @@ def _is_nameable(column: SchemaColumn) -> bool:
     return max(map(len, _ends(column))) <= MAX_CLASS_NAME
 
 
-def _two_sides(table: Table, column: SchemaColumn, answers: Answers, rows: NDArray[np.intp]) -> Labels | None:
+def _two_sides(table: Table, column: SchemaColumn, answers: ColumnMapping, rows: NDArray[np.intp]) -> Labels | None:
     """0 or 1 for each of the rows, in the order of `_ends`; None unless the column has two levels or two codes."""
     if _has_two_levels(column):
         return np.nan_to_num(_ordered(table, column, answers)[rows], nan=NOTHING).astype(np.int64)
@@ -189,7 +189,7 @@ def _ends(column: SchemaColumn) -> tuple[str, ...]:
     return f"low {column.name}", f"high {column.name}"
 
 
-def _ordered(table: Table, column: SchemaColumn, answers: Answers) -> NDArray[np.float64]:
+def _ordered(table: Table, column: SchemaColumn, answers: ColumnMapping) -> NDArray[np.float64]:
     """Like `_numbers`, but any two levels have the order of `_ends`."""
     if isinstance(column, CategoryColumn) and len(column.levels) == 2:
         places = translated(table, column, answers).values
@@ -209,7 +209,7 @@ def _unit_ranks(numbers: NDArray[np.float64]) -> NDArray[np.float64]:
     return ranks / (float(np.linalg.norm(ranks)) or 1.0)
 
 
-def check_hints(table: Table, schema: Schema, answers: Answers) -> Iterator[Finding]:
+def check_hints(table: Table, schema: Schema, answers: ColumnMapping) -> Iterator[Finding]:
     """Compare a table with the hints. Rows to predict may be any selection of patients, so they only get warnings."""
     hinted = [column for column in schema.columns if column.codes or column.rises_with or _rare_level(column)]
     if not (hinted or schema.rare):
@@ -235,7 +235,7 @@ def check_hints(table: Table, schema: Schema, answers: Answers) -> Iterator[Find
 class _SwapCheck:
     """Finds the columns whose two values may be swapped. A reversed correlation has two columns that may cause it."""
 
-    def __init__(self, table: Table, schema: Schema, answers: Answers, rows: NDArray[np.intp]) -> None:
+    def __init__(self, table: Table, schema: Schema, answers: ColumnMapping, rows: NDArray[np.intp]) -> None:
         self._table, self._schema, self._answers, self._rows = table, schema, answers, rows
         self._columns = {column.name: column for column in schema.columns}
         self._labels = translated_labels(table, schema, answers)[0][rows] if len(schema.classes) == 2 else None
@@ -319,7 +319,7 @@ def _swap_evidence(
     return evidence
 
 
-def _overruled(name: str, evidence: str, answers: Answers) -> Iterator[Finding]:
+def _overruled(name: str, evidence: str, answers: ColumnMapping) -> Iterator[Finding]:
     """A column mapping overrules a hint, but may itself be the mistake."""
     if name in answers.value or name in answers.factor or name in answers.offset:
         text = "The mapped values still contradict this hint: check the column mapping against your codebook."
@@ -337,7 +337,9 @@ def _rare_level(column: SchemaColumn) -> str:
     return column.rare if isinstance(column, CategoryColumn) else ""
 
 
-def _question(table: Table, name: str, text: str, meant: Mapping[str, str], answers: Answers) -> Iterator[Finding]:
+def _question(
+    table: Table, name: str, text: str, meant: Mapping[str, str], answers: ColumnMapping
+) -> Iterator[Finding]:
     """Ask about the codes that the site has in its file, unless it has mapped or converted them."""
     own = own_column(table, name, answers)
     if own is None or name in answers.factor or name in answers.offset:
@@ -355,7 +357,7 @@ def _first_rows(table: Table) -> NDArray[np.intp]:
     return first_rows(likely_persons(table))
 
 
-def _numbers(table: Table, column: SchemaColumn, answers: Answers) -> NDArray[np.float64]:
+def _numbers(table: Table, column: SchemaColumn, answers: ColumnMapping) -> NDArray[np.float64]:
     """Each row's number or numeric level; NaN for words and suspected missing value codes."""
     values = translated(table, column, answers).values
     if isinstance(column, NumberColumn):
@@ -373,7 +375,7 @@ def _codes(numbers: NDArray[np.float64]) -> list[int]:
     return [] if (values % 1).any() else [int(code) for code in values]
 
 
-def _swapped_target(table: Table, schema: Schema, answers: Answers) -> dict[str, str]:
+def _swapped_target(table: Table, schema: Schema, answers: ColumnMapping) -> dict[str, str]:
     """Each of the site's target values with a value of the other class; empty if a class has several here."""
     own = own_column(table, schema.target, answers)
     assert own is not None, "the labels have been read"

@@ -21,7 +21,7 @@ from bflnode.fl.tables.schemas.findings import (
     mapping_line,
     share_text,
 )
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.persons import count_persons, likely_persons
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.translation import OTHER, Translated, class_finder, distinct, own_column
@@ -57,7 +57,7 @@ def target_values(schema: Schema) -> list[str]:
 class CodingCheck:
     """Compares the values in one table with the schema's classes and levels."""
 
-    def __init__(self, table: Table, schema: Schema, answers: Answers) -> None:
+    def __init__(self, table: Table, schema: Schema, answers: ColumnMapping) -> None:
         self._table = table
         self._schema = schema
         self._answers = answers

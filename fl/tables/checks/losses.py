@@ -9,7 +9,7 @@ import numpy as np
 from bflnode.fl.data.samples import printable
 from bflnode.fl.tables.schemas._unlisted import unanswered
 from bflnode.fl.tables.schemas.columns import NumberColumn, text_of
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.translation import OTHER, Translated, distinct, matching_labels
 from bflnode.fl.tables.values.cells import as_text, is_missing, is_missing_word, match_key, negative_signs, plain
 from bflnode.fl.tables.values.numerals import is_limit, number_in
@@ -20,7 +20,7 @@ _AMBIGUOUS = re.compile(r"nil|n\.?d\.?|\*|#+", re.IGNORECASE)
 """Markers of missing values that can also mean zero, "not detected", a grade, or a number too wide for its column."""
 
 
-def unread_cells(table: Table, parsed: Column, answers: Answers, *, ambiguous: bool = False) -> dict[int, str]:
+def unread_cells(table: Table, parsed: Column, answers: ColumnMapping, *, ambiguous: bool = False) -> dict[int, str]:
     """Return, by row, the cells that parsing made missing although nothing marks them as missing values.
 
     With `ambiguous`, return instead the cells whose marker, such as "nil", could be a real value.
@@ -50,7 +50,7 @@ def unread_cells(table: Table, parsed: Column, answers: Answers, *, ambiguous: b
     return {row: texts[raw.codes[row]] for row in np.flatnonzero(np.isin(raw.codes, list(texts))).tolist()}
 
 
-def censored_cells(table: Table, found: Translated, answers: Answers) -> dict[int, str]:
+def censored_cells(table: Table, found: Translated, answers: ColumnMapping) -> dict[int, str]:
     """Return, by row, the cells such as >60 that were read as their limit because no mapping names them."""
     raw = None if found.own is None else table.column(found.own.name).raw
     if not isinstance(raw, IndexedCells):
@@ -65,7 +65,7 @@ def censored_cells(table: Table, found: Translated, answers: Answers) -> dict[in
     return {row: texts[raw.codes[row]] for row in rows.tolist()}
 
 
-def coded_cells(found: Translated, answers: Answers, listed: Sequence[float]) -> dict[int, str]:
+def coded_cells(found: Translated, answers: ColumnMapping, listed: Sequence[float]) -> dict[int, str]:
     """Return, by row, the cells that have one of the schema's `listed` codes, unless the column mapping names it."""
     if found.own is None or not listed:
         return {}
@@ -74,7 +74,7 @@ def coded_cells(found: Translated, answers: Answers, listed: Sequence[float]) ->
     return {row: texts[places[row]] for row in np.flatnonzero(np.isin(places, codes)).tolist()}
 
 
-def suspect_cells(found: Translated, answers: Answers) -> dict[int, str]:
+def suspect_cells(found: Translated, answers: ColumnMapping) -> dict[int, str]:
     """Return, by row, the suspected missing value codes about which neither the schema nor the site has decided."""
     column, own = found.column, found.own
     if not isinstance(column, NumberColumn) or own is None or answers.reading.missing_in(own.name) is not None:
@@ -82,12 +82,14 @@ def suspect_cells(found: Translated, answers: Answers) -> dict[int, str]:
     return coded_cells(found, answers, [code for code in column.suspect if code not in column.missing])
 
 
-def unread_counts(table: Table, parsed: Column, answers: Answers) -> Counter[str]:
+def unread_counts(table: Table, parsed: Column, answers: ColumnMapping) -> Counter[str]:
     """Count the rows of each of the `unread_cells`."""
     return Counter(unread_cells(table, parsed, answers).values())
 
 
-def row_notes(table: Table, columns: Sequence[Translated], answers: Answers, clip: float) -> dict[int, tuple[str, ...]]:
+def row_notes(
+    table: Table, columns: Sequence[Translated], answers: ColumnMapping, clip: float
+) -> dict[int, tuple[str, ...]]:
     """Return, by row index, a note for each value that was discarded or replaced."""
     notes = defaultdict[int, list[str]](list)
     for found in columns:
@@ -96,7 +98,7 @@ def row_notes(table: Table, columns: Sequence[Translated], answers: Answers, cli
     return {row: tuple(notes[row]) for row in sorted(notes)}
 
 
-def _column_notes(table: Table, found: Translated, answers: Answers, clip: float) -> Iterator[tuple[int, str]]:
+def _column_notes(table: Table, found: Translated, answers: ColumnMapping, clip: float) -> Iterator[tuple[int, str]]:
     if found.own is None:
         return
     unread = unread_cells(table, found.own, answers) | unread_cells(table, found.own, answers, ambiguous=True)

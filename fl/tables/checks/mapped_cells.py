@@ -18,7 +18,7 @@ from bflnode.fl.data.samples import Shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.support.text_file import decode, parse_toml_text
 from bflnode.fl.tables.schemas.columns import comparable, text_of
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.persons import count_persons, identifier_key, likely_persons
 from bflnode.fl.tables.schemas.schema_text import toml_key, toml_value
 from bflnode.fl.tables.schemas.translation import distinct, matching_labels
@@ -47,7 +47,7 @@ class MappedCell:
         return int.from_bytes(blake2b(f"{self.key}\0{self.column}\0{text}".encode(), digest_size=4).digest()) or 1
 
 
-def match_cells(table: Table, answers: Answers) -> NDArray[np.uint32] | None:
+def match_cells(table: Table, answers: ColumnMapping) -> NDArray[np.uint32] | None:
     """`LabelledData.mapped_cells` for all rows of a parsed table; None if no row matches an entry."""
     columns = [codes for codes in _matched_columns(table, answers) if codes.any()]
     if not columns:
@@ -61,7 +61,7 @@ def match_cells(table: Table, answers: Answers) -> NDArray[np.uint32] | None:
     return np.stack(columns, axis=1)
 
 
-def _matched_columns(table: Table, answers: Answers) -> Iterator[NDArray[np.uint32]]:
+def _matched_columns(table: Table, answers: ColumnMapping) -> Iterator[NDArray[np.uint32]]:
     for name, renamed in answers.value.items():
         if name in table.parsed:
             known = {comparable(text): MappedCell("value", name, text).code for text in _specific(renamed)}

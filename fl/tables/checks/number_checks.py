@@ -19,7 +19,7 @@ from bflnode.fl.tables.schemas.findings import (
     mapping_line,
     rows_text,
 )
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.translation import Translated
 from bflnode.fl.tables.values.spread import STRAY_SPREADS, centre_and_spread, is_zero_isolated
@@ -53,7 +53,7 @@ def is_likely_code(code: float, count: int, rows: int) -> bool:
     return count >= MIN_PERSONS and (are_many(count, rows) or not PLAUSIBLE_CODES[0] < code < PLAUSIBLE_CODES[1])
 
 
-def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answers) -> Iterator[Finding]:
+def check_numbers(table: Table, found: Translated, schema: Schema, answers: ColumnMapping) -> Iterator[Finding]:
     """Check a numeric column that the table has."""
     column, own, name = found.column, found.own, found.column.name
     assert isinstance(column, NumberColumn)
@@ -139,7 +139,7 @@ def _has_few_stray_cells(table: Table, own: Column) -> bool:
     return len(np.unique(source.numbers[~np.isnan(source.numbers)])) < guessing.FEW
 
 
-def _check_texts(table: Table, found: Translated, answers: Answers, numbers: int) -> Iterator[Finding]:
+def _check_texts(table: Table, found: Translated, answers: ColumnMapping, numbers: int) -> Iterator[Finding]:
     assert found.own is not None
     name = found.column.name
     if texts := {**found.strange, **unread_counts(table, found.own, answers)}:
@@ -215,7 +215,7 @@ def _is_shifted(column: NumberColumn, numbers: NDArray[np.float64]) -> bool:
 
 
 def _check_conversion(
-    column: NumberColumn, numbers: NDArray[np.float64], answers: Answers, *, is_training: bool
+    column: NumberColumn, numbers: NDArray[np.float64], answers: ColumnMapping, *, is_training: bool
 ) -> Finding | None:
     """Report a mapped conversion if the numbers fit only without it: it is wrong, or was meant for another file."""
     name = column.name

@@ -27,7 +27,7 @@ from bflnode.fl.tables.schemas.columns import (
 )
 from bflnode.fl.tables.schemas.derived import can_derive, derive
 from bflnode.fl.tables.schemas.findings import Finding, mapping_line
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.persons import unit_keys
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import toml_key, toml_value
@@ -52,7 +52,7 @@ from .notation import NotationInference
 from .value_labels import resolve_labels
 
 
-def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, tuple[Finding, ...]]:
+def parse_table(table: Table, schema: Schema, answers: ColumnMapping) -> tuple[Table, tuple[Finding, ...]]:
     """Parse the schema's columns, before any row is left out.
 
     Returns:
@@ -106,7 +106,7 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
     return table, tuple({finding.answers or finding: finding for finding in questions}.values())
 
 
-def ensure_parsed(table: Table, schema: Schema, answers: Answers) -> Table:
+def ensure_parsed(table: Table, schema: Schema, answers: ColumnMapping) -> Table:
     """Parse a table that comes straight from the reader, with the reader's settings unless the mapping has its own."""
     if table.parsed:
         return table
@@ -115,7 +115,7 @@ def ensure_parsed(table: Table, schema: Schema, answers: Answers) -> Table:
 
 
 def _derive_columns(
-    table: Table, schema: Schema, answers: Answers, inference: NotationInference
+    table: Table, schema: Schema, answers: ColumnMapping, inference: NotationInference
 ) -> tuple[dict[str, Column], list[Finding]]:
     """Evaluate the expressions in the column mapping, and the sources of columns that the table lacks."""
     derived, questions = dict[str, Column](), list[Finding]()
@@ -288,7 +288,7 @@ def close_votes(table: Table) -> Iterator[Finding]:
 
 
 def _doubtful_rows(
-    table: Table, schema: Schema, answers: Answers, parsers: Mapping[str, CellParser]
+    table: Table, schema: Schema, answers: ColumnMapping, parsers: Mapping[str, CellParser]
 ) -> Iterator[Finding]:
     """Ask if the search for titles, totals and footers disagrees with a rule that looks at one row only.
 

@@ -7,12 +7,12 @@ from bflnode.fl.tables.readers.gaps import CODE_QUESTION
 from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding
 from bflnode.fl.tables.schemas.derived import operands
 from bflnode.fl.tables.schemas.findings import Finding, UnitFinding
-from bflnode.fl.tables.values.table import Doubt, Table, name_key
+from bflnode.fl.tables.values.table import Ambiguity, Table, name_key
 
 _log = logging.getLogger(__name__)
 
 
-def open_doubts(table: Table) -> tuple[Doubt, ...]:
+def open_doubts(table: Table) -> tuple[Ambiguity, ...]:
     """Return the reader's questions that still matter.
 
     Once a table is parsed by a schema, unused columns do not matter, and `checking` reports missing value codes with

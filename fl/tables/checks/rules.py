@@ -6,7 +6,7 @@ from itertools import compress
 from bflnode.fl.tables.schemas._unlisted import mapped_to_other
 from bflnode.fl.tables.schemas.columns import NumberColumn, comparable
 from bflnode.fl.tables.schemas.findings import SHOWN_VALUES, Finding
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import toml_key, toml_value
 from bflnode.fl.tables.schemas.translation import distinct, matching_cells, matching_labels
@@ -16,7 +16,7 @@ from bflnode.fl.tables.values.table import Table
 from .guessing import are_synonyms
 
 
-def check_row_rules(table: Table, answers: Answers) -> Iterator[Finding]:
+def check_row_rules(table: Table, answers: ColumnMapping) -> Iterator[Finding]:
     """Check `leave_out` and `missing` against the table, before any row is left out.
 
     A rule without a match is only a warning, since everybody may have consented. It is serious if the column spells the
@@ -48,7 +48,7 @@ def check_row_rules(table: Table, answers: Answers) -> Iterator[Finding]:
             yield Finding("", f"missing.{toml_key(name)} matches no row with {toml_value(idle)}: check the spelling")
 
 
-def check_column_rules(table: Table, schema: Schema, answers: Answers) -> Iterator[Finding]:
+def check_column_rules(table: Table, schema: Schema, answers: ColumnMapping) -> Iterator[Finding]:
     """Check `factor`, `offset` and `value` against the schema and the parsed table."""
     numeric = {column.name for column in (*schema.columns, *schema.outcome_columns) if isinstance(column, NumberColumn)}
     for name, column in table.parsed.items():

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.translation import distinct
 from bflnode.fl.tables.values.cells import match_key
 from bflnode.fl.tables.values.numerals import number_in
@@ -14,13 +14,13 @@ from bflnode.fl.tables.values.table import Column, Kind, Table, text_column
 from .semantics import with_limits
 
 
-def value_mapping(table: Table, answers: Answers) -> dict[str, Mapping[str, str]]:
+def value_mapping(table: Table, answers: ColumnMapping) -> dict[str, Mapping[str, str]]:
     """The `value` entries for columns that keep their name. The others belong to an existing schema."""
     names = {column.name for column in table.columns} - answers.column.keys()
     return {name: values for name, values in answers.value.items() if name in names}
 
 
-def with_mapped_names(table: Table, answers: Answers) -> Table:
+def with_mapped_names(table: Table, answers: ColumnMapping) -> Table:
     """The table with the names of the mapping's `column` entries. Computed columns are not added."""
     names = {table.column(own).name: name for name, own in answers.column.items() if own and table.has(own)}
     kept = (one for one in table.columns if one.name in names or one.name not in names.values())

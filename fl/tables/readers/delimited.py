@@ -8,7 +8,7 @@ from typing import TextIO
 
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.support.text_file import DecodingError, open_text
-from bflnode.fl.tables.values.table import Doubt, Reading, Remarks, UnreadableTable, Vote
+from bflnode.fl.tables.values.table import Ambiguity, Reading, Remarks, UnreadableTable, Vote
 
 from .dialect import (
     HEAD_SIZE,
@@ -119,7 +119,7 @@ class DelimitedText:
         if not self._has_asked:
             self._has_asked = True
             self._remarks.doubts.append(
-                Doubt(None, f"Row {text}. Are its quotes stray? It is read as one row.", remedy)
+                Ambiguity(None, f"Row {text}. Are its quotes stray? It is read as one row.", remedy)
             )
 
     def rows(self) -> Iterator[list[str]]:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.tables.values.table import Column, Doubt, Kind, Remarks
+from bflnode.fl.tables.values.table import Ambiguity, Column, Kind, Remarks
 
 CODES = frozenset(
     {-1.0, *(float(sign + digit * count) for sign in ("", "-") for digit in "789" for count in range(1, 7))}
@@ -57,7 +57,7 @@ def ask_about_gaps(
     if parts:
         line = missing_line(name, [*strays, *(f"{code:g}" for code, _ in codes)])
         question = f"{name}: {'; '.join(parts)}. Is that {CODE_QUESTION}"
-        remarks.doubts.append(Doubt(name, question, f"{line}  # remove any real values from this list"))
+        remarks.doubts.append(Ambiguity(name, question, f"{line}  # remove any real values from this list"))
 
 
 def column_of_numbers(
@@ -80,7 +80,7 @@ def ask_about_days(column: Column, remarks: Remarks) -> None:
     if len(known) and low < known.min() and known.max() < high:
         question = f"{column.name}: is {known[0]:g} a spreadsheet serial date?"
         remedy = f"{missing_line(column.name, ())}  # if these are numbers; else save the column as dates"
-        remarks.doubts.append(Doubt(column.name, question, remedy))
+        remarks.doubts.append(Ambiguity(column.name, question, remedy))
 
 
 def codes_among(column: Column) -> list[tuple[float, int]]:

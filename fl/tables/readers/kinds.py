@@ -30,8 +30,8 @@ from bflnode.fl.tables.values.numerals import UNSURE, Numeral, is_limit, numeral
 from bflnode.fl.tables.values.raw import IndexedCells
 from bflnode.fl.tables.values.table import (
     MIN_PERSONS,
+    Ambiguity,
     Column,
-    Doubt,
     Kind,
     Reading,
     Remarks,
@@ -165,7 +165,7 @@ class _Judge:
         self.remarks.notes.append(f"{self.cells.name}: {text}")
 
     def _ask(self, question: str, remedy: str) -> None:
-        self.remarks.doubts.append(Doubt(self.cells.name, f"{self.cells.name}: {question}", remedy))
+        self.remarks.doubts.append(Ambiguity(self.cells.name, f"{self.cells.name}: {question}", remedy))
 
     def _count(self, places: Iterable[int]) -> int:
         return sum(self.counts[place] for place in places)

@@ -7,7 +7,7 @@ from itertools import chain, islice, tee
 
 from bflnode.fl.tables.values.cells import Cell, as_text, is_missing, is_missing_word, is_number, is_word
 from bflnode.fl.tables.values.numerals import is_limit
-from bflnode.fl.tables.values.table import Doubt, PreambleNote, Reading, Remarks, UnreadableTable
+from bflnode.fl.tables.values.table import Ambiguity, PreambleNote, Reading, Remarks, UnreadableTable
 
 from .headers import SAMPLE_ROWS, LaterHeaders, is_underline, name_keys, odd_name_places
 from .records import Row, end_of, every_row, filled_cells, records_among, shown
@@ -53,7 +53,7 @@ class UniqueNames:
         self._seen[unique] = 1
         if unique != name:
             question = f"Two columns are called {name!r}. Which is meant? The second was renamed to {unique!r}."
-            self._remarks.doubts.append(Doubt(name, question, "Give each column a unique name in the file."))
+            self._remarks.doubts.append(Ambiguity(name, question, "Give each column a unique name in the file."))
         return unique
 
 
@@ -98,7 +98,7 @@ def laid_out(
         if header is None:
             question = f"Row {number} has values instead of names ({shown(top)}). Is the header missing?"
             remedy = f'names = ["age", …] with a name for each column; or header = {number} if that row has the names'
-            remarks.doubts.append(Doubt(None, question, remedy))
+            remarks.doubts.append(Ambiguity(None, question, remedy))
         remarks.structure.skipped += head[:first]
         width = max(width, used)
         layout = Layout(_named(reading, ("",) * width))

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 
 from bflnode.fl.tables.values.cells import Cell, is_number, plain
-from bflnode.fl.tables.values.table import Doubt, Remarks, UnreadableTable
+from bflnode.fl.tables.values.table import Ambiguity, Remarks, UnreadableTable
 
 from .headers import LEADING_CELLS, LaterHeaders, is_underline
 
@@ -197,7 +197,9 @@ def _foot_size(tail: Sequence[Row], usual_cells: int, remarks: Remarks) -> int:
         if any(row[place] == first for _, row in list(tail)[:-1]):
             return 0
         question = f"Row {number}, the last one, begins with {first!r}. Is it a total? It was left out."
-        remarks.doubts.append(Doubt(None, question, "keep_all_rows = true  # if it is a record; else delete the row"))
+        remarks.doubts.append(
+            Ambiguity(None, question, "keep_all_rows = true  # if it is a record; else delete the row")
+        )
         return 1
     if filled_cells(cells) == 1 and usual_cells > 2 and not is_number(first):
         return 1
@@ -223,4 +225,4 @@ def _say_short(short: Sequence[int], records: int, remarks: Remarks) -> None:
     elif short:
         more = f", and {len(short) - 1} more rows" if len(short) > 1 else ""
         question = f"Row {short[0]} has fewer cells than there are columns{more}. Is it truncated?"
-        remarks.doubts.append(Doubt(None, question, "Complete the row in the file, or delete it."))
+        remarks.doubts.append(Ambiguity(None, question, "Complete the row in the file, or delete it."))

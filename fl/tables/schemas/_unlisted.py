@@ -5,16 +5,16 @@ schema, and `other` in the view of a task that adds the level.
 """
 
 from .columns import CategoryColumn, comparable
-from .mapping import Answers
+from .mapping import ColumnMapping
 from .translation import OTHER, Translated
 
 
-def mapped_to_other(answers: Answers, name: str) -> set[str]:
+def mapped_to_other(answers: ColumnMapping, name: str) -> set[str]:
     """The `comparable` forms of a column's values that are mapped to `other`."""
     return {comparable(own) for own, meant in answers.value.get(name, {}).items() if comparable(meant) == OTHER}
 
 
-def unanswered(found: Translated, answers: Answers) -> dict[str, int]:
+def unanswered(found: Translated, answers: ColumnMapping) -> dict[str, int]:
     """`Translated.strange` without the categorical values that are mapped to `other`."""
     is_categorical = isinstance(found.column, CategoryColumn)
     answered = mapped_to_other(answers, found.column.name) if is_categorical else set()

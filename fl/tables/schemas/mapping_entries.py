@@ -30,7 +30,7 @@ _DecimalMark = Literal[".", ",", ""]
 
 
 class _Entries(BaseModel):
-    """The fields of `Reading`, and from `leave_out` on those of `Answers`. Their defaults apply, and not these."""
+    """The fields of `Reading`, and from `leave_out` on those of `ColumnMapping`. Their defaults apply, not these."""
 
     model_config = ConfigDict(extra="forbid", strict=True, allow_inf_nan=False)
 

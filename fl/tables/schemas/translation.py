@@ -17,7 +17,7 @@ from bflnode.fl.tables.values.numerals import number_in, numeral
 from bflnode.fl.tables.values.table import Column, Table
 
 from .columns import CategoryColumn, SchemaColumn, TargetClass, comparable, text_of
-from .mapping import Answers
+from .mapping import ColumnMapping
 from .persons import identifier_key
 from .schema import Schema
 
@@ -52,7 +52,7 @@ class Translated:
     outside_rows: NDArray[np.intp] = field(default_factory=lambda: np.empty(0, np.intp))
 
 
-def own_column(table: Table, name: str, answers: Answers) -> Column | None:
+def own_column(table: Table, name: str, answers: ColumnMapping) -> Column | None:
     """The site's column for one of the schema; None where its answers say that there is none.
 
     Raises:
@@ -62,7 +62,7 @@ def own_column(table: Table, name: str, answers: Answers) -> Column | None:
     return (table.parsed.get(name) or table.column(own)) if own else None
 
 
-def without_left_out(table: Table, answers: Answers) -> Table:
+def without_left_out(table: Table, answers: ColumnMapping) -> Table:
     """The rows that a site uses.
 
     Raises:
@@ -72,7 +72,7 @@ def without_left_out(table: Table, answers: Answers) -> Table:
     return table if kept.all() else table.rows_where(kept)
 
 
-def left_out_rows(table: Table, answers: Answers) -> NDArray[np.bool_]:
+def left_out_rows(table: Table, answers: ColumnMapping) -> NDArray[np.bool_]:
     """Return the mask of rows that a `leave_out` rule matches, by their cells as the file has them."""
     is_left_out = np.zeros(table.rows, dtype=np.bool_)
     for name, values in answers.leave_out.items():
@@ -110,7 +110,7 @@ def matching_cells(cells: Sequence[Cell], values: Sequence[str], missing: Sequen
     return np.fromiter(map(matches, cells), np.bool_, len(cells))
 
 
-def translated(table: Table, column: SchemaColumn, answers: Answers) -> Translated:
+def translated(table: Table, column: SchemaColumn, answers: ColumnMapping) -> Translated:
     """One column of the schema with the values of a site's table.
 
     Raises:
@@ -134,7 +134,7 @@ def translated(table: Table, column: SchemaColumn, answers: Answers) -> Translat
     return Translated(column, own, numbers, outside, strange, outside_rows)
 
 
-def translated_labels(table: Table, schema: Schema, answers: Answers) -> tuple[Labels, Mapping[str, int]]:
+def translated_labels(table: Table, schema: Schema, answers: ColumnMapping) -> tuple[Labels, Mapping[str, int]]:
     """The label of each row, or `NOTHING`, and values of the target that mean no class, with how many rows have each.
 
     Raises:

@@ -144,7 +144,7 @@ def text_column(name: str, values: NDArray[np.object_], codes: NDArray[np.intege
 
 
 @dataclass(frozen=True, slots=True)
-class Doubt:
+class Ambiguity:
     """A question that the file leaves open. It was read with the likelier answer.
 
     Attributes:
@@ -203,7 +203,7 @@ class Remarks:
     """What is said about a file while it is read; see `Table`."""
 
     notes: list[str] = field(default_factory=list)
-    doubts: list[Doubt] = field(default_factory=list)
+    doubts: list[Ambiguity] = field(default_factory=list)
     structure: Structure = field(default_factory=Structure)
 
 
@@ -281,7 +281,7 @@ class Table:
     columns: tuple[Column, ...]
     rows: int
     notes: tuple[str, ...] = ()
-    doubts: tuple[Doubt, ...] = ()
+    doubts: tuple[Ambiguity, ...] = ()
     structure: Structure = field(default_factory=Structure, repr=False, compare=False)
     parsed: Mapping[str, Column] = field(default_factory=dict, repr=False)
     unit: str = ""

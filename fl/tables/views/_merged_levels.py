@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from bflnode.fl.tables.checks.cell_parser import CellParser, Notation
 from bflnode.fl.tables.schemas.columns import CategoryColumn, comparable
 from bflnode.fl.tables.schemas.findings import mapping_line
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.translation import OTHER
 from bflnode.fl.tables.values.cells import WORDS
 
@@ -19,7 +19,7 @@ _MARKERS = ("NA", *sorted(word.replace("_", " ") for word in WORDS - {"na"}))
 """Texts that are missing values beside some levels only. Mappings ignore letter case, so "NA" stands for "na" too."""
 
 
-def merged_level_lines(derived: Derivation, answers: Answers) -> Iterator[str]:
+def merged_level_lines(derived: Derivation, answers: ColumnMapping) -> Iterator[str]:
     """Map to `other` each unlisted text that the task's schema alone would read differently than the view."""
     offered = {column.name: column for column in derived.dictionary.columns}
     for column in derived.schema.columns:

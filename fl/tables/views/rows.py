@@ -19,7 +19,7 @@ from bflnode.fl.tables.checks.changes import MADE_MISSING, MERGED, REPEATED, UNL
 from bflnode.fl.tables.encoding import fill_inputs
 from bflnode.fl.tables.schemas._stored_mapping import with_lines
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable
-from bflnode.fl.tables.schemas.mapping import parse_answers
+from bflnode.fl.tables.schemas.mapping import parse_mapping
 from bflnode.fl.tables.schemas.translation import NOTHING, OTHER
 from bflnode.fl.tables.values.numerals import number_in
 
@@ -44,7 +44,7 @@ def view_of(table: Shard, derived: Derivation, folder: Path | None = None) -> Sh
     split = split_mark(table.split, has_test_rows=bool(len(test)))
     if not len(test):
         test = train.take(np.arange(1)) if len(train) else _stand_in(train)
-    lines = merged_level_lines(derived, parse_answers(table.answers, Path("the stored column mapping")))
+    lines = merged_level_lines(derived, parse_mapping(table.answers, Path("the stored column mapping")))
     schema, answers = derived.schema.to_bytes(), with_lines(table.answers, list(lines))
     return replace(
         table, train=train, test=test, schema=schema, answers=answers, split=split, dropped=dropped, is_view=True
@@ -69,7 +69,7 @@ def filtered_rows(table: Shard, derived: Derivation) -> dict[Filter, NDArray[np.
 class _Encoder:
     def __init__(self, table: Shard, derived: Derivation) -> None:
         self._schema, self._own = derived.schema, {column.name: column for column in derived.dictionary.columns}
-        self._answers = parse_answers(table.answers, Path("the stored column mapping"))
+        self._answers = parse_mapping(table.answers, Path("the stored column mapping"))
         self.places = {name: place for place, name in enumerate(self._own)}
 
     def encode(self, part: LabelledData, folder: Path | None) -> LabelledData:

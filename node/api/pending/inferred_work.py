@@ -2,7 +2,7 @@
 
 from bflnode.node.api.errors import FORBIDDEN, RpcError
 from bflnode.node.api.learning_types import ENDED, JournalEntry, Task
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.api.site_model_text import POSTPONED_WORK
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED, SiteModels
 from bflnode.node.api.site_scores import awaits_baseline
@@ -11,7 +11,7 @@ from bflnode.node.api.wait_types import FINAL_SCORING, PendingWork, WorkItem
 from .work import BASELINE, FINAL_SCORES, PERSONALISATION, ROUND_SCORES, ROUNDS, work_item
 
 
-def query_work(node: Questions, task: str, start_baseline: bool) -> PendingWork:
+def query_work(node: NodeApi, task: str, start_baseline: bool) -> PendingWork:
     """A running node's `pending_work`, or the inferred work if the caller is not its owner."""
     try:
         return node.pending_work(task, start_baseline)
@@ -26,7 +26,7 @@ def query_work(node: Questions, task: str, start_baseline: bool) -> PendingWork:
     return {"items": items, "is_working": is_working, "progress": found.get("progress")}
 
 
-def inferred_items(node: Questions, task: Task) -> list[WorkItem]:
+def inferred_items(node: NodeApi, task: Task) -> list[WorkItem]:
     """The pending work according to the methods `model` and `journal`."""
     items = [] if task["status"] in ENDED else [work_item(ROUNDS)]
     if not task["has_model"]:
@@ -51,7 +51,7 @@ def _site_items(site: SiteModels) -> list[WorkItem]:
     return items
 
 
-def last_entry(node: Questions, task: Task) -> JournalEntry | None:
+def last_entry(node: NodeApi, task: Task) -> JournalEntry | None:
     """The site's journal entry for an ended task's last round, if the task has completed that round."""
     rounds = node.rounds(task["id"], 1)
     if not rounds or rounds[-1]["status"] != "settled" or task["is_cancelled"]:

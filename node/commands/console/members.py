@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from bflnode.consensus.codec.types import AccountId
     from bflnode.node.api.decision_types import Decisions
-    from bflnode.node.api.methods import Questions
+    from bflnode.node.api.methods import NodeApi
     from bflnode.node.config.home import Home
 
 
@@ -44,12 +44,12 @@ class Labels:
         return re.sub(r"\b[0-9a-f]{64,72}\b", lambda found: short(found[0]), with_names(text, self.names))
 
 
-def labels_of(reader: "Questions") -> Labels:
+def labels_of(reader: "NodeApi") -> Labels:
     """The names that a node knows and accepts."""
     return Labels(reader.names())
 
 
-def chosen_task(reader: "Questions", reference: str) -> tuple[str, str]:
+def chosen_task(reader: "NodeApi", reference: str) -> tuple[str, str]:
     """A task's id and label. Further queries use the id, because the default task can change between them.
 
     During the first round of a testnet's repeating task, its name means the predecessor, which has settled rounds.
@@ -63,7 +63,7 @@ def chosen_task(reader: "Questions", reference: str) -> tuple[str, str]:
     return task["id"], task_title(task["number"], task["name"])
 
 
-def task_labels(reader: "Questions") -> dict[str, str]:
+def task_labels(reader: "NodeApi") -> dict[str, str]:
     """The label of each task, by id. It says if the task was cancelled."""
     return {
         task["id"]: task_title(task["number"], task["name"])

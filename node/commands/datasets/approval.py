@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from bflnode.node.api.learning_types import Task
     from bflnode.node.api.query_types import Query
     from bflnode.node.config.home import Home
-    from bflnode.node.privacy.context import Context, TaskView
+    from bflnode.node.privacy.context import GateContext, TaskView
     from bflnode.node.privacy.gate import Gate
     from bflnode.node.queries.reader import Reader
     from bflnode.node.stewardship._approval_plan import ApprovalPlan, ApprovalRequest
@@ -167,14 +167,14 @@ def task_approve(
     flags = {"exact": exact, "allow_differencing": allow_differencing, "share_metrics": share_metrics}
     with reading(home) as reader:
         gate, context = open_gate(home, reader)
-        task = _open_task(reader, context, reference)
+        task = find_open_task(reader, context, reference)
     if exact and not task.profile.needs_exact_consent:
         raise CommandError(f"task {printable(task.specification.name)} publishes no exact sums: omit --exact")
-    choices = _owners_choices(gate, task, name, {**flags, "allow": (*allow, *[CODE] * (code is not None))})
-    _approve(gate, context, task, ApprovalRequest(choices, code, sandbox), as_json=as_json, yes=yes)
+    choices = owners_choices(gate, task, name, {**flags, "allow": (*allow, *[CODE] * (code is not None))})
+    approve_task(gate, context, task, ApprovalRequest(choices, code, sandbox), as_json=as_json, yes=yes)
 
 
-def _owners_choices(gate: "Gate", task: "TaskView", name: str, flags: Mapping[str, Any]) -> "Choices":
+def owners_choices(gate: "Gate", task: "TaskView", name: str, flags: Mapping[str, Any]) -> "Choices":
     """The choices that the options --exact, --allow-differencing, --allow and --share-metrics stand for."""
     from bflnode.node.privacy.disclosure.consent import needed_consents
     from bflnode.node.privacy.disclosure.risks import METRICS_CONSENTS
@@ -213,9 +213,9 @@ def _risks_of_sums(named: tuple[str, ...]) -> list[str]:
 
 
 @command_errors()
-def _approve(
+def approve_task(
     gate: "Gate",
-    context: "Context",
+    context: "GateContext",
     task: "TaskView",
     request: "ApprovalRequest",
     *,
@@ -325,7 +325,7 @@ def task_reject(reference: str, reason: str, home: "Home", as_json: bool, *, all
         raise click.BadParameter(f"it has {len(reason)} characters: use at most {MAX_REASON}", param_hint="--reason")
     with reading(home) as reader:
         gate, context = open_gate(home, reader)
-        task = _open_task(reader, context, reference)
+        task = find_open_task(reader, context, reference)
         wait = rejection_text(reader.task(reference=task.key))
     name = printable(task.specification.name)
     note = reject_task(gate, context, task, printable(reason), partial(_send, home) if allow_differencing else None)
@@ -372,7 +372,7 @@ def local_warnings(home: "Home", reader: "Reader", datasets: dict[str, str]) -> 
 
 
 @command_errors()
-def open_gate(home: "Home", reader: "Reader", *, is_writing: bool = True) -> "tuple[Gate, Context]":
+def open_gate(home: "Home", reader: "Reader", *, is_writing: bool = True) -> "tuple[Gate, GateContext]":
     """The gate of a home, and its context as the node sees it; raises `CommandError`."""
     from bflnode.node.stewardship.approvals import load_gate
 
@@ -479,7 +479,8 @@ def _send(home: "Home", body: "Body") -> None:
         send(reader, home, body, reader.account(), wait=True)
 
 
-def _open_task(reader: "Reader", context: "Context", reference: str) -> "TaskView":
+def find_open_task(reader: "Reader", context: "GateContext", reference: str) -> "TaskView":
+    """The open task that a command's argument names."""
     from bflnode.node.stewardship.approvals import open_task
 
     if not reference.strip():

@@ -40,8 +40,8 @@ from .data_tables import STORED, offer_options, pop_offer, table_json
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
-    from bflnode.node.data.datasets import DataSets, Summary
-    from bflnode.node.privacy.context import Context
+    from bflnode.node.data.datasets import DatasetFiles, Summary
+    from bflnode.node.privacy.context import GateContext
     from bflnode.node.privacy.datasets.store import DatasetStore
 
 
@@ -312,7 +312,7 @@ def _place(source: str) -> tuple[str, Path | None]:
         raise CommandError(str(error)) from error
 
 
-def open_store(home: "Home", *, is_writing: bool = True) -> "tuple[DatasetStore, Context]":
+def open_store(home: "Home", *, is_writing: bool = True) -> "tuple[DatasetStore, GateContext]":
     """The datasets to change; prints a warning if the chain cannot be read."""
     from bflnode.node.operations.datasets import open_datasets
 
@@ -373,12 +373,12 @@ def data_remove(name: str, home: "Home", as_json: bool) -> None:
     emit({"name": name, "path": str(path)}, as_json, lambda shown: click.echo(f"removed {shown['path']}"))
 
 
-def data_sets(home: "Home") -> "DataSets":
+def data_sets(home: "Home") -> "DatasetFiles":
     """The data sets of a home."""
     from bflnode.node.config.settings import load_configuration, shard_path
-    from bflnode.node.data.datasets import DataSets
+    from bflnode.node.data.datasets import DatasetFiles
 
-    return DataSets(shard_path(home.require(), load_configuration(home)), home.data_sets)
+    return DatasetFiles(shard_path(home.require(), load_configuration(home)), home.data_sets)
 
 
 def fitting_data(home: "Home", task: "learning_types.Task", name: str = "") -> Path:
@@ -402,7 +402,7 @@ def fitting_data(home: "Home", task: "learning_types.Task", name: str = "") -> P
     return task_dataset(home, task, name)
 
 
-def named(sets: "DataSets", name: str) -> Path:
+def named(sets: "DatasetFiles", name: str) -> Path:
     """The file of a data set.
 
     Raises:

@@ -12,7 +12,7 @@ from ._unlisted_values import MappingQuestions, unlisted_option
 from .tables import known_table, table_options
 
 if TYPE_CHECKING:
-    from bflnode.node.data.ingest import Source
+    from bflnode.node.data.ingest import DataSource
 
 SOURCE_OPTIONS = ("schema", "target", "answers", "unit", "text", "labels", "image_column", "accept_unlisted")
 
@@ -42,7 +42,7 @@ def source_options(function: Function) -> Function:
     return table_options(unlisted_option(unit(text(labels(image_column(function))))))
 
 
-def parse_source(data: tuple[str, Path | None] | None, classes: str | None, near: Path, **given: Any) -> "Source":
+def parse_source(data: tuple[str, Path | None] | None, classes: str | None, near: Path, **given: Any) -> "DataSource":
     """Check the options of `source_options` against the kind of data.
 
     Args:
@@ -54,7 +54,7 @@ def parse_source(data: tuple[str, Path | None] | None, classes: str | None, near
     from bflnode.fl.images.labels import NO_LABELS, LabelOptions
     from bflnode.fl.tables.loading import TableOptions
     from bflnode.node.data.datasets import IMAGES, TABLE
-    from bflnode.node.data.ingest import Source
+    from bflnode.node.data.ingest import DataSource
 
     kind, text = data and data[0], given.pop("text", "")
     labels = LabelOptions(table=given.pop("labels", None), image_column=given.pop("image_column", ""))
@@ -72,7 +72,7 @@ def parse_source(data: tuple[str, Path | None] | None, classes: str | None, near
     if kind == TABLE and not text:
         table = MappingQuestions(accept_unlisted=accepts_unlisted).for_import(table)
     names = None if classes is None else tuple(name.strip() for name in classes.split(","))
-    return Source(data=data, class_names=names, table=table, text=text, labels=labels)
+    return DataSource(data=data, class_names=names, table=table, text=text, labels=labels)
 
 
 def class_list(names: list[str]) -> str:

@@ -199,10 +199,10 @@ def make_guest_home(
 def _name_unapproved_tasks(home: "Home", genesis: "Genesis") -> None:
     """Joining gives no named consent, so a task that needs one still waits for this guest."""
     from bflnode.node.privacy.owner.setup import genesis_context
-    from bflnode.node.state.privacy_ledger import Ledger
+    from bflnode.node.state.privacy_ledger import PrivacyLedger
 
     for task in genesis_context(home, genesis).tasks:
-        if Ledger(home.privacy_ledger).decision(task.key) is None:
+        if PrivacyLedger(home.privacy_ledger).decision(task.key) is None:
             command = f"bflnode task approve {short(task.key)} --home {quoted_folder(home.root)}"
             notify(f"The testnet's task is not approved yet. Once this node runs, review it with `{command}`.")
 

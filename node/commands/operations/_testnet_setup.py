@@ -41,7 +41,7 @@ def reporting_errors(task_file: Path | None = None) -> Iterator[None]:
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.models.architectures import UnknownArchitecture
     from bflnode.node.config.toml_file import TomlFileError
-    from bflnode.node.tasks.builder import OrderError
+    from bflnode.node.tasks.builder import TaskSettingsError
     from bflnode.node.testnets.processes import TestnetError
     from bflnode.node.testnets.report import ReportError
     from bflnode.node.workers.launcher_messages import LauncherError
@@ -52,7 +52,7 @@ def reporting_errors(task_file: Path | None = None) -> Iterator[None]:
         for line in error.log:
             click.echo(f"  | {line}", err=True)
         raise CommandError(str(error)) from error
-    except (TomlFileError, OrderError) as error:
+    except (TomlFileError, TaskSettingsError) as error:
         if task_file is None:
             raise
         raise CommandError(f"{task_file}, with the other options: {error}") from error

@@ -246,7 +246,7 @@ def _model_settings(
 
     from bflnode.node.data.datasets import kind_and_place
     from bflnode.node.founding.sites import model_settings
-    from bflnode.node.tasks.builder import OrderError
+    from bflnode.node.tasks.builder import TaskSettingsError
     from bflnode.node.tasks.declared import declared_settings
     from bflnode.node.tasks.inputs import drafted_intensity, load_options, open_dataset
     from bflnode.node.tasks.recipe_task import RecipeSite, described_model, start_recipe
@@ -264,7 +264,7 @@ def _model_settings(
     settings = settings.model_copy(update={"participants": sites})
     try:
         declared = declared_settings(start.declaration, settings)
-    except OrderError as error:  # a draft is for editing, so it states the replacement instead of failing
+    except TaskSettingsError as error:  # a draft is for editing, so it states the replacement instead of failing
         click.echo(f"Warning: {error}. The draft does that.", err=True)
         declared = declared_settings(start.declaration, settings.model_copy(update={"combination": "mean"}))
         declared = replace(declared, settings={**declared.settings, "combination": "mean"})

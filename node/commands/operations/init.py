@@ -154,7 +154,7 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
     """Make a founder's home."""
     from bflnode.consensus.codec.keys import account_text
     from bflnode.node.clock import now_ms
-    from bflnode.node.data.ingest import Source
+    from bflnode.node.data.ingest import DataSource
     from bflnode.node.founding.introducing import NewFounder, introduce
     from bflnode.node.p2p.transport.hosts import is_loopback
     from bflnode.node.privacy.owner.setup import founding_context
@@ -166,7 +166,7 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
             "out."
         )
     del given["genesis"]
-    source = Source(shard=given.pop("shard"), **data)
+    source = DataSource(shard=given.pop("shard"), **data)
     with reading_bar() as progress:
         done = introduce(NewFounder(root=home.root, source=source, **with_environment_ports(given)), now_ms(), progress)
     print_warnings(list(done.warnings))

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from bflnode.node.config.home import Home
     from bflnode.node.founding.home_setup import HomeSetup
     from bflnode.node.founding.initialisation import Initialised, NewHome
-    from bflnode.node.privacy.context import Context
+    from bflnode.node.privacy.context import GateContext
 
 DATA_OPTIONS = (*SOURCE_OPTIONS, "classes", "columns", "exclude")
 """The options that say how to read `--data`."""
@@ -298,7 +298,7 @@ def home_facts(answer: dict[str, Any]) -> list[tuple[str, str]]:
     return [*rows, *approval_facts(answer)]
 
 
-def dataset_json(home: "Home", context: "Context") -> dict[str, Any]:
+def dataset_json(home: "Home", context: "GateContext") -> dict[str, Any]:
     """The encoder, folder, offered columns and policy of the new home's dataset."""
     from bflnode.fl.data.text_flags import stored_text_warnings
     from bflnode.node.config.dataset_names import FIRST

@@ -19,7 +19,7 @@ from bflnode.node.commands.console.recipe_settings import parse_assignment
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import listed
 from bflnode.node.founding.sites import NETWORK_FILE
-from bflnode.node.operations.quote import Plan
+from bflnode.node.operations.quote import PublicationReview
 from bflnode.node.studies._earlier_task import EarlierTask, read_earlier_task
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.testnets._trial_task import Trial, read_trial
@@ -73,7 +73,9 @@ def _earlier_task(home: Home, reference: str) -> EarlierTask:
             raise CommandError(printable(f"{missing}, and as a task: {error}")) from error
 
 
-def review_trial(trial: Trial | EarlierTask, home: Home, order: Draft, plan: Plan, options: Mapping[str, Any]) -> None:
+def review_trial(
+    trial: Trial | EarlierTask, home: Home, order: Draft, plan: PublicationReview, options: Mapping[str, Any]
+) -> None:
     """Add the source's notes to the plan, and show a trial's schema unless the members have it."""
     assigned = dict(map(parse_assignment, options["assignments"]))
     if isinstance(trial, EarlierTask):

@@ -52,14 +52,14 @@ def write_described(
     home: "Home", output: Path, content: bytes, *, includes_code: bool, is_private: bool = True
 ) -> "ModelDescription":
     """Write a described file, say what it has beside the weights, and return its description."""
-    from bflnode.fl.models.model_file import _description_in, _storable
+    from bflnode.fl.models.model_file import description_in, storable
     from bflnode.node.data._site_additions import site_notices
     from bflnode.node.data.model_files import with_description
 
-    description = _description_in(content)
+    description = description_in(content)
     if includes_code and (description := carrying_code(home, description)).code:
         content = with_description(content, description)
-    write_file(output, _storable(content), is_private=is_private)
+    write_file(output, storable(content), is_private=is_private)
     for notice in site_notices(description):
         warn(notice)
     announce_code(description, output)

@@ -16,11 +16,11 @@ from bflnode.fl.recipes.installation import RecipeError
 from bflnode.node.commands.console.options import CommandError
 from bflnode.node.commands.console.output import facts, printable
 from bflnode.node.commands.datasets._approval_text import consent_clause, plan_facts, refusal
-from bflnode.node.commands.datasets.approval import _owners_choices
+from bflnode.node.commands.datasets.approval import owners_choices
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import short
 from bflnode.node.operations._own_dataset import DRAFT_ID, draft_context
-from bflnode.node.operations.quote import Plan
+from bflnode.node.operations.quote import PublicationReview
 from bflnode.node.privacy.disclosure._task_consents import CODE
 from bflnode.node.privacy.owner.enrolment import prepare_dataset
 from bflnode.node.privacy.policy import PolicyError
@@ -50,7 +50,7 @@ def plan_own_approval(
     gate, context, task, _ = draft_context(reader, home, order, is_attempt)
     if options["exact"] and not task.profile.needs_exact_consent:
         raise click.UsageError("this task publishes no exact sums: omit --exact.")
-    choices = _owners_choices(gate, task, options["name"], {key: options[key] for key in _CONSENT_OPTIONS})
+    choices = owners_choices(gate, task, options["name"], {key: options[key] for key in _CONSENT_OPTIONS})
     request = ApprovalRequest(
         choices, recipe, options["sandbox"], options["python"] or "", options["node_config"] or {}
     )
@@ -65,7 +65,7 @@ def plan_own_approval(
     return replace(plan, risks=tuple(risks.values()), lacking=tuple(risks[one.name] for one in plan.lacking))
 
 
-def amend(plan: Plan, approval: ApprovalPlan | str) -> None:
+def amend(plan: PublicationReview, approval: ApprovalPlan | str) -> None:
     """Add the approval's obstacle, or its open finding and missing options, to the plan of a dry run."""
     if isinstance(approval, str):
         plan["obstacle"] = plan["obstacle"] or approval

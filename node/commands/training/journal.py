@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from bflnode.node.api._dataset_choice import ChoiceFacts, choice_text
-from bflnode.node.api.comparison_text import score, side_by_side, steps_text, verdict_text, worth
+from bflnode.node.api.comparison_text import gain_text, score, side_by_side, steps_text, verdict_text
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import ENDED
 from bflnode.node.api.named_metrics import (
@@ -152,11 +152,11 @@ def _dataset_choices(home: "Home", tasks: Iterable[str]) -> dict[str, ChoiceFact
     """The choices among several datasets, by task. A node at --rpc has another ledger than this home."""
     from bflnode.node.config.home import HomeError
     from bflnode.node.state._dataset_choices import recorded_choice
-    from bflnode.node.state.privacy_ledger import Ledger
+    from bflnode.node.state.privacy_ledger import PrivacyLedger
 
     if rpc_url() is None:
         with suppress(HomeError):  # `status` reports a damaged ledger
-            ledger = Ledger(home.privacy_ledger)
+            ledger = PrivacyLedger(home.privacy_ledger)
             return {task: choice for task in tasks if (choice := recorded_choice(ledger, task))}
     return {}
 
@@ -202,7 +202,7 @@ def _render_summary(
         _render_compared(shown)
     else:
         _render_main_metric(shown)
-    if verdict := worth(own, verdicts.get(task)):
+    if verdict := gain_text(own, verdicts.get(task)):
         paragraph(verdict)
 
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 import click
 
 from bflnode.node.api import site_model_text
-from bflnode.node.api.comparison_text import is_withheld, worth
+from bflnode.node.api.comparison_text import gain_text, is_withheld
 from bflnode.node.api.site_model_types import PERSONALISED, SiteModels
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.output import paragraph, printable, table
@@ -34,7 +34,7 @@ def print_summary(found: "Model", curve: "Sequence[JournalEntry]", restart: str 
         absent = "" if found["is_stored"] else "; the task's model is not on this disk"
         paragraph(f"In service: {_unscored_model(found)}{absent}.")
         verdict = None if site is None else site.get("verdict")
-        for text in filter(None, (worth(curve, verdict), site and site_model_text.status_text(site))):
+        for text in filter(None, (gain_text(curve, verdict), site and site_model_text.status_text(site))):
             paragraph(text)
         paragraph(with_home(f"Next step: {_unscored_step(found, restart)}."))
     for text in (*found["cautions"], *(site["warnings"] if site else ())):

@@ -235,12 +235,12 @@ def model_predict(
 
 def _class_name(positive: str, schema: "Schema | None", mapping: bytes) -> str:
     """As in Python, the positive class is given by its name, or else by the site's label in `classes_`."""
-    from bflnode.fl.tables.schemas.mapping import parse_answers
+    from bflnode.fl.tables.schemas.mapping import parse_mapping
     from bflnode.fl.tables.schemas.python_values import outcome_values, site_outcome_values
 
     if not positive or schema is None or not schema.classes or positive in schema.class_names:
         return positive
-    codes = parse_answers(mapping, Path("the model's column mapping")).value.get(schema.target, {})
+    codes = parse_mapping(mapping, Path("the model's column mapping")).value.get(schema.target, {})
     labels = site_outcome_values(schema, codes) or outcome_values(schema)
     return dict(zip(labels, schema.class_names, strict=True)).get(positive, positive)
 

@@ -17,7 +17,7 @@ from bflnode.node.config.toml_file import TomlFileError, first_fault, parse_tabl
 from bflnode.node.data.datasets import SHOWN_CLASSES, shown, summary
 from bflnode.node.formatting import printable
 from bflnode.node.operations.drafting import continued_settings
-from bflnode.node.operations.quote import Plan
+from bflnode.node.operations.quote import PublicationReview
 from bflnode.node.operations.task_defaults import COLUMN_KEYS, DEFAULT_REWARD, with_default_schema
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.studies.errors import SettingsError
@@ -26,7 +26,7 @@ from bflnode.node.studies.repeats.identity import request_identity, with_content
 from bflnode.node.studies.training_request import with_dataset_inputs
 from bflnode.node.tasks.publish import with_absolute_paths
 from bflnode.node.tasks.schema_file import with_inline_schema
-from bflnode.node.tasks.task_file import Order, merge_settings, nest, value_faults
+from bflnode.node.tasks.task_file import TaskFile, merge_settings, nest, value_faults
 
 _INPUT_KEYS = frozenset({"schema", "encoder", "recipe", "evaluate"})
 """Settings that define a task's inputs themselves."""
@@ -61,7 +61,7 @@ def publish_settings(
     *,
     content: Mapping[str, Any] | None = None,
     is_approving: bool = False,
-) -> Order:
+) -> TaskFile:
     """The task's settings.
 
     `dataset` gives the defaults: a table its dictionary, and images their size and classes. `content` is the
@@ -89,7 +89,7 @@ def publish_settings(
             "architecture=ID, such as convnet/3x28x28/10."
         )
     try:
-        return Order.model_validate(table)
+        return TaskFile.model_validate(table)
     except ValidationError as error:
         raise TomlFileError(": ".join(filter(None, (str(file or "--set"), *first_fault(error))))) from error
 
@@ -100,7 +100,7 @@ def publishers_dataset(home: Home, dataset: str, task_name: str) -> str:
     return dataset or (task_name if task_name in names else names[0] if len(names) == 1 else "")
 
 
-def own_classes_notes(home: Home, plan: Plan, dataset: str) -> list[str]:
+def own_classes_notes(home: Home, plan: PublicationReview, dataset: str) -> list[str]:
     """The note for a task that was given no classes, if it has those of the publisher's dataset."""
     names = tuple(plan["class_names"])
     try:
@@ -152,11 +152,11 @@ def _assigned(home: Home, assignments: Sequence[str], name: str | None) -> dict[
     for key in typed.keys() & {"initial", "evaluate"}:
         if not expanded(typed[key]).is_file():  # it may name a task
             assigned[key] = typed[key]
-    for key, fault in value_faults(Order, assigned):
+    for key, fault in value_faults(TaskFile, assigned):
         raise click.BadParameter(f"{key}: {fault}", param_hint="--set")
     if name is None:
         return assigned
-    for _, fault in value_faults(Order, {"name": name}):
+    for _, fault in value_faults(TaskFile, {"name": name}):
         raise click.BadParameter(fault, param_hint="--name")
     return {**assigned, "name": name}
 

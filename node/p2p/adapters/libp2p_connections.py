@@ -54,7 +54,7 @@ from multiaddr import Multiaddr
 
 from bflnode.node.p2p.transport.failures import shielded
 from bflnode.node.p2p.transport.gate import (
-    Gate,
+    ConnectionGater,
 )
 from bflnode.node.p2p.transport.hosts import source_of
 from bflnode.node.p2p.transport.libp2p_streams import CLOSE_TIMEOUT_S
@@ -81,7 +81,7 @@ class _Inbound:
 class RepairedSwarm(Swarm):
     """Connections: dials at once [4, 5], gives inbound slots back [18], closes fast [15], bounds addresses [31]."""
 
-    gate: Gate
+    gate: ConnectionGater
 
     def _init_connection_management(self) -> None:
         super()._init_connection_management()

@@ -41,7 +41,7 @@ from multiaddr import Multiaddr
 
 from bflnode.node.config.proxy import Proxy
 from bflnode.node.p2p.transport.failures import LIBRARY_FAILURES
-from bflnode.node.p2p.transport.gate import Gate
+from bflnode.node.p2p.transport.gate import ConnectionGater
 from bflnode.node.p2p.transport.libp2p_streams import reset_stream
 from bflnode.node.p2p.transport.memory import ConnectionMemory
 from bflnode.node.p2p.transport.records import LARGE_RECORDS_PROTOCOL, has_aes_instructions
@@ -366,7 +366,7 @@ class HostSettings:
 
     identity_seed: bytes
     max_connections: int
-    gate: Gate
+    gate: ConnectionGater
     network_key: str | None = None
     memory: ConnectionMemory | None = None
     proxy: Proxy | None = None

@@ -5,8 +5,8 @@
     STRANGER   has said hello, as anybody may
     NEW        hasn't yet: a few connections more, for as long as a hello takes
 
-Which peer is what is `peers`' business. Sockets are counted before anybody knows whose they are (`Gate`): the last of
-them are for hosts of those that have a place in any case.
+Which peer is what is `peers`' business. Sockets are counted before anybody knows whose they are (`ConnectionGater`):
+the last of them are for hosts of those that have a place in any case.
 """
 
 from collections import Counter
@@ -31,7 +31,7 @@ MAX_HOSTS_PER_PEER = 4
 """Their hosts, the one named first gives way: an account could come from everywhere, and push out all others."""
 
 
-class Worth(IntEnum):
+class PeerPriority(IntEnum):
     """How much a node wants a peer."""
 
     NEW = 0
@@ -53,7 +53,7 @@ class Placement:
     displaced: PeerId | None = None
 
 
-class Places:
+class PeerSlots:
     """The places of a node.
 
     Args:
@@ -67,7 +67,7 @@ class Places:
     """
 
     def __init__(
-        self, max_peers: int, beside: int, worth_of: Callable[[PeerId], Worth], clock: Callable[[], float]
+        self, max_peers: int, beside: int, worth_of: Callable[[PeerId], PeerPriority], clock: Callable[[], float]
     ) -> None:
         self.worth_of = worth_of
         self.followers: Callable[[], int] = lambda: 0
@@ -104,9 +104,9 @@ class Places:
             most: connections in all, beyond which a reserved peer takes another's place.
         """
         worths = {known: self.worth_of(known) for known in sessions}
-        others = {known for known, worth in worths.items() if worth is not Worth.RESERVED}
+        others = {known for known, worth in worths.items() if worth is not PeerPriority.RESERVED}
         followers = self.followers()
-        if self.worth_of(peer) is Worth.RESERVED:
+        if self.worth_of(peer) is PeerPriority.RESERVED:
             if connections.total() <= most + USUAL_CONNECTIONS * followers or not others:
                 return Placement()
             return Placement(displaced=min(others, key=lambda known: (worths[known], -sessions[known].started_at)))
@@ -123,13 +123,13 @@ class Places:
     def _dispensable(
         self,
         others: set[PeerId],
-        worths: Mapping[PeerId, Worth],
+        worths: Mapping[PeerId, PeerPriority],
         sessions: Mapping[PeerId, PeerSession],
         connections: Counter[PeerId],
     ) -> PeerId | None:
         """Who gives way to a new peer: the one that has said no hello for longest, else one with many connections."""
         latest = self._clock() - HELLO_GRACE_S
-        late = [known for known in others if worths[known] is Worth.NEW and sessions[known].started_at <= latest]
+        late = [known for known in others if worths[known] is PeerPriority.NEW and sessions[known].started_at <= latest]
         greedy = [known for known in others if connections[known] > USUAL_CONNECTIONS]
         if late:
             return min(late, key=lambda known: sessions[known].started_at)

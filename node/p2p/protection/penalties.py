@@ -23,7 +23,7 @@ VIOLATION_COST = 30.0
 """Malformed frames and negotiations, false signatures: an honest node never sends them. Four in a row ban."""
 
 
-class Misdeeds:
+class PeerPenalties:
     """Judges peers by what they did.
 
     Args:

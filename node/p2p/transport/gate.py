@@ -24,7 +24,7 @@ MAX_RESERVED_PER_ADDRESS = 4
 _ACCEPT = "accept"
 
 
-class Gate:
+class ConnectionGater:
     """Which inbound connections are taken at all, by address.
 
     Addresses are what `hosts.source_of` makes of them.

@@ -12,10 +12,10 @@ from math import sqrt
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.dp.accounting import cost_at, delta_for, epsilon_at
 from bflnode.fl.tables.views.derivation import NotDerivableError
-from bflnode.node.privacy.context import NO_TASK, Context, TaskView
+from bflnode.node.privacy.context import NO_TASK, GateContext, TaskView
 from bflnode.node.privacy.datasets.sent_data import Sent, sent_without_noise
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 from .history import IMPORT_NOTE
 
@@ -94,7 +94,7 @@ class _Sums:
     unprotected: dict[str, None] = field(default_factory=dict)
     is_estimate: bool = False
 
-    def add(self, entry: Entry) -> None:
+    def add(self, entry: LedgerEntry) -> None:
         self.is_estimate |= entry.event is Event.RECOVERED and bool(entry.cost)
         self.spent += entry.cost or 0.0
         self.counts += (entry.cost or 0.0) if entry.event is Event.COUNT else 0.0
@@ -121,14 +121,14 @@ class _Totals:
         self.checked: tuple[Sequence[TaskView], int] = (), 0
         self.unaccounted: list[TaskView] = []
 
-    def add(self, entry: Entry) -> None:
+    def add(self, entry: LedgerEntry) -> None:
         if entry.budget not in self.budgets:
             self.budgets[entry.budget] = self.budgets[EVERY_BUDGET].copy()
         for sums in self.budgets.values() if entry.budget == EVERY_BUDGET else (self.budgets[entry.budget],):
             sums.add(entry)
 
 
-def unaccounted_tasks(store: DatasetStore, context: Context) -> Sequence[TaskView]:
+def unaccounted_tasks(store: DatasetStore, context: GateContext) -> Sequence[TaskView]:
     """The tasks that may cost more than the ledger says: the open ones, and ended ones of which it lacks something.
 
     The ledger only grows, so an ended task that it accounts for is not looked at again.
@@ -155,14 +155,14 @@ def _is_accounted(store: DatasetStore, task: TaskView) -> bool:
     return is_registration_recorded(task, known) and bool(last_registration(known)) and not missing_rounds(task, known)
 
 
-def is_registration_recorded(task: TaskView, entries: Sequence[Entry]) -> bool:
+def is_registration_recorded(task: TaskView, entries: Sequence[LedgerEntry]) -> bool:
     """Whether a task's entries have the very registration that the chain has."""
     assert task.participant is not None, "the account has registered"
     wanted = task.participant.data_commitment.hex(), task.participant.samples
     return any((entry.commitment, entry.count) == wanted for entry in entries)
 
 
-def balance(store: DatasetStore, context: Context, budget: str, planned: Entry | None = None) -> Balance:
+def balance(store: DatasetStore, context: GateContext, budget: str, planned: LedgerEntry | None = None) -> Balance:
     """Add up one budget, optionally as it would be with one more entry."""
     extra = () if planned is None else (planned,)
     # The tasks' entries come first: what is recorded meanwhile then counts twice, instead of not at all.
@@ -207,7 +207,7 @@ def balance(store: DatasetStore, context: Context, budget: str, planned: Entry |
     )
 
 
-def tasks_without_noise(store: DatasetStore, context: Context, found: Balance) -> list[str]:
+def tasks_without_noise(store: DatasetStore, context: GateContext, found: Balance) -> list[str]:
     """The ids of the tasks that received a budget's data without noise, which no epsilon covers.
 
     A task that the chain does not show counts. The member file is listed, as `NO_TASK`, if no task is.
@@ -224,23 +224,23 @@ def tasks_without_noise(store: DatasetStore, context: Context, found: Balance) -
     return keys or ([NO_TASK.hex()] if found.has_unprotected_member_file else [])
 
 
-def last_registration(entries: Sequence[Entry]) -> Entry | None:
+def last_registration(entries: Sequence[LedgerEntry]) -> LedgerEntry | None:
     """The latest registration among a task's entries."""
     return next((entry for entry in reversed(entries) if entry.event is Event.REGISTRATION), None)
 
 
-def models_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+def models_cost(task: TaskView, entries: Sequence[LedgerEntry]) -> float:
     """The privacy loss of all models that this account has released for a task, given the task's entries."""
     return _recorded(entries) + recovered_cost(task, entries)
 
 
-def round_cost(entries: Sequence[Entry], update: Entry) -> float:
+def round_cost(entries: Sequence[LedgerEntry], update: LedgerEntry) -> float:
     """The privacy loss that an update's budget was charged for its round, given the task's entries."""
     wanted = (Event.MODEL, update.round, update.budget)
     return sum(entry.cost or 0.0 for entry in entries if (entry.event, entry.round, entry.budget) == wanted)
 
 
-def shared_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+def shared_cost(task: TaskView, entries: Sequence[LedgerEntry]) -> float:
     """The further privacy loss of a task with shared noise if all other sites collude, given its entries.
 
     A release that only the chain knows counts as shared among everybody who was ever in the cohort.
@@ -253,12 +253,12 @@ def shared_cost(task: TaskView, entries: Sequence[Entry]) -> float:
     return sum(entry.shared_cost for entry in entries) + others * task.cost(0).models * task.share(unknown)
 
 
-def missing_rounds(task: TaskView, entries: Sequence[Entry]) -> list[int]:
+def missing_rounds(task: TaskView, entries: Sequence[LedgerEntry]) -> list[int]:
     """The rounds in which the chain has a model of this account, and the task's entries have none."""
     return sorted(set(task.revealed) - {entry.round for entry in entries if entry.event in MODELS})
 
 
-def recovered_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+def recovered_cost(task: TaskView, entries: Sequence[LedgerEntry]) -> float:
     """The privacy loss of the rounds that the chain knows and the task's entries lack."""
     missing = missing_rounds(task, entries)
     if task.participant is None or not missing:
@@ -267,13 +267,13 @@ def recovered_cost(task: TaskView, entries: Sequence[Entry]) -> float:
     return min(whole * task.share(missing), max(0.0, whole - _recorded(entries)))
 
 
-def unrecorded_cost(task: TaskView, entries: Sequence[Entry], store: DatasetStore | None = None) -> float:
+def unrecorded_cost(task: TaskView, entries: Sequence[LedgerEntry], store: DatasetStore | None = None) -> float:
     """The whole cost of a private task whose registration only the chain knows, given all entries."""
     assert task.participant is not None, "only a registration can be missing from the ledger"
     return task.cost(task.participant.samples).models + unrecorded_count_cost(task, entries, store)
 
 
-def unrecorded_count_cost(task: TaskView, entries: Sequence[Entry], store: DatasetStore | None = None) -> float:
+def unrecorded_count_cost(task: TaskView, entries: Sequence[LedgerEntry], store: DatasetStore | None = None) -> float:
     """The cost of the count that such a task registered, unless the ledger has charged that draw of the noise.
 
     Two draws can give the same number. With `store`, another task's count must also be of the same data.
@@ -286,7 +286,7 @@ def unrecorded_count_cost(task: TaskView, entries: Sequence[Entry], store: Datas
     return 0.0 if is_charged else cost
 
 
-def _is_reused(count: Entry, task: TaskView, store: DatasetStore | None) -> bool:
+def _is_reused(count: LedgerEntry, task: TaskView, store: DatasetStore | None) -> bool:
     """Whether a count is of the dataset version and the view that a task has registered."""
     assert task.participant is not None, "only a registration has a count"
     if count.event is not Event.COUNT or store is None:
@@ -304,11 +304,11 @@ def _is_precise(count: int, task: TaskView | None) -> bool:
     return task is None or not task.is_private or count * sqrt(task.cost(0).count) >= MIN_SIGNAL
 
 
-def _recorded(entries: Sequence[Entry]) -> float:
+def _recorded(entries: Sequence[LedgerEntry]) -> float:
     return sum(entry.cost or 0.0 for entry in entries if entry.event in MODELS)
 
 
-def _reservation(task: TaskView, entries: Sequence[Entry], budget: str) -> float:
+def _reservation(task: TaskView, entries: Sequence[LedgerEntry], budget: str) -> float:
     events = (Event.APPROVED, Event.REGISTRATION, Event.REJECTED)
     last = next((entry for entry in reversed(entries) if entry.event in events), None)
     if last is None or last.budget != budget:

@@ -3,18 +3,18 @@
 from collections.abc import Iterator
 
 from bflnode.node.config.dataset_names import FIRST
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import has_always_had_ledger
 from bflnode.node.privacy.guarantee import has_fixed_delta
 from bflnode.node.state.journal import Journal
-from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
 
 IMPORT_NOTE = "imported from an earlier version"
 
 
-def import_history(store: DatasetStore, context: Context, journal: Journal, *, is_durable: bool = True) -> None:
-    """Import once; without `is_durable` only into this process. Raises as `Ledger` does."""
+def import_history(store: DatasetStore, context: GateContext, journal: Journal, *, is_durable: bool = True) -> None:
+    """Import once; without `is_durable` only into this process. Raises as `PrivacyLedger` does."""
     if _is_imported(store):
         return
     if not is_durable:
@@ -29,7 +29,7 @@ def _is_imported(store: DatasetStore) -> bool:
     return any(entry.event is Event.IMPORTED for entry in store.ledger.entries(""))
 
 
-def _history(store: DatasetStore, context: Context, journal: Journal) -> Iterator[Entry]:
+def _history(store: DatasetStore, context: GateContext, journal: Journal) -> Iterator[LedgerEntry]:
     """Earlier versions had one budget, and did not record the dataset or the time of a release."""
     dataset = FIRST if store.has_only_had_first else ""
     later, is_new_home = set(), has_always_had_ledger(store.home)
@@ -39,7 +39,7 @@ def _history(store: DatasetStore, context: Context, journal: Journal) -> Iterato
         if is_new_home or has_fixed_delta(task.terms) or store.recognise(task.id, task.participant.data_commitment):
             later.add(task.key)  # the ledger was lost: `budget` recovers such a task from the chain
         elif not store.ledger.entries(task.key):
-            yield Entry(
+            yield LedgerEntry(
                 event=Event.REGISTRATION,
                 time_ms=0,
                 task=task.key,
@@ -54,7 +54,7 @@ def _history(store: DatasetStore, context: Context, journal: Journal) -> Iterato
     for trained in journal.entries():
         if trained.model and trained.task not in later and (trained.task, trained.number, trained.model) not in seen:
             seen.add((trained.task, trained.number, trained.model))
-            yield Entry(
+            yield LedgerEntry(
                 event=Event.MODEL,
                 time_ms=0,
                 task=trained.task,
@@ -64,4 +64,4 @@ def _history(store: DatasetStore, context: Context, journal: Journal) -> Iterato
                 cost=trained.exposure,
                 note=IMPORT_NOTE,
             )
-    yield Entry(event=Event.IMPORTED)
+    yield LedgerEntry(event=Event.IMPORTED)

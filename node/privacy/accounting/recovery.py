@@ -6,11 +6,11 @@ same round, or a registration with another dataset, would otherwise hide them.
 
 from dataclasses import replace
 
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.sent_data import Sent, sent_without_noise
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.withdrawal_checks import finish_withdrawal
-from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
 
 from .budget import (
     EVERY_BUDGET,
@@ -25,7 +25,7 @@ from .budget import (
 )
 
 
-def recover(store: DatasetStore, context: Context, *, is_final: bool = True) -> None:
+def recover(store: DatasetStore, context: GateContext, *, is_final: bool = True) -> None:
     """Complete the ledger from the chain, the record of used persons, and an interrupted withdrawal.
 
     A task whose dataset is not known is charged to every budget for good. Without `is_final` that waits for the next
@@ -40,7 +40,7 @@ def recover(store: DatasetStore, context: Context, *, is_final: bool = True) -> 
         store.used_persons.complete()
 
 
-def charge_former_keys(store: DatasetStore, context: Context) -> None:
+def charge_former_keys(store: DatasetStore, context: GateContext) -> None:
     """Write the whole cost of a returned member's earlier tasks into the ledger, before its chain is continued.
 
     The new genesis has no tasks of removed keys. Raises as `DatasetStore` does.
@@ -55,10 +55,12 @@ def charge_former_keys(store: DatasetStore, context: Context) -> None:
             if task.is_private:
                 charged = sum(entry.cost or 0.0 for entry in known if entry.event is Event.RECOVERED)
                 cost = max(0.0, unrecorded_cost(task, store.ledger.entries(), store) - charged)
-            store.ledger.append(Entry(event=Event.RECOVERED, time_ms=0, task=task.key, budget=EVERY_BUDGET, cost=cost))
+            store.ledger.append(
+                LedgerEntry(event=Event.RECOVERED, time_ms=0, task=task.key, budget=EVERY_BUDGET, cost=cost)
+            )
 
 
-def _missing_entries(store: DatasetStore, task: TaskView) -> list[Entry]:
+def _missing_entries(store: DatasetStore, task: TaskView) -> list[LedgerEntry]:
     if task.participant is None:
         return []
     known, commitment = store.ledger.entries(task.key), task.participant.data_commitment
@@ -66,7 +68,7 @@ def _missing_entries(store: DatasetStore, task: TaskView) -> list[Entry]:
     before = now = last_registration(known)
     found = []
     if not is_registration_recorded(task, known) and (recognised := store.recognise(task.id, commitment)):
-        now = Entry(
+        now = LedgerEntry(
             event=Event.REGISTRATION,
             time_ms=0,
             task=task.key,
@@ -79,7 +81,7 @@ def _missing_entries(store: DatasetStore, task: TaskView) -> list[Entry]:
             reserved=whole,
         )
         found.append(now)
-    charge = Entry(event=Event.RECOVERED, time_ms=0, task=task.key, budget=EVERY_BUDGET)
+    charge = LedgerEntry(event=Event.RECOVERED, time_ms=0, task=task.key, budget=EVERY_BUDGET)
     if now is not None and (before is None or before.budget == now.budget):
         charge = replace(charge, dataset=now.dataset, budget=now.budget)
     rounds, cost = missing_rounds(task, known), recovered_cost(task, known)

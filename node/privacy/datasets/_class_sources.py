@@ -8,15 +8,15 @@ from typing import Any
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.data.datasets import DataSets, Summary, summary
+from bflnode.node.data.datasets import DatasetFiles, Summary, summary
 from bflnode.node.data.model_files import task_model_of
 from bflnode.node.state._dataset_choices import advance_choice
-from bflnode.node.state.privacy_ledger import Entry, Ledger
+from bflnode.node.state.privacy_ledger import LedgerEntry, PrivacyLedger
 
-from .store import _encoding
+from .store import encoding_digest
 
 
-def class_name_files(home: Home, sets: DataSets, found: Mapping[str, Any]) -> tuple[Path, ...]:
+def class_name_files(home: Home, sets: DatasetFiles, found: Mapping[str, Any]) -> tuple[Path, ...]:
     """The `data` for `description_of`; empty if the names would be a guess, so that the classes keep their numbers.
 
     A home that took part has the names that it trained with, unless it has since removed or replaced that data.
@@ -33,7 +33,7 @@ def class_name_files(home: Home, sets: DataSets, found: Mapping[str, Any]) -> tu
     fitting, binding = _fitting(files, found), _binding(home, found["task"])
     if binding is not None and binding.encoding:
         return tuple(
-            path for path, one in fitting.items() if _encoding(one.schema, one.class_names) == binding.encoding
+            path for path, one in fitting.items() if encoding_digest(one.schema, one.class_names) == binding.encoding
         )
     choice = advance_choice(home, found["task"])
     meant = (binding and binding.dataset) or (choice["dataset"] if choice else found["task_name"])
@@ -53,8 +53,8 @@ def _fitting(files: tuple[Path, ...], found: Mapping[str, Any]) -> dict[Path, Su
     return fitting
 
 
-def _binding(home: Home, task: str) -> Entry | None:
+def _binding(home: Home, task: str) -> LedgerEntry | None:
     try:
-        return Ledger(home.privacy_ledger).binding(task)
+        return PrivacyLedger(home.privacy_ledger).binding(task)
     except HomeError:  # `status` reports a damaged ledger
         return None

@@ -21,9 +21,9 @@ from bflnode.fl.images.listing import TABLE_SUFFIXES
 from bflnode.fl.tables.schemas.mapping import answers_beside
 from bflnode.node.config.home import KEY_MODE
 from bflnode.node.data.datasets import IMAGES
-from bflnode.node.data.ingest import Source
+from bflnode.node.data.ingest import DataSource
 from bflnode.node.keys.private_files import make_private_folder
-from bflnode.node.state.privacy_ledger import _WITHDRAWAL_NOTE, Entry, Event
+from bflnode.node.state.privacy_ledger import WITHDRAWAL_NOTE, Event, LedgerEntry
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
@@ -82,7 +82,7 @@ class ImageSource(BaseModel):
         return _tables_hash(self.path, self.labels) != self.tables
 
 
-def remember_source(store: _Store, name: str, source: Source) -> None:
+def remember_source(store: _Store, name: str, source: DataSource) -> None:
     """Record the source of a dataset that has just been stored, if it consists of image files."""
     kind, path = source.data or ("", None)
     if kind != IMAGES or path is None or name in store.folders():
@@ -148,10 +148,10 @@ def has_lost_people(store: _Store, name: str) -> bool:
     return len(_since_import(store, name)) > 1
 
 
-def _since_import(store: _Store, name: str) -> list[Entry]:
+def _since_import(store: _Store, name: str) -> list[LedgerEntry]:
     """The ledger entry of a dataset's last import, and those of the withdrawals after it."""
     added = [one for one in store.ledger.entries("") if (one.event, one.dataset) == (Event.ADDED, name)]
-    imports = [index for index, one in enumerate(added) if one.note != _WITHDRAWAL_NOTE]
+    imports = [index for index, one in enumerate(added) if one.note != WITHDRAWAL_NOTE]
     return added[imports[-1] :] if imports else []
 
 

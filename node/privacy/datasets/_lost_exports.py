@@ -17,9 +17,9 @@ from bflnode.fl.dp.row_matching import NOBODY, without_rows
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.data.datasets import MAX_REMEMBERED
 from bflnode.node.formatting import listed, short
-from bflnode.node.privacy.context import NO_TASK, Context, TaskView
+from bflnode.node.privacy.context import NO_TASK, GateContext, TaskView
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event
+from bflnode.node.state.privacy_ledger import RELEASES, Event, LedgerEntry
 
 from ._used_persons import Use, file_state, use_of
 from .row_units import forms_without_unit
@@ -52,7 +52,7 @@ class LostExport:
     budget: str | None
 
 
-def check_persons(store: DatasetStore, context: Context, entry: Entry) -> None:
+def check_persons(store: DatasetStore, context: GateContext, entry: LedgerEntry) -> None:
     """Raise `PolicyError` if another budget has used, or may have used, a person of a release or an approval.
 
     The messages have no counts, because callers of the RPC port can read the obstacles of pending tasks.
@@ -76,7 +76,7 @@ def check_persons(store: DatasetStore, context: Context, entry: Entry) -> None:
         raise PolicyError(f"dataset {name} cannot be used yet, because {lost_text(store, holding)}")
 
 
-def persons_obstacle(store: DatasetStore, context: Context, name: str) -> str:
+def persons_obstacle(store: DatasetStore, context: GateContext, name: str) -> str:
     """Why `check_persons` would refuse any task on a stored dataset; empty if it would not."""
     try:
         check_persons(store, context, store.describe(Event.APPROVED, name))
@@ -102,7 +102,7 @@ def used_elsewhere(store: DatasetStore, name: str, budget: str, version: str = "
     return overlap
 
 
-def lost_exports(store: DatasetStore, context: Context) -> list[LostExport]:
+def lost_exports(store: DatasetStore, context: GateContext) -> list[LostExport]:
     """The tasks whose persons are not recorded, oldest first, without the losses that the owner has confirmed."""
     used = store.used_persons
     known, stored = used.known_uses(), [version for name in store.names() for version in store.files(name)]
@@ -171,7 +171,9 @@ def _import_command(store: DatasetStore, lost: LostExport) -> str:
     return f"`bflnode data add {lost.dataset or 'NAME'} FILE --force{' --new-persons' * leaves_out}`"
 
 
-def record_earlier_forms(store: DatasetStore, context: Context, name: str, export: Shard, *, is_private: bool) -> None:
+def record_earlier_forms(
+    store: DatasetStore, context: GateContext, name: str, export: Shard, *, is_private: bool
+) -> None:
     """Record an export that has just been imported, if a lost task used it in another form.
 
     That is with persons who have withdrawn since, whose rows are not kept, or without a privacy unit.
@@ -202,7 +204,7 @@ def _earlier_forms(store: DatasetStore, export: Shard, budget: str) -> Iterator[
             yield store.used_persons.without_other_budgets(form, budget)[0]
 
 
-def confirm_lost(store: DatasetStore, context: Context, export: Shard) -> None:
+def confirm_lost(store: DatasetStore, context: GateContext, export: Shard) -> None:
     """Count as used by the lost tasks' budgets everybody in an export, and in all present and former datasets.
 
     A person who has a budget keeps it. If the tasks had several budgets, none of them can use the other persons.

@@ -45,7 +45,7 @@ from bflnode.node.config.home import KEY_MODE, HomeError
 from bflnode.node.data.datasets import MAX_REMEMBERED
 from bflnode.node.formatting import listed, printable
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event, Ledger
+from bflnode.node.state.privacy_ledger import RELEASES, Event, LedgerEntry, PrivacyLedger
 from bflnode.storage.durable import is_present, write_durably
 from bflnode.storage.errors import disk_errors
 
@@ -58,7 +58,7 @@ Use = tuple[str, str]
 class Datasets(Protocol):
     """The part of `DatasetStore` that this module uses; the store imports it."""
 
-    ledger: Ledger
+    ledger: PrivacyLedger
 
     def names(self) -> tuple[str, ...]:
         """The datasets that exist."""
@@ -117,15 +117,15 @@ class _LedgerUses:
     """
 
     def __init__(self) -> None:
-        self.current: dict[str, dict[Use, Entry]] = {}
+        self.current: dict[str, dict[Use, LedgerEntry]] = {}
         self.retired: set[Use] = set()
-        self.missing: list[Entry] = []
+        self.missing: list[LedgerEntry] = []
         self.imported: dict[str, set[str]] = defaultdict(set)
         self.stored_names: set[str] = set()
         self.budgets: set[str] = set()
         self.without_identifiers: set[tuple[str, str]] = set()
 
-    def add(self, entry: Entry) -> None:
+    def add(self, entry: LedgerEntry) -> None:
         if entry.event in (Event.ADDED, Event.REMOVED):
             uses = self.current.pop(entry.dataset, {})
             self.stored_names.add(entry.dataset)
@@ -144,7 +144,7 @@ class _LedgerUses:
             if not entry.dataset:
                 self.stored_names.clear()
 
-    def releases(self) -> list[Entry]:
+    def releases(self) -> list[LedgerEntry]:
         """One release for each use of a known version."""
         entries = (*self.missing, *(one for own in self.current.values() for one in own.values()))
         return [one for one in entries if one.version]
@@ -222,7 +222,7 @@ class UsedPersons:
             "such as twins, remove their rows from the file"
         )
 
-    def record(self, entry: Entry) -> None:
+    def record(self, entry: LedgerEntry) -> None:
         """Before a release: add the persons of its dataset version to its budget, unless that is done.
 
         Raises:
@@ -268,7 +268,7 @@ class UsedPersons:
         due = {(version, budget) for _, budget, versions in self._unrecorded_files() for version in versions}
         return self._recorded() | due
 
-    def lost_releases(self) -> list[Entry]:
+    def lost_releases(self) -> list[LedgerEntry]:
         """One release of each dataset version that the ledger has, and whose persons are not known."""
         known = self.known_uses()
         with self._store.ledger.tally(_LedgerUses) as uses:
@@ -302,7 +302,7 @@ class UsedPersons:
                     if any((one, budget) not in recorded for one in versions):
                         yield path, budget, versions
 
-    def _is_of(self, release: Entry, version: str) -> bool:
+    def _is_of(self, release: LedgerEntry, version: str) -> bool:
         if release.version:
             return use_of(release)[0] == version
         task, commitment = (Hash(bytes.fromhex(text)) for text in (release.task, release.commitment))
@@ -350,7 +350,7 @@ class UsedPersons:
         }
         return replace(index, recorded=tuple(sorted(gone))).of_budgets(intact)
 
-    def _seems_complete(self, budget: str, releases: list[Entry], imported: dict[str, set[str]]) -> bool:
+    def _seems_complete(self, budget: str, releases: list[LedgerEntry], imported: dict[str, set[str]]) -> bool:
         """Whether a file without a recorded hash has the datasets of these releases, by the evidence that remains.
 
         The fingerprints of a name's former datasets do not say which were used, but the ledger says how many were not.
@@ -382,7 +382,7 @@ class UsedPersons:
         return tagged_hash("dataset-fingerprints", self.key()).hex()
 
 
-def use_of(release: Entry) -> Use:
+def use_of(release: LedgerEntry) -> Use:
     """The version and budget of a release. A folder dataset's version ends with the time of its import."""
     return release.version.partition("-")[0], release.budget
 

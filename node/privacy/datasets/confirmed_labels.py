@@ -4,12 +4,12 @@ It is a privacy ledger entry with the dataset's version, so it holds in every ta
 """
 
 from bflnode.fl.data.samples import DatasetError
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 from .store import DatasetStore
 
 
-def last_confirmation(store: DatasetStore, name: str) -> Entry | None:
+def last_confirmation(store: DatasetStore, name: str) -> LedgerEntry | None:
     """The latest confirmation of any version of a dataset, unless it was taken back."""
     events = (Event.LABELS_CONFIRMED, Event.LABELS_UNCONFIRMED)
     entries = [entry for entry in store.ledger.entries("") if entry.event in events and entry.dataset == name]
@@ -28,11 +28,11 @@ def confirm_labels(store: DatasetStore, name: str, version: str) -> None:
         if store.recipe_version(name) != version:
             raise DatasetError(f"dataset {name} has changed meanwhile: check its labels again")
         if not are_labels_confirmed(store, name, version):
-            store.ledger.append(Entry(event=Event.LABELS_CONFIRMED, dataset=name, version=version))
+            store.ledger.append(LedgerEntry(event=Event.LABELS_CONFIRMED, dataset=name, version=version))
 
 
 def undo_confirmation(store: DatasetStore, name: str) -> None:
     """Take back any confirmation of a dataset's labels."""
     with store.ledger.locked():
         if last_confirmation(store, name) is not None:
-            store.ledger.append(Entry(event=Event.LABELS_UNCONFIRMED, dataset=name))
+            store.ledger.append(LedgerEntry(event=Event.LABELS_UNCONFIRMED, dataset=name))

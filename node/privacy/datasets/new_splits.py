@@ -6,7 +6,7 @@ The warning is for the owner only. Functions raise as `DatasetStore` does.
 from collections.abc import Sequence
 
 from bflnode.node.formatting import listed, short
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.state.model_sources import MayHaveTrained, model_sources, possible_sources, uses_initial_model
 
@@ -15,7 +15,7 @@ from .used_data import used_data
 
 
 def sources_with_other_split(
-    store: DatasetStore, context: Context, task: TaskView, may_have_trained: MayHaveTrained
+    store: DatasetStore, context: GateContext, task: TaskView, may_have_trained: MayHaveTrained
 ) -> list[TaskView]:
     """The tasks that trained a task's model, and in which this site may have had another train/test split."""
 

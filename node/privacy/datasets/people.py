@@ -17,7 +17,7 @@ from bflnode.fl.dp.former_people import Former
 from bflnode.fl.dp.linkage import Tokens, linked_rows
 from bflnode.fl.dp.people import People
 from bflnode.fl.dp.row_matching import is_renumbered
-from bflnode.fl.tables.loading import UNKNOWN, TableOptions, _load_mapping, known_columns
+from bflnode.fl.tables.loading import UNKNOWN, TableOptions, known_columns, load_mapping
 from bflnode.fl.tables.readers.reading import SharedRead
 from bflnode.fl.tables.schemas._stored_mapping import StoredMapping
 from bflnode.fl.tables.schemas.mapping import answers_beside
@@ -153,7 +153,7 @@ def source_table(
         return None
     place = mapping or answers_beside(path)
     try:
-        answers = _load_mapping(place, is_needed=False)[1]
+        answers = load_mapping(place, is_needed=False)[1]
         names = known_columns(options.schema, answers, options.unit, options.target)
         reading = replace(answers.reading, known_names=names)
         table = without_left_out((shared_read or SharedRead()).first(path, reading), answers)

@@ -20,7 +20,7 @@ from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.fl.dp.linkage import Tokens
 from bflnode.fl.tables.values.table import name_key
 from bflnode.node.config.home import KEY_MODE
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.held import ensure_folder
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.storage.durable import is_regular_file, matching_paths, write_durably
@@ -95,7 +95,7 @@ def save_sample_record(
 
 
 def sample_effects(
-    store: DatasetStore, context: Context, people: Sequence[Identifier], datasets: Collection[str]
+    store: DatasetStore, context: GateContext, people: Sequence[Identifier], datasets: Collection[str]
 ) -> Iterator[SampleEffect]:
     """This home's sample sets with any of these people, who have rows in `datasets`.
 

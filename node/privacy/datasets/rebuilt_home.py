@@ -23,9 +23,9 @@ from bflnode.consensus.store.membership import governance, lineage
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
 from bflnode.storage.durable import TEMPORARY_SUFFIX, atomic_file, sync_folder
 from bflnode.storage.errors import disk_errors
 
@@ -96,7 +96,7 @@ def record_origin(home: Home, *, has_imported_key: bool, is_rebuilt: bool) -> No
 
 
 def update_origin(
-    store: DatasetStore, read_context: Callable[[], Context], state: StateReader, account: AccountId, time_ms: int
+    store: DatasetStore, read_context: Callable[[], GateContext], state: StateReader, account: AccountId, time_ms: int
 ) -> None:
     """Record what the chain shows at block time `time_ms`. The node calls this before it starts a block's duties."""
     record_restore(store.home)
@@ -167,7 +167,7 @@ def needs_new_approval(store: DatasetStore, task: TaskView) -> bool:
     return not any(task.takes_part or entry.time_ms >= origin.made_ms for entry in approvals)
 
 
-def check_rebuilt_home(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+def check_rebuilt_home(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> None:
     """Raise `PolicyError` if an output has to wait for the owner."""
     if is_on_hold(store.home):
         raise PolicyError(ON_HOLD)
@@ -191,7 +191,7 @@ def _is_published_since(task: Task, time_ms: int) -> bool:
     return task.status is TaskStatus.PROPOSED and task.opened_ms >= time_ms
 
 
-def _has_foreign_registration(store: DatasetStore, context: Context) -> bool:
+def _has_foreign_registration(store: DatasetStore, context: GateContext) -> bool:
     """Whether the account has registered for a task from a home with another ledger and data key."""
     for task in context.tasks:
         if task.participant is None or any(one.commitment for one in store.ledger.entries(task.key)):

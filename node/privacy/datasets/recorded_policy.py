@@ -3,7 +3,7 @@
 import re
 
 from bflnode.node.privacy.policy import Policy
-from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry, PrivacyLedger
 
 _NOTE = re.compile(
     r"privacy (?P<privacy>\w+); requesters: (?:any|(?P<requesters>[^;]+))"
@@ -28,13 +28,13 @@ def policy_note(policy: Policy) -> str:
     return note + (f"; privacy unit {policy.unit}" if policy.unit else "")
 
 
-def recorded_policy(ledger: Ledger, name: str) -> Policy:
-    """The last policy that a command has set for a dataset; the default if there is none. Raises as `Ledger` does."""
+def recorded_policy(ledger: PrivacyLedger, name: str) -> Policy:
+    """The last policy that a command has set for a dataset, or else the default. Raises as `PrivacyLedger` does."""
     changes = [one for one in ledger.entries("") if (one.event, one.dataset) == (Event.POLICY, name)]
     return _parsed(changes[-1]) if changes else Policy()
 
 
-def _parsed(entry: Entry) -> Policy:
+def _parsed(entry: LedgerEntry) -> Policy:
     found = _NOTE.match(entry.note)
     given = {field: text for field, text in (found.groupdict() if found else {}).items() if text is not None}
     flags = {field: True for field in ("exact", "asks_exact") if field in given}

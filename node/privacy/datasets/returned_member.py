@@ -5,7 +5,7 @@ from pydantic import BaseModel, ConfigDict
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.dp.accounting import delta_for, epsilon_at
 from bflnode.node.formatting import listed, short
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 
 from .sent_data import Sent, sent_without_noise
 
@@ -39,7 +39,7 @@ class FormerUse(BaseModel):
         )
 
 
-def former_use(context: Context) -> FormerUse:
+def former_use(context: GateContext) -> FormerUse:
     """Add up the tasks of `context.former_keys`, as `accounting.budget` does for tasks that the ledger lacks."""
     cost, largest_count, without_noise = 0.0, 0, 0
     for task in context.tasks:

@@ -11,11 +11,11 @@ from bflnode.fl.tables.schemas._stored_mapping import without_no_unit
 from bflnode.fl.tables.schemas.mapping import NO_UNIT, declares_no_unit
 from bflnode.node.data.datasets import MAX_REMEMBERED
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Entry
+from bflnode.node.state.privacy_ledger import LedgerEntry
 from bflnode.storage.durable import is_regular_file
 
 
-def check_repeated_persons(path: Path, entry: Entry) -> None:
+def check_repeated_persons(path: Path, entry: LedgerEntry) -> None:
     """Refuse a new private task a table that would protect single rows of persons who have several.
 
     Raises:

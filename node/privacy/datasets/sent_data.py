@@ -9,7 +9,7 @@ from enum import StrEnum
 
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.guarantee import is_of_table
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 
 class Sent(StrEnum):
@@ -30,7 +30,7 @@ class Sent(StrEnum):
         return self in (Sent.POSSIBLY_UPDATES, Sent.UPDATES)
 
 
-def sent_without_noise(task: TaskView, entries: Sequence[Entry]) -> Sent:
+def sent_without_noise(task: TaskView, entries: Sequence[LedgerEntry]) -> Sent:
     """This member's releases in a task, under any of its keys, given the task's ledger entries.
 
     A masked update leaves only after the whole cohort has revealed, so the chain shows every one that a ledger lacks.

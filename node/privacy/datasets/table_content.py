@@ -9,13 +9,13 @@ from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.views import content
 from bflnode.node.data.datasets import MAX_REMEMBERED, summary
 from bflnode.node.privacy.context import TaskView
-from bflnode.node.state.privacy_ledger import Entry
+from bflnode.node.state.privacy_ledger import LedgerEntry
 
 from .store import DatasetStore, version_of
 
 
-def with_view_digest(store: DatasetStore, task: TaskView, entry: Entry) -> Entry:
-    """An entry about a dataset's present version, with `Entry.view` if the task pins a view of a table."""
+def with_view_digest(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> LedgerEntry:
+    """An entry about a dataset's present version, with `LedgerEntry.view` if the task pins a view of a table."""
     if not task.profile.pins_data or not summary(store.path(entry.dataset)).is_table:
         return entry
     return replace(entry, view=_view_digest(store.view(entry.dataset, task.terms)))

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from itertools import compress
 
 from bflnode.node.api.learning_types import Json
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.policy import PolicyError
 
 from .published_samples import sampled_keys
@@ -16,7 +16,11 @@ from .withdrawing import plan_json, reinstate
 
 
 def plan_for_homes(
-    homes: Mapping[str, tuple[DatasetStore, Context]], identifiers: Sequence[str], unit: str, *, is_one_dataset: bool
+    homes: Mapping[str, tuple[DatasetStore, GateContext]],
+    identifiers: Sequence[str],
+    unit: str,
+    *,
+    is_one_dataset: bool,
 ) -> tuple[dict[str, WithdrawalPlan], list[int]]:
     """Each home's plan by its name, and the positions of the identifiers that no home knows.
 

@@ -16,7 +16,7 @@ from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.context import TaskView
-from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry, PrivacyLedger
 from bflnode.storage.durable import is_regular_file, matching_paths
 
 from .rebuilt_home import load_origin
@@ -107,7 +107,7 @@ class UsedData:
         """`precedes_withdrawal` for one of the site's updates, even if it has trained again since."""
         return self._precedes_withdrawal([one for one in self._trained if one.blob == update.hex()] or self._trained)
 
-    def _precedes_withdrawal(self, trained: Sequence[Entry]) -> bool:
+    def _precedes_withdrawal(self, trained: Sequence[LedgerEntry]) -> bool:
         history = load_withdrawals(self._store.home).history
         if not history or (not self.is_recorded and self.status is DataStatus.SAME):
             return False
@@ -133,7 +133,7 @@ class UsedData:
         return content not in ("", self._current_version) and not self.precedes_withdrawal
 
     @cached_property
-    def _trained(self) -> list[Entry]:
+    def _trained(self) -> list[LedgerEntry]:
         return [one for one in self._entries if one.event is Event.MODEL]
 
     @cached_property
@@ -186,7 +186,7 @@ def has_always_had_ledger(home: Home) -> bool:
     return origin is not None and bool(origin.account)
 
 
-def predates_ledger(home: Home, ledger: Ledger, task: str) -> bool:
+def predates_ledger(home: Home, ledger: PrivacyLedger, task: str) -> bool:
     """Whether an old version, which kept no ledger, may have registered this home for a task."""
     if has_always_had_ledger(home):
         return False
@@ -204,6 +204,6 @@ def may_lack_tasks(home: Home) -> bool:
     return origin.earlier_tasks is None
 
 
-def _is_imported(entry: Entry) -> bool:
+def _is_imported(entry: LedgerEntry) -> bool:
     """Whether a registration was copied from the chain for a home that had no ledger yet."""
     return entry.event is Event.REGISTRATION and not entry.version and not entry.commitment

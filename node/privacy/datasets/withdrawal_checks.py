@@ -21,7 +21,7 @@ from bflnode.fl.tables.views.keys import Keys
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import MAX_REMEMBERED, summary
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import _WITHDRAWAL_NOTE, Entry, Event, Ledger
+from bflnode.node.state.privacy_ledger import WITHDRAWAL_NOTE, Event, LedgerEntry, PrivacyLedger
 from bflnode.storage.durable import is_present, is_regular_file, matching_paths, sync_folder
 from bflnode.storage.errors import disk_errors
 
@@ -41,7 +41,7 @@ class Datasets(Protocol):
     """The part of `DatasetStore` that this module uses; the store imports it."""
 
     home: Home
-    ledger: Ledger
+    ledger: PrivacyLedger
 
     def names(self) -> tuple[str, ...]:
         """The datasets that exist."""
@@ -52,7 +52,7 @@ class Datasets(Protocol):
     def version(self, name: str) -> str:
         """The hash of that file."""
 
-    def describe(self, event: Event, name: str) -> Entry:
+    def describe(self, event: Event, name: str) -> LedgerEntry:
         """A ledger entry about a dataset."""
 
     def person_keys(self, units: Keys) -> Keys:
@@ -170,7 +170,7 @@ def _list_pseudonyms(store: Datasets, listed: WithdrawalList, pseudonyms: dict[i
         save_withdrawals(store.home, listed.with_identifiers(free, column))
 
 
-def check_withdrawals(store: Datasets, entry: Entry) -> None:
+def check_withdrawals(store: Datasets, entry: LedgerEntry) -> None:
     """Raise `PolicyError` if an output may contain a person who has withdrawn."""
     listed, name, path = withdrawals(store), entry.dataset, store.path(entry.dataset)
     if not entry.version or not is_regular_file(path):
@@ -193,7 +193,7 @@ def check_withdrawals(store: Datasets, entry: Entry) -> None:
 
 def unlisted_withdrawals(store: Datasets) -> int:
     """How many withdrawals the ledger records and the list's history lacks, at least: it has an entry per dataset."""
-    recorded = Counter(one.dataset for one in store.ledger.entries("") if one.note == _WITHDRAWAL_NOTE)
+    recorded = Counter(one.dataset for one in store.ledger.entries("") if one.note == WITHDRAWAL_NOTE)
     listed = Counter(name for change in load_withdrawals(store.home).history for name in change.rows)
     return max((recorded - listed).values(), default=0)
 
@@ -259,7 +259,7 @@ def finish_withdrawal(store: Datasets) -> None:
                 sync_folder(path.parent)
         store.drop_copies(name)
         if is_regular_file(path):
-            entry = replace(store.describe(Event.ADDED, name), note=_WITHDRAWAL_NOTE)
+            entry = replace(store.describe(Event.ADDED, name), note=WITHDRAWAL_NOTE)
             last = next((one for one in reversed(store.ledger.entries("")) if one.dataset == name), None)
             if entry.version != version and (last is None or last.version != entry.version):
                 store.ledger.append(entry)

@@ -26,7 +26,7 @@ from bflnode.fl.tables.schemas.persons import BLANK
 from bflnode.fl.tables.values.table import name_key
 from bflnode.node.config.testnet_notes import files_with_notes
 from bflnode.node.data.datasets import summary
-from bflnode.node.privacy.context import NO_TASK, Context
+from bflnode.node.privacy.context import NO_TASK, GateContext
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import RELEASES
 
@@ -182,7 +182,7 @@ def identifier_keys(store: DatasetStore, identifiers: Sequence[str]) -> list[int
 
 
 def plan_withdrawal(
-    store: DatasetStore, context: Context, identifiers: Sequence[str], unit: str = ""
+    store: DatasetStore, context: GateContext, identifiers: Sequence[str], unit: str = ""
 ) -> WithdrawalPlan:
     """Find these people, and those who are on the list already, in all datasets. Raises as `DatasetStore` does.
 
@@ -261,7 +261,7 @@ def _mapping_effects(datasets: Sequence[_Dataset], removals: Sequence[Removal]) 
                 yield effect
 
 
-def _testnet_remains(folder: Path, context: Context) -> Iterator[str]:
+def _testnet_remains(folder: Path, context: GateContext) -> Iterator[str]:
     places = {
         "network.toml": "any schema in network.toml and genesis.json",
         "test.npz": "the global test set",
@@ -281,7 +281,7 @@ def _testnet_remains(folder: Path, context: Context) -> Iterator[str]:
 
 
 def _deleted_models(
-    store: DatasetStore, context: Context, removals: Sequence[Removal], unreached: Sequence[Unreached]
+    store: DatasetStore, context: GateContext, removals: Sequence[Removal], unreached: Sequence[Unreached]
 ) -> Iterator[tuple[str, str]]:
     names = {*(one.name for one in removals), *(one.dataset for one in unreached if one.is_blocked)}
     for key in fitted_models(store, names):
@@ -394,7 +394,7 @@ def _replace_advice(name: str) -> str:
 
 
 def _task_effects(
-    store: DatasetStore, context: Context, removals: Sequence[Removal], unreached: Sequence[Unreached]
+    store: DatasetStore, context: GateContext, removals: Sequence[Removal], unreached: Sequence[Unreached]
 ) -> Iterator[TaskEffect]:
     blocked = {one.dataset for one in unreached if one.is_blocked}
     names = {one.name for one in removals} | blocked
@@ -440,7 +440,7 @@ def _warnings(store: DatasetStore, columns: Sequence[str], may_have_cached: bool
         yield "if a former dataset had embeddings of these people, delete them with `bflnode encoder clear-cache`"
 
 
-def _unknown_tasks(store: DatasetStore, context: Context, removals: Sequence[Removal]) -> Iterator[str]:
+def _unknown_tasks(store: DatasetStore, context: GateContext, removals: Sequence[Removal]) -> Iterator[str]:
     names, known = {one.name for one in removals}, {NO_TASK.hex(), *(task.key for task in context.tasks)}
     used = {one.task for one in store.ledger.entries() if one.event in RELEASES and one.dataset in names}
     if unknown := sorted(key[:12] for key in used - known):

@@ -9,7 +9,7 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 from .consent import needed_consents
 from .risks import decisions, is_accepted, with_consents
@@ -32,7 +32,7 @@ class TaskConsentError(PolicyError):
         self.name, self.text = name, text
 
 
-def can_lift_default(store: DatasetStore, task: TaskView, entry: Entry) -> bool:
+def can_lift_default(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> bool:
     """Whether `NO_PRIVACY` can allow an output without noise: never raw samples, and only under a table's default.
 
     An inherited `required` is stored in the policy like an explicit one.
@@ -42,7 +42,7 @@ def can_lift_default(store: DatasetStore, task: TaskView, entry: Entry) -> bool:
     return summary(store.path(entry.dataset)).schema != NO_BLOB
 
 
-def check_default_lifted(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+def check_default_lifted(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> None:
     """Raise `TaskConsentError` unless the owner has lifted a table's default for this task and this data."""
     if is_accepted(store, task, entry, NO_PRIVACY):
         return

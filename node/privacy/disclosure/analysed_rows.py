@@ -12,13 +12,13 @@ from bflnode.fl.data.splitting import held_out
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Entry
+from bflnode.node.state.privacy_ledger import LedgerEntry
 from bflnode.storage.durable import is_regular_file
 
 from .requests import analysis_task
 
 
-def analysed_rows(store: DatasetStore, task: TaskView, entry: Entry) -> int:
+def analysed_rows(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> int:
     """The rows that an analysis uses of an entry's dataset; 0 if that version is gone, or the task cannot use it."""
     from bflnode.fl.sums.analyses.rows import Selection
 
@@ -37,7 +37,7 @@ def analysed_rows(store: DatasetStore, task: TaskView, entry: Entry) -> int:
     return 0
 
 
-def rows_used(store: DatasetStore, task: TaskView | None, entries: Sequence[Entry]) -> int | None:
+def rows_used(store: DatasetStore, task: TaskView | None, entries: Sequence[LedgerEntry]) -> int | None:
     """The most rows that a task has used of one dataset, from its ledger entries; None if that is not known."""
     if task is None or task.profile.has_model:
         return max(entry.rows for entry in entries) or None

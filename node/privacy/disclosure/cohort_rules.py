@@ -11,14 +11,14 @@ from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.tables.views.derivation import listed
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.table_content import empty_columns, has_rows
 from bflnode.node.privacy.datasets.used_data import used_data
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.participation import NOT_NAMED
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 from .cohorts import names_text, release_event, released_cohort, site_accounts, strangers
 from .consent import approve_command, latest_approval
@@ -31,7 +31,7 @@ _RELEASES = (Event.MODEL, Event.MASKED)
 """The steps at which a round's cohort is known."""
 
 
-def check_cohort_policy(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+def check_cohort_policy(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> None:
     """Raise `PolicyError` unless the dataset's policy allows the task's collusion threshold and its sites."""
     assert task.sums is not None, "an analysis sums vectors"
     name, policy = entry.dataset, store.policy(entry.dataset)
@@ -48,7 +48,7 @@ def check_cohort_policy(store: DatasetStore, task: TaskView, entry: Entry) -> No
         )
 
 
-def check_empty_analyses(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+def check_empty_analyses(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> None:
     """Raise `PolicyError` if a column without values, or a subset, leaves an analysis none of this site's rows.
 
     The site would count as one of the cohort and be absent from the sums, so it must give the consent of an absent one.
@@ -77,7 +77,7 @@ def check_empty_analyses(store: DatasetStore, task: TaskView, entry: Entry) -> N
         raise risk_error(store, task, entry, SITE_TOTALS, finding)
 
 
-def check_masked_sites(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
+def check_masked_sites(store: DatasetStore, context: GateContext, task: TaskView, entry: LedgerEntry) -> None:
     """Before a task's first release, raise `RiskError` if subtraction would undo the masks of this or another task.
 
     `check_site_totals` has the stricter rule for a pair of analyses.
@@ -98,7 +98,7 @@ def check_masked_sites(store: DatasetStore, context: Context, task: TaskView, en
 
 
 def masked_cohorts(
-    store: DatasetStore, context: Context, task: TaskView, entry: Entry
+    store: DatasetStore, context: GateContext, task: TaskView, entry: LedgerEntry
 ) -> Iterator[tuple[TaskView, set[str]]]:
     """The masked tasks on an entry's dataset, each with the sites that a task without noise must not leave out.
 
@@ -138,7 +138,7 @@ def masked_sums_text(masked: TaskView) -> str:
 
 
 def check_site_totals(
-    store: DatasetStore, context: Context, task: TaskView, entry: Entry, others: Sequence[TaskView]
+    store: DatasetStore, context: GateContext, task: TaskView, entry: LedgerEntry, others: Sequence[TaskView]
 ) -> None:
     """Raise `PolicyError` if the task's results, with those of other analyses, would give away a site's totals.
 
@@ -159,7 +159,7 @@ def check_site_totals(
         check_site_intercepts(store, task, entry, others)
 
 
-def analyses_without_site(store: DatasetStore, context: Context, task: TaskView) -> list[TaskView]:
+def analyses_without_site(store: DatasetStore, context: GateContext, task: TaskView) -> list[TaskView]:
     """The results without noise that other sites have produced alone, and that can be subtracted from a task's."""
     return [
         other
@@ -168,7 +168,7 @@ def analyses_without_site(store: DatasetStore, context: Context, task: TaskView)
     ]
 
 
-def newcomer_warning(store: DatasetStore, context: Context, task: TaskView) -> str:
+def newcomer_warning(store: DatasetStore, context: GateContext, task: TaskView) -> str:
     """The risk of joining sites that have run a task without this one; empty if the cohort cannot expose it."""
     assert task.sums is not None, "an analysis sums vectors"
     earlier = analyses_without_site(store, context, task)
@@ -187,7 +187,7 @@ def absent_sites(store: DatasetStore, task: TaskView, others: Sequence[TaskView]
     return earlier - own - set(map(account_text, (*task.members, *task.abstained)))
 
 
-def awaits_abstention(store: DatasetStore, context: Context, task: TaskView) -> bool:
+def awaits_abstention(store: DatasetStore, context: GateContext, task: TaskView) -> bool:
     """Whether an open task leaves this site out, and its sites refuse that without this site's consent."""
     if task.refusal != NOT_NAMED or not (task.takes_abstentions and task.profile.counts_in_pins):
         return False
@@ -230,7 +230,7 @@ def _can_be_subtracted(task: TaskView, other: TaskView) -> bool:
     return all(one.profile.needs_exact_consent and is_of_table(one.terms) for one in (task, other))
 
 
-def _check_same_sites(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> None:
+def _check_same_sites(store: DatasetStore, task: TaskView, other: TaskView, entry: LedgerEntry) -> None:
     found = list(_cohort_differences(store, task, other, entry))
     if found and not is_accepted(store, task, entry, OTHER_SITES, other):
         theirs = abstain_command(task).removeprefix("bflnode ")  # a whole command would get this site's --home
@@ -245,7 +245,7 @@ def _check_same_sites(store: DatasetStore, task: TaskView, other: TaskView, entr
         raise risk_error(store, task, entry, OTHER_SITES, finding)
 
 
-def _cohort_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Iterator[str]:
+def _cohort_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: LedgerEntry) -> Iterator[str]:
     """Until the cohort is known the registered sites stand for it, so that a refusal comes before the COMMIT."""
     pinned, cohort = released_cohort(store, other), _cohort(task, entry)
     # On earlier editions a newcomer may run a version that does not protect it.
@@ -263,7 +263,7 @@ def _cohort_differences(store: DatasetStore, task: TaskView, other: TaskView, en
         yield f"the cohort lacks {names_text(store.home, missing)}"
 
 
-def _check_newcomer(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
+def _check_newcomer(store: DatasetStore, context: GateContext, task: TaskView, entry: LedgerEntry) -> None:
     """The results of all earlier analyses can be subtracted at once, so only sites that were in none hide this one."""
     assert task.sums is not None, "an analysis sums vectors"
     cohort = _cohort(task, entry) - ({account_text(task.participant.account)} if task.participant else set())
@@ -302,5 +302,5 @@ def _sites_of(analyses: Sequence[TaskView]) -> set[str]:
     return {account_text(account) for one in analyses for account in one.pinned or one.members}
 
 
-def _cohort(task: TaskView, entry: Entry) -> set[str]:
+def _cohort(task: TaskView, entry: LedgerEntry) -> set[str]:
     return set(entry.cohort or map(account_text, task.members))

@@ -11,13 +11,13 @@ from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import used_data
 from bflnode.node.privacy.policy import Policy, PolicyError
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 _SUMMED = (Event.MASKED, Event.METRIC)
 """The releases of a masked task that name their cohort."""
 
 
-def check_masked(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+def check_masked(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> None:
     """Raise `PolicyError` if a step of a masked task could expose this site's update."""
     assert task.sums is not None, "a masked task sums vectors"
     if entry.event in _SUMMED and len(entry.cohort) < task.sums.min_cohort:
@@ -33,14 +33,14 @@ def release_event(task: TaskView) -> Event:
     return Event.MASKED if task.is_masked else Event.MODEL
 
 
-def check_single_release(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+def check_single_release(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> None:
     """Two sums of one round would differ by the updates of the sites that only one of them has."""
     for known in store.ledger.entries(task.key):
         if (known.event, known.round) == (Event.MASKED, entry.round) and known.blob != entry.blob:
             raise PolicyError(f"its update of learning round {entry.round} is released, and is never masked again")
 
 
-def check_pins(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+def check_pins(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> None:
     """Without noise, sums of different rounds can be subtracted too, so neither cohort nor data may change."""
     pinned = released_cohort(store, task)
     if entry.event in _SUMMED and pinned and pinned != set(entry.cohort):
@@ -51,7 +51,7 @@ def check_pins(store: DatasetStore, task: TaskView, entry: Entry) -> None:
         raise _changed_data(store, task, entry)
 
 
-def check_unmasked_sums(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+def check_unmasked_sums(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> None:
     """Exact sums without masks are the site's own, so two of them differ by exactly the rows that have changed."""
     released = (one for one in store.ledger.entries(task.key) if one.event is Event.MODEL and one.version)
     # A restored ledger lacks rounds, so the registration on the chain pins the data as well.
@@ -60,7 +60,7 @@ def check_unmasked_sums(store: DatasetStore, task: TaskView, entry: Entry) -> No
         raise _changed_data(store, task, entry)
 
 
-def _changed_data(store: DatasetStore, task: TaskView, entry: Entry) -> PolicyError:
+def _changed_data(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> PolicyError:
     if used_data(store, task).is_from_lost_home:
         return PolicyError(
             f"this home cannot tell whether dataset {entry.dataset} has changed since it was registered, and the "
@@ -73,7 +73,7 @@ def _changed_data(store: DatasetStore, task: TaskView, entry: Entry) -> PolicyEr
     )
 
 
-def has_registered_content(store: DatasetStore, task: TaskView, entry: Entry) -> bool:
+def has_registered_content(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> bool:
     """Whether an entry is about the data that the registration on the chain commits to."""
     if task.participant is None:
         return False
@@ -103,7 +103,7 @@ def relies_on_peers(policy: Policy, task: TaskView, cohort: Iterable[str]) -> bo
     return is_offered and bool(policy.peers) and not strangers(policy, task, cohort)
 
 
-def _full_noise_reason(store: DatasetStore, name: str, task: TaskView, cohort: Iterable[str]) -> str:
+def full_noise_reason(store: DatasetStore, name: str, task: TaskView, cohort: Iterable[str]) -> str:
     """Why a dataset's policy declines the task's offer of shared noise, and how to allow it; empty otherwise."""
     policy, sums, cohort = store.policy(name), task.sums, tuple(cohort)
     if sums is None or not sums.shares_noise or relies_on_peers(policy, task, cohort):

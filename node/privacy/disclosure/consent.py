@@ -14,7 +14,7 @@ from bflnode.node.privacy.budget_text import SITE_FIGURES
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import Policy, PolicyError
-from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
 
 from .filters import check_small_filters, filter_texts
 from .requests import Request, request_of
@@ -84,7 +84,7 @@ NAMED_CONSENTS: Mapping[str, NamedConsent] = MappingProxyType(
 """The gate, `task approve --allow`, the query and the audit report all read this table."""
 
 
-def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+def check_consent(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> None:
     """Raise `PolicyError` unless the owner has consented to the exact sums of this task.
 
     Consent is checked first, so that the reason of a site that has not been asked never depends on its data.
@@ -113,7 +113,7 @@ def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
     check_small_filters(store, task, entry)
 
 
-def check_unmasked_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+def check_unmasked_consent(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> None:
     """Raise `PolicyError` if a site would join exact sums without masks unasked, also in a founding task."""
     consent = NAMED_CONSENTS[UNMASKED_SUMS]
     if not consent.is_needed(task, Request()) or task.takes_part or is_already_approved(store, task, entry):
@@ -123,7 +123,7 @@ def check_unmasked_consent(store: DatasetStore, task: TaskView, entry: Entry) ->
         raise PolicyError(f"{consent.risk}, which needs its own consent: run `{command}`")
 
 
-def check_metrics_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+def check_metrics_consent(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> None:
     """Raise `PolicyError` if a task pools test metrics without the owner's consent, also if it is a founding task."""
     if selection_of(task.terms) is None:
         if entry.event is Event.METRIC:
@@ -138,7 +138,7 @@ def check_metrics_consent(store: DatasetStore, task: TaskView, entry: Entry) -> 
         raise PolicyError(f"{' and '.join(lacking)}, which needs your consent: run `{command}`")
 
 
-def check_training_filters(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+def check_training_filters(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> None:
     """Raise `PolicyError` if a task trains without noise on a filtered view that the owner has not approved."""
     if task.is_founding or not (filters := filter_texts(store, task, entry.dataset)):
         return
@@ -181,7 +181,7 @@ def approve_command(task: TaskView) -> str:
     return f"bflnode task approve {task.key[:12]} --exact"
 
 
-def latest_approval(store: DatasetStore, task: TaskView, entry: Entry) -> Entry | None:
+def latest_approval(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> LedgerEntry | None:
     """The owner's latest consent to this task for this dataset, unless a rejection followed it."""
     return next((known for known in decisions(store, task, entry) if known.is_exact), None)
 

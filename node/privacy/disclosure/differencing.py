@@ -38,10 +38,10 @@ from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.site_counts.isolation import isolating_analyses
 from bflnode.fl.tables.views.derivation import listed
 from bflnode.node.privacy.accounting.budget import last_registration
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import PIN, Entry, Event
+from bflnode.node.state.privacy_ledger import PIN, Event, LedgerEntry
 
 from .cohorts import released_cohort
 from .exact import has_row_sets, is_evaluation, other_analyses
@@ -96,7 +96,7 @@ _STEP = TypeAdapter(_Step)
 
 
 def with_overlaps(
-    rules: SiteRules, store: DatasetStore, context: Context, task: TaskView, *, entry: Entry, state: bytes
+    rules: SiteRules, store: DatasetStore, context: GateContext, task: TaskView, *, entry: LedgerEntry, state: bytes
 ) -> SiteRules:
     """Apply the rules on row sets to a round: object to small filters, and take the leverage rule's next step.
 
@@ -142,7 +142,7 @@ def with_overlaps(
 
 
 def warnings(
-    store: DatasetStore, context: Context, task: TaskView, entry: Entry, *, has_override: bool = False
+    store: DatasetStore, context: GateContext, task: TaskView, entry: LedgerEntry, *, has_override: bool = False
 ) -> list[str]:
     """The people whom a task would isolate, for the owner to read before approving it. Raises `PolicyError`.
 
@@ -169,7 +169,7 @@ def warnings(
     return found
 
 
-def check_empty_cells(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
+def check_empty_cells(store: DatasetStore, context: GateContext, task: TaskView, entry: LedgerEntry) -> None:
     """Raise `RiskError` if empty cells set a few people apart.
 
     An approved or registered task is not checked again: it is for a later task to be compared with it.
@@ -197,7 +197,7 @@ def _has_statistics(task: TaskView) -> bool:
 class _Check:
     """The leverage rule for one task at this site."""
 
-    def __init__(self, store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
+    def __init__(self, store: DatasetStore, context: GateContext, task: TaskView, entry: LedgerEntry) -> None:
         self._store, self._context, self._task, self._entry = store, context, task, entry
         self.min_cell = store.policy(entry.dataset).min_cell
         others = filter(_has_statistics, other_analyses(store, context, task, entry.budget))
@@ -441,12 +441,12 @@ class _Check:
                 name = "" if binding is None else binding.dataset
                 footprint = ((PIN, save_pin(self._store.home, pin)),)
                 self._store.ledger.append(
-                    Entry(event=Event.ROW_SETS, task=other.key, dataset=name, footprint=footprint)
+                    LedgerEntry(event=Event.ROW_SETS, task=other.key, dataset=name, footprint=footprint)
                 )
 
     def _record(self, name: str, step: _Step) -> None:
         footprint = ((name, _STEP.dump_json(step).decode()),)
-        entry = Entry(event=Event.ROW_SETS, task=self._task.key, dataset=self._entry.dataset, footprint=footprint)
+        entry = LedgerEntry(event=Event.ROW_SETS, task=self._task.key, dataset=self._entry.dataset, footprint=footprint)
         self._store.ledger.append(replace(entry, note=name))
 
 

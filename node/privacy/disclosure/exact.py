@@ -24,13 +24,13 @@ from bflnode.fl.sums.analyses.differencing.pins import OTHER_TIMES
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.node.data.datasets import MAX_REMEMBERED, OTHER_SCHEMA, summary
 from bflnode.node.privacy.accounting.budget import last_registration
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.sent_data import sent_without_noise
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.datasets.used_data import used_data
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import PIN, Entry, Event
+from bflnode.node.state.privacy_ledger import PIN, Event, LedgerEntry
 from bflnode.node.workers.sum_jobs import sum_task
 
 from .analysed_rows import analysed_rows
@@ -63,7 +63,7 @@ _WITHDRAWAL = (
 )
 
 
-def check_history(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
+def check_history(store: DatasetStore, context: GateContext, task: TaskView, entry: LedgerEntry) -> None:
     """Raise `PolicyError` if a task's exact figures and an earlier output without noise would differ in a few rows."""
     if task.profile.counts_in_pins:
         footprint_of(store, task, entry.dataset)
@@ -83,7 +83,7 @@ def check_history(store: DatasetStore, context: Context, task: TaskView, entry: 
                 raise risk_error(store, task, entry, risk, finding)
 
 
-def noiseless_tasks(store: DatasetStore, context: Context, task: TaskView, budget: str) -> Iterator[TaskView]:
+def noiseless_tasks(store: DatasetStore, context: GateContext, task: TaskView, budget: str) -> Iterator[TaskView]:
     """The other tasks that have got output without noise from a budget's datasets, or still may.
 
     A task whose dataset is not known counts for all budgets.
@@ -100,12 +100,12 @@ def noiseless_tasks(store: DatasetStore, context: Context, task: TaskView, budge
             yield other
 
 
-def other_analyses(store: DatasetStore, context: Context, task: TaskView, budget: str) -> Iterator[TaskView]:
+def other_analyses(store: DatasetStore, context: GateContext, task: TaskView, budget: str) -> Iterator[TaskView]:
     """The analyses and boosted trees among `noiseless_tasks`."""
     return (other for other in noiseless_tasks(store, context, task, budget) if other.profile.counts_in_pins)
 
 
-def with_footprint(store: DatasetStore, task: TaskView, registration: Entry) -> Entry:
+def with_footprint(store: DatasetStore, task: TaskView, registration: LedgerEntry) -> LedgerEntry:
     """A registration's entry, with the footprint that later tasks are checked against if it has exact sums."""
     rows = 0 if task.profile.has_model else analysed_rows(store, task, registration)
     footprint = tuple(footprint_of(store, task, registration.dataset).items()) if task.profile.counts_in_pins else ()
@@ -158,7 +158,7 @@ def _needs_same_data(task: TaskView, other: TaskView) -> bool:
     return is_first_version or is_evaluation(task) == is_evaluation(other)
 
 
-def _repeats_metric(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> bool:
+def _repeats_metric(store: DatasetStore, task: TaskView, other: TaskView, entry: LedgerEntry) -> bool:
     """Whether both tasks score supplied weights, at least one with `select`. `_differences` has two analyses."""
     if not (_scores_supplied_weights(other) and _scores_supplied_weights(task)):
         return False
@@ -188,7 +188,7 @@ def _has_scored(evaluation: TaskView) -> bool:
     return evaluation.is_open or evaluation.status is None or evaluation.round > counting_rounds
 
 
-def _changes(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Sequence[str]:
+def _changes(store: DatasetStore, task: TaskView, other: TaskView, entry: LedgerEntry) -> Sequence[str]:
     """The evidence that another task has used nearly the same data, as clauses for a message."""
     if _has_pin(task) and _has_pin(other):
         from .row_pins import common_row_changes
@@ -250,7 +250,7 @@ def _footprint(path: Path, _version: str, specification: TaskSpecification, term
 
 
 def _differences(
-    store: DatasetStore, task: TaskView, others: Sequence[TaskView], entry: Entry
+    store: DatasetStore, task: TaskView, others: Sequence[TaskView], entry: LedgerEntry
 ) -> Iterator[tuple[TaskView, Sequence[str]]]:
     """For other analyses, why the pair counts as differencing, as clauses for a message."""
     if not task.profile.counts_in_pins:
@@ -276,7 +276,7 @@ def _differences(
                 yield other, (_unknown_change(store, other),)
 
 
-def _footprint_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Sequence[str]:
+def _footprint_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: LedgerEntry) -> Sequence[str]:
     from bflnode.fl.sums.analyses.footprint import conflicts
 
     registration = last_registration(store.ledger.entries(other.key))

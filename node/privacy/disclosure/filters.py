@@ -18,7 +18,7 @@ from bflnode.node.data.datasets import MAX_REMEMBERED
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Entry
+from bflnode.node.state.privacy_ledger import LedgerEntry
 
 from .requests import Request, RequestedAnalysis, request_of
 from .risks import SMALL_FILTER, decisions, is_accepted, risk_error
@@ -59,12 +59,12 @@ def small_filters(store: DatasetStore, task: TaskView, name: str) -> dict[str, s
     return found
 
 
-def filter_objections(store: DatasetStore, task: TaskView, entry: Entry) -> dict[str, str]:
+def filter_objections(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> dict[str, str]:
     """The `small_filters` whose risk the owner has not accepted."""
     return {} if is_accepted(store, task, entry, SMALL_FILTER) else small_filters(store, task, entry.dataset)
 
 
-def check_small_filters(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+def check_small_filters(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> None:
     """Raise `PolicyError` for a small filter that the site cannot object to, or that the owner has not seen."""
     if is_accepted(store, task, entry, SMALL_FILTER):
         return

@@ -11,7 +11,7 @@ from types import MappingProxyType
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 CHANGED_DATA = "changed-data"
 REPEATED_QUERY = "repeated-query"
@@ -44,7 +44,7 @@ DIFFERENCING_RISKS = frozenset(RISKS) - {SMALL_FILTER}
 """The risks that `task approve --allow-differencing` accepts at once."""
 
 PAIR_RISKS = DIFFERENCING_RISKS - {EMPTY_CELLS}
-"""The risks that an approval accepts only for the tasks so far, which it lists in `Entry.overrides`."""
+"""The risks that an approval accepts only for the tasks so far, which it lists in `LedgerEntry.overrides`."""
 
 METRICS_CONSENTS = ("site-metrics", "pooled-metrics")
 """The consents that `task approve --share-metrics` stands for."""
@@ -63,7 +63,7 @@ class RiskError(PolicyError):
         self.risk, self.finding = risk, finding
 
 
-def risk_error(store: DatasetStore, task: TaskView, entry: Entry, risk: str, finding: str) -> RiskError:
+def risk_error(store: DatasetStore, task: TaskView, entry: LedgerEntry, risk: str, finding: str) -> RiskError:
     """The refusal for a risk. A new approval replaces the last, so the advised command repeats its consents."""
     approval = _approval(store, task, entry) or entry
     command = f"bflnode task approve {task.key[:12]}" + " --exact" * task.profile.needs_exact_consent
@@ -76,14 +76,16 @@ def with_consents(command: str, names: Iterable[str]) -> str:
     return " ".join((command, *("--share-metrics" if one in METRICS_CONSENTS else f"--allow {one}" for one in names)))
 
 
-def accepted_risks(approval: Entry) -> frozenset[str]:
+def accepted_risks(approval: LedgerEntry) -> frozenset[str]:
     """The risks that a ledger entry accepts. Version 0.3.0 recorded the override only by the tasks that it covered."""
     named = frozenset(approval.consents)
     has_all = approval.allows_differencing or (approval.overrides and not named & DIFFERENCING_RISKS)
     return named | DIFFERENCING_RISKS if has_all else named
 
 
-def is_accepted(store: DatasetStore, task: TaskView, entry: Entry, risk: str, other: TaskView | None = None) -> bool:
+def is_accepted(
+    store: DatasetStore, task: TaskView, entry: LedgerEntry, risk: str, other: TaskView | None = None
+) -> bool:
     """Whether the owner has accepted a risk for this data. For a pair of tasks, the approval of either counts."""
     approval = _approval(store, task, entry)
     is_named = approval is not None and approval.has_data_of(entry) and risk in accepted_risks(approval)
@@ -95,7 +97,7 @@ def is_accepted(store: DatasetStore, task: TaskView, entry: Entry, risk: str, ot
     return any(task.key in one.overrides and risk in accepted_risks(one) for one in theirs)
 
 
-def is_already_approved(store: DatasetStore, task: TaskView, entry: Entry) -> bool:
+def is_already_approved(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> bool:
     """Whether an entry follows a recorded approval or registration of the same data, and is no new approval itself.
 
     A check that asks this applies once. So a decision stays valid that was made before the check existed.
@@ -105,7 +107,7 @@ def is_already_approved(store: DatasetStore, task: TaskView, entry: Entry) -> bo
     return not entry.is_exact and any(is_decided)
 
 
-def decisions(store: DatasetStore, task: TaskView, entry: Entry) -> Iterator[Entry]:
+def decisions(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> Iterator[LedgerEntry]:
     """An entry, then the task's entries for the same dataset since its last rejection, newest first."""
     for known in (entry, *reversed(store.ledger.entries(task.key))):
         if known.event is Event.REJECTED:
@@ -114,5 +116,5 @@ def decisions(store: DatasetStore, task: TaskView, entry: Entry) -> Iterator[Ent
             yield known
 
 
-def _approval(store: DatasetStore, task: TaskView, entry: Entry) -> Entry | None:
+def _approval(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> LedgerEntry | None:
     return next((known for known in decisions(store, task, entry) if known.is_exact or known.consents), None)

@@ -11,7 +11,7 @@ from bflnode.fl.tables.schemas.columns import comparable
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 from .cohorts import released_cohort
 from .requests import RequestedAnalysis, request_of
@@ -20,7 +20,7 @@ from .risks import SITE_MEANS, is_accepted, risk_error
 _FIX = 'ask for site_effects = "none" in the linear model'
 
 
-def check_site_intercepts(store: DatasetStore, task: TaskView, entry: Entry, others: Sequence[TaskView]) -> None:
+def check_site_intercepts(store: DatasetStore, task: TaskView, entry: LedgerEntry, others: Sequence[TaskView]) -> None:
     """Raise `PolicyError` if too few sites would release both kinds of squares, within a plan or across tasks."""
     assert task.sums is not None, "an analysis sums vectors"
     needed = task.sums.min_cohort + 1

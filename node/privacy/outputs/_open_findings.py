@@ -17,10 +17,10 @@ from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.state._round_findings import LABELS, SUMS_COUNTS, SUMS_NOISE, SUMS_NORM
 from bflnode.node.state._site_findings import Severity, SiteFinding, predicate, stored_findings
-from bflnode.node.state.privacy_ledger import Entry, Event, bound_dataset
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry, bound_dataset
 from bflnode.storage.errors import StorageError
 
-from .label_warnings import _DATASET_PREFIX, active_warnings, remedy_text
+from .label_warnings import DATASET_PREFIX, active_warnings, remedy_text
 
 NODE_FAULTS = frozenset({SUMS_NORM, SUMS_NOISE, SUMS_COUNTS})
 """The kinds of private finding that no data can cause. Every other kind about the own site concerns its data."""
@@ -57,7 +57,7 @@ def finding_warnings(store: DatasetStore, name: str) -> list[str]:
     latest = list({one.kind: one for one in open_findings(store, name)}.values()) if name else []
     if not latest:
         return []
-    prefix = _DATASET_PREFIX.format(name)
+    prefix = DATASET_PREFIX.format(name)
     texts = (
         f"In task {short(one.task.hex())}, {one.text.removeprefix(prefix).removesuffix(one.forecast)}" for one in latest
     )
@@ -91,7 +91,7 @@ def _private_findings(store: DatasetStore, name: str) -> Iterator[OpenFinding]:
                 yield OpenFinding(finding.kind, task, finding.round, text)
 
 
-def _version_in_round(entries: Sequence[Entry], number: int) -> str:
+def _version_in_round(entries: Sequence[LedgerEntry], number: int) -> str:
     """The dataset version behind a task's update in a round. The data can change while a task runs."""
     updates = [one for one in entries if one.event is Event.MODEL and one.round <= number]
     registrations = [one for one in entries if one.event is Event.REGISTRATION]

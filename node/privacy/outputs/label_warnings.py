@@ -22,7 +22,7 @@ from bflnode.storage.errors import StorageError, disk_errors
 
 from ._image_advice import POLARITY_ADVICE, holds_images
 
-_DATASET_PREFIX = "in dataset {}, "  # starts a stored warning's text
+DATASET_PREFIX = "in dataset {}, "  # starts a stored warning's text
 
 UNPAID_RISK = ", so its updates can be left out unpaid"
 LATER_UNPAID_RISK = f", so from round {FIRST_EXCLUSION_ROUND} it can go unpaid, unless it is in one of several groups"

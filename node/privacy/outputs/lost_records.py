@@ -10,7 +10,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import load_former_use
 from bflnode.node.privacy.datasets.used_data import predates_ledger
-from bflnode.node.state.privacy_ledger import Approval, Event, Ledger
+from bflnode.node.state.privacy_ledger import Approval, Event, PrivacyLedger
 from bflnode.node.state.served_task import has_stopped_training, was_cancelled
 from bflnode.node.task_profile import profile_of
 
@@ -43,7 +43,7 @@ def lost_approval(state: StateReader, account: AccountId, home: Home, served: Ta
     The chain shows that this member took part, but not whether its owner or automatic approval decided so. Such a task
     is therefore never served by default.
     """
-    ledger, keys = Ledger(home.privacy_ledger), (*lineage(state, account), *removed_keys(home))
+    ledger, keys = PrivacyLedger(home.privacy_ledger), (*lineage(state, account), *removed_keys(home))
     for task in reversed(all_tasks(state)):
         if served is not None and task.number <= served.number:
             return None

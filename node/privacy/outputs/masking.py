@@ -29,13 +29,13 @@ from bflnode.fl.sums.ring import Words
 from bflnode.fl.sums.site_vector import parse_statistic, update_words
 from bflnode.node.clock import now_ms
 from bflnode.node.privacy.accounting.budget import round_cost
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
-from bflnode.node.privacy.disclosure.cohorts import _full_noise_reason, relies_on_peers
+from bflnode.node.privacy.disclosure.cohorts import full_noise_reason, relies_on_peers
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import update_share
 from bflnode.node.privacy.held import HeldFiles
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 from bflnode.storage.blob_files import read_pieces
 from bflnode.storage.durable import is_present
 from bflnode.storage.errors import disk_errors
@@ -45,7 +45,7 @@ from .masks import KEY_BYTES, masked, public_key, view_of
 MIN_COST = 1e-30
 """Stands in for a privacy loss of 0, which an absurd registered count gives; its noise does not fit into the ring."""
 
-_ENTRY = TypeAdapter(Entry)
+_ENTRY = TypeAdapter(LedgerEntry)
 
 _log = logging.getLogger(__name__)
 
@@ -64,14 +64,14 @@ class MaskingClient:
         self._account = account
         self._logged_reasons = set[tuple[str, str]]()
 
-    def has_update(self, context: Context, task: TaskView, number: int) -> bool:
+    def has_update(self, context: GateContext, task: TaskView, number: int) -> bool:
         """Whether an earlier attempt has left the round's update. Today's policy still applies to it."""
         entry = self._held_entry(task, number)
         if entry is not None:
             self._gate.check(context, task, replace(entry, cost=0.0 if task.is_private else None))
         return entry is not None
 
-    def hold(self, context: Context, task: TaskView, entry: Entry, statistic: Path) -> None:
+    def hold(self, context: GateContext, task: TaskView, entry: LedgerEntry, statistic: Path) -> None:
         """Charge the planned entry, and keep a held file as the round's update."""
         self._gate.release(context, task, entry)
         self.held.move(statistic, self._update_path(task, entry))
@@ -92,14 +92,14 @@ class MaskingClient:
         """The secret key of an attempt; empty once it is deleted."""
         return self.held.read(self._path(slot, ".key"))
 
-    def mask(self, context: Context, task: TaskView, duty: MaskUpdate) -> BlobId:
+    def mask(self, context: GateContext, task: TaskView, duty: MaskUpdate) -> BlobId:
         """The id of the masked update, which stays held."""
         entry = self._masked_entry(self._path(duty.slot, ".json")) or self._mask_anew(context, task, duty)
         self.held.delete(self._path(duty.slot, ".key"))
         self._gate.check(context, task, entry)
         return BlobId(bytes.fromhex(entry.blob))
 
-    def release(self, context: Context, task: TaskView, duty: ReleaseUpdate) -> Path:
+    def release(self, context: GateContext, task: TaskView, duty: ReleaseUpdate) -> Path:
         """The held file of the masked update whose id is final, for the blob store."""
         for path in self.held.find(duty.task, duty.number, ".json"):
             entry = self._masked_entry(path)
@@ -112,7 +112,7 @@ class MaskingClient:
                 return file
         raise DropoutError(f"the masked update of learning round {duty.number} is not in this home any more")
 
-    def _mask_anew(self, context: Context, task: TaskView, duty: MaskUpdate) -> Entry:
+    def _mask_anew(self, context: GateContext, task: TaskView, duty: MaskUpdate) -> LedgerEntry:
         slot, own = duty.slot, next(member for member in duty.cohort if member.account == self._account)
         secret, held = self.held.read(self._path(slot, ".key")), self._held_entry(task, slot.number)
         if held is None or len(secret) != KEY_BYTES or public_key(secret) != own.key:
@@ -138,8 +138,8 @@ class MaskingClient:
         with disk_errors(path, "reading a held file"), path.open("rb") as file:
             yield from update_words(file, weight)
 
-    def _noise(self, task: TaskView, duty: MaskUpdate, entry: Entry) -> tuple[float, float]:
-        """The variance to add, and `Entry.shared_cost`. A model from DP-SGD has its noise already."""
+    def _noise(self, task: TaskView, duty: MaskUpdate, entry: LedgerEntry) -> tuple[float, float]:
+        """The variance to add, and `LedgerEntry.shared_cost`. A model from DP-SGD has its noise already."""
         sums = task.sums
         assert sums is not None, "a masked task sums vectors"
         if not task.is_private or sums.method is Method.MEAN:
@@ -151,7 +151,7 @@ class MaskingClient:
         largest = max(member.samples for member in duty.cohort)  # has the smallest delta
         common = 1 / max(share * task.cost(largest).models * task.share([entry.round]), MIN_COST)
         relies = relies_on_peers(self._gate.store.policy(entry.dataset), task, entry.cohort)
-        reason = _full_noise_reason(self._gate.store, entry.dataset, task, entry.cohort)
+        reason = full_noise_reason(self._gate.store, entry.dataset, task, entry.cohort)
         if reason and (task.key, reason) not in self._logged_reasons:
             self._logged_reasons.add((task.key, reason))
             _log.warning(
@@ -160,7 +160,7 @@ class MaskingClient:
         variance = variance_share(1 / cost, common, len(duty.cohort) - sums.colluders, relies_on_peers=relies)
         return variance, max(0.0, 1 / variance - cost) if relies else 0.0
 
-    def _held_entry(self, task: TaskView, number: int) -> Entry | None:
+    def _held_entry(self, task: TaskView, number: int) -> LedgerEntry | None:
         """The charge of the round's held update, unless a new registration or a withdrawal has followed it."""
         for entry in reversed(self._gate.ledger.entries(task.key)):
             if (entry.event, entry.round) == (Event.MODEL, number):
@@ -170,13 +170,13 @@ class MaskingClient:
                 break
         return None
 
-    def _masked_entry(self, path: Path) -> Entry | None:
+    def _masked_entry(self, path: Path) -> LedgerEntry | None:
         try:
             return _ENTRY.validate_json(self.held.read(path)) if is_present(path.with_suffix(".masked")) else None
         except ValidationError:
             return None
 
-    def _update_path(self, task: TaskView, entry: Entry) -> Path:
+    def _update_path(self, task: TaskView, entry: LedgerEntry) -> Path:
         return self.held.path(task.id, entry.round, f"{entry.version[:16]}.update")
 
     def _path(self, slot: Slot, suffix: str) -> Path:

@@ -27,12 +27,12 @@ from bflnode.fl.dp.accounting import noise_from
 from bflnode.fl.scoring.site_metric import metric_bound
 from bflnode.node.data.datasets import MAX_REMEMBERED, summary
 from bflnode.node.privacy.accounting.budget import last_registration, round_cost
-from bflnode.node.privacy.context import Context, TaskView
-from bflnode.node.privacy.gate import Gate, Plan
+from bflnode.node.privacy.context import GateContext, TaskView
+from bflnode.node.privacy.gate import Gate, ReleasePlan
 from bflnode.node.privacy.guarantee import METRIC_SHARE
 from bflnode.node.privacy.held import HeldFiles
 from bflnode.node.privacy.policy import Policy
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 from .masks import KEY_BYTES, masked_report, public_key, view_of
 
@@ -42,7 +42,7 @@ MIN_TEST_SAMPLES = 20
 PRIVATE_METRICS = ("accuracy", "loss")
 """The means of a bounded value per row, which noise can protect."""
 
-_ENTRY = TypeAdapter(Entry)
+_ENTRY = TypeAdapter(LedgerEntry)
 
 
 class NoReportError(Exception):
@@ -53,7 +53,7 @@ class NoReportError(Exception):
 class ReportPlan:
     """The gate's plan for a report, and the privacy loss mu² that has been paid for it; 0 without noise."""
 
-    plan: Plan
+    plan: ReleasePlan
     cost: float = 0.0
 
 
@@ -90,7 +90,7 @@ class Reporter:
         """The report of this round that the gate has released; empty if there is none."""
         return self._held.read(self._held.path(slot.task, slot.number, "report"))
 
-    def plan(self, context: Context, task: TaskView, slot: Slot) -> ReportPlan:
+    def plan(self, context: GateContext, task: TaskView, slot: Slot) -> ReportPlan:
         """Prepare a new report on the dataset that is registered for the task."""
         entries, selection = self._gate.ledger.entries(task.key), selection_of(task.terms)
         registration = last_registration(entries)
@@ -111,7 +111,7 @@ class Reporter:
             raise NoReportError("it did not train in the round before, whose privacy budget pays for the report")
         return ReportPlan(plan, METRIC_SHARE * charged)
 
-    def submit(self, context: Context, task: TaskView, planned: ReportPlan, samples: int, value: float) -> None:
+    def submit(self, context: GateContext, task: TaskView, planned: ReportPlan, samples: int, value: float) -> None:
         """Release a measurement as the round's report, or hold it until its cohort is known."""
         entry, selection = planned.plan.entry, selection_of(task.terms)
         assert selection is not None, "a report has been planned"
@@ -142,7 +142,7 @@ class Reporter:
         else:
             self._release(context, task, entry, report)
 
-    def mask(self, context: Context, task: TaskView, duty: MaskUpdate, secret: bytes) -> bytes:
+    def mask(self, context: GateContext, task: TaskView, duty: MaskUpdate, secret: bytes) -> bytes:
         """Release the held report with masks for the duty's cohort; empty if there is none for this attempt."""
         slot, own = duty.slot, next(member for member in duty.cohort if member.account == self._account)
         if slot.attempt:
@@ -156,6 +156,6 @@ class Reporter:
             self._release(context, task, entry, report)
         return self.stored(slot)
 
-    def _release(self, context: Context, task: TaskView, entry: Entry, report: Report) -> None:
+    def _release(self, context: GateContext, task: TaskView, entry: LedgerEntry, report: Report) -> None:
         self._gate.release(context, task, entry)
         self._held.write(self._held.path(task.id, entry.round, "report"), report.to_bytes())

@@ -24,7 +24,7 @@ from bflnode.node.config.home import KEY_MODE, Home
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
 from bflnode.node.privacy.held import ensure_folder
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 from bflnode.node.workers.job_files import remove_results, repeat_result
 from bflnode.storage.durable import is_regular_file, write_durably
 from bflnode.storage.errors import disk_errors
@@ -66,9 +66,9 @@ class PendingPersonalisation:
     generators: str
 
     @property
-    def entry(self) -> Entry:
+    def entry(self) -> LedgerEntry:
         """Names the dataset for `check_withdrawals`."""
-        return Entry(event=Event.MODEL, dataset=self.dataset, version=self.version)
+        return LedgerEntry(event=Event.MODEL, dataset=self.dataset, version=self.version)
 
 
 _RECORD = TypeAdapter(PendingPersonalisation)

@@ -15,7 +15,7 @@ from bflnode.fl.data.splitting import all_records
 from bflnode.fl.dp.people import People
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.people import Holder, Match, datasets_text
 from bflnode.node.privacy.datasets.published_samples import SAMPLES
 from bflnode.node.privacy.datasets.rebuilt_home import ON_HOLD, is_on_hold
@@ -25,7 +25,7 @@ from bflnode.node.privacy.datasets.withdrawal import has_withdrawn_people
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import PolicyError, load_policies
-from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event
+from bflnode.node.state.privacy_ledger import RELEASES, Event, LedgerEntry
 
 from .supplied_files import SuppliedFiles, SuppliedModel
 
@@ -144,7 +144,7 @@ def _holds_all(holder: Holder, people: People) -> bool:
     return shared_records(people.records, holder.people.records) >= len(all_records(people.shard))
 
 
-def check_files(gate: Gate, context: Context, task: TaskView, files: Iterable[SiteFile]) -> None:
+def check_files(gate: Gate, context: GateContext, task: TaskView, files: Iterable[SiteFile]) -> None:
     """Raise `PolicyError` unless the gate would release all these files with a task."""
     for file in files:
         try:
@@ -153,7 +153,7 @@ def check_files(gate: Gate, context: Context, task: TaskView, files: Iterable[Si
             raise PolicyError(f"{file.text}, and {error}. To keep it at this site, {file.remedy}") from error
 
 
-def release_files(gate: Gate, context: Context, task: TaskView, files: Sequence[SiteFile]) -> None:
+def release_files(gate: Gate, context: GateContext, task: TaskView, files: Sequence[SiteFile]) -> None:
     """Record the files as outputs of their datasets, or raise `PolicyError` and record none."""
     check_files(gate, context, task, files)
     recorded = {(one.dataset, one.blob, one.note) for one in gate.ledger.entries(task.key)}
@@ -162,7 +162,7 @@ def release_files(gate: Gate, context: Context, task: TaskView, files: Sequence[
             gate.release(context, task, entry)
 
 
-def _check_file(gate: Gate, context: Context, task: TaskView, file: SiteFile) -> None:
+def _check_file(gate: Gate, context: GateContext, task: TaskView, file: SiteFile) -> None:
     if is_on_hold(gate.store.home):
         raise PolicyError(ON_HOLD)
     if file.has_withdrawn_people:
@@ -182,8 +182,8 @@ def _may_hold_withdrawn(store: DatasetStore, file: SiteFile) -> bool:
     return any(not one.rows or {*one.rows, *one.unreached} & set(file.datasets) for one in later)
 
 
-def _entries(store: DatasetStore, file: SiteFile) -> Iterator[Entry]:
+def _entries(store: DatasetStore, file: SiteFile) -> Iterator[LedgerEntry]:
     """They name no dataset version, which other checks would take for the data that the task computes on."""
     for name in file.datasets:
         budget = store.policy(name).budget
-        yield Entry(event=Event.PUBLISHED, dataset=name, budget=budget, cost=None, blob=file.blob, note=file.kind)
+        yield LedgerEntry(event=Event.PUBLISHED, dataset=name, budget=budget, cost=None, blob=file.blob, note=file.kind)

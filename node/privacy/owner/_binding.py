@@ -8,7 +8,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.views.derivation import NotDerivableError
 from bflnode.node.api._dataset_choice import FIRST_ALLOWED, NAMED, ONLY_ALLOWED, TASK_NAME, ChoiceFacts
 from bflnode.node.formatting import short
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.views import SchemaMissingError
 from bflnode.node.privacy.gate import Gate
@@ -59,7 +59,7 @@ class DatasetChoice:
 
 
 def choose_dataset(
-    gate: Gate, context: Context, task: TaskView, dataset: str = "", *, found: Mapping[str, str] | None = None
+    gate: Gate, context: GateContext, task: TaskView, dataset: str = "", *, found: Mapping[str, str] | None = None
 ) -> DatasetChoice:
     """The dataset for a task. The first rule that applies decides, even if the gate then refuses its dataset.
 
@@ -103,7 +103,7 @@ def choose_dataset(
 
 def require_usable(
     gate: Gate,
-    context: Context,
+    context: GateContext,
     task: TaskView,
     choice: DatasetChoice,
     consent: Consent = Consent.NONE,
@@ -121,7 +121,7 @@ def require_usable(
     return choice
 
 
-def refusal_of(gate: Gate, context: Context, task: TaskView, choice: DatasetChoice) -> str:
+def refusal_of(gate: Gate, context: GateContext, task: TaskView, choice: DatasetChoice) -> str:
     """Why the gate would refuse an approval without consents, also for a fixed dataset; empty if it would not."""
     if not choice.is_fixed:
         return choice.refusal
@@ -135,7 +135,7 @@ def refusal_of(gate: Gate, context: Context, task: TaskView, choice: DatasetChoi
 
 
 def candidates_with_all_consents(
-    gate: Gate, context: Context, task: TaskView, *, asks_owner: bool = False
+    gate: Gate, context: GateContext, task: TaskView, *, asks_owner: bool = False
 ) -> dict[str, str]:
     """As `candidates`, for an owner who accepts every risk of the task; `asks_owner` is as in `task_risks`."""
     found = candidates(gate, context, task)
@@ -170,7 +170,7 @@ def _fixed(facts: ChoiceFacts) -> DatasetChoice:
     return DatasetChoice(facts["dataset"], facts["reason"], tuple(facts["others"]), is_fixed=True)
 
 
-def _series_choice(gate: Gate, context: Context, task: TaskView) -> ChoiceFacts | None:
+def _series_choice(gate: Gate, context: GateContext, task: TaskView) -> ChoiceFacts | None:
     """The choice for the latest bound predecessor of a repeating task, if the owner named its dataset."""
     successor = task.id
     for earlier in reversed(context.tasks):

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from bflnode.fl.data.overlap import shared_units
 from bflnode.node.data.datasets import summary
 from bflnode.node.formatting import listed, short
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets._lost_exports import LostExport, persons_obstacle, used_elsewhere
 from bflnode.node.privacy.datasets.store import DatasetStore, budget_name
 
@@ -25,7 +25,7 @@ def left_out_warning(store: DatasetStore, name: str, persons: int) -> str:
     return text
 
 
-def budget_warnings(store: DatasetStore, context: Context, name: str) -> Iterator[str]:
+def budget_warnings(store: DatasetStore, context: GateContext, name: str) -> Iterator[str]:
     """The reasons why tasks cannot use a stored dataset, now or once another budget has used its persons."""
     yield from filter(None, [persons_obstacle(store, context, name)])
     budget = store.policy(name).budget

@@ -9,13 +9,13 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.accounting.budget import last_registration
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.state._round_findings import GROWTH_REMEDY
 from bflnode.node.state.privacy_ledger import Event
 
 
-def growth_warnings(gate: Gate, context: Context, name: str) -> Iterator[str]:
+def growth_warnings(gate: Gate, context: GateContext, name: str) -> Iterator[str]:
     """After an import: the open tasks that may now leave this site out.
 
     The bound holds for any data only up to `max_persons`. Similar rows come close to it, so there is no margin.

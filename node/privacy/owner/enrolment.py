@@ -27,7 +27,7 @@ from bflnode.node.data.datasets import data_commitment, summary, uniform_histogr
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.formatting import short
 from bflnode.node.privacy.accounting.budget import balance, last_registration, models_cost, unrecorded_count_cost
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets._image_sources import image_sources
 from bflnode.node.privacy.datasets.table_content import with_view_digest
 from bflnode.node.privacy.datasets.task_form import task_form
@@ -40,7 +40,7 @@ from bflnode.node.privacy.guarantee import has_fixed_delta, is_of_table
 from bflnode.node.privacy.policy import PolicyError, load_policies
 from bflnode.node.privacy.preparation import manifest_model, missing_dataset_text
 from bflnode.node.state.actors import current_actor
-from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
 from bflnode.node.task_profile import describes_module
 
 
@@ -54,7 +54,7 @@ class Consent(IntEnum):
 
 
 def candidates(
-    gate: Gate, context: Context, task: TaskView, consent: Consent = Consent.NONE, *, named: Sequence[str] = ()
+    gate: Gate, context: GateContext, task: TaskView, consent: Consent = Consent.NONE, *, named: Sequence[str] = ()
 ) -> dict[str, str]:
     """The datasets that fit a task, each with the reason why it may not be used, or an empty text."""
     found = {}
@@ -66,7 +66,7 @@ def candidates(
 
 
 def gate_refusal(
-    gate: Gate, context: Context, task: TaskView, name: str, consent: Consent, *, named: Sequence[str]
+    gate: Gate, context: GateContext, task: TaskView, name: str, consent: Consent, *, named: Sequence[str]
 ) -> str:
     """Why the gate would refuse an approval for a dataset; empty if it would not."""
     try:
@@ -77,13 +77,13 @@ def gate_refusal(
 
 
 def usable_datasets(
-    gate: Gate, context: Context, task: TaskView, consent: Consent = Consent.NONE, *, named: Sequence[str] = ()
+    gate: Gate, context: GateContext, task: TaskView, consent: Consent = Consent.NONE, *, named: Sequence[str] = ()
 ) -> list[str]:
     """The datasets that fit a task and whose policy and budget allow it; raises with the reasons if there is none."""
     found = candidates(gate, context, task, consent, named=named)
     usable = [name for name, reason in found.items() if not reason]
     if not found and (plain_manifest_id(task.terms) != NO_BLOB or _further_classes_advice(gate, task)):
-        raise DatasetError(_advice_to_prepare(gate, task))
+        raise DatasetError(advice_to_prepare(gate, task))
     if not usable:
         try:
             gate.store.fitting(task.specification, task.terms)  # explains why nothing fits
@@ -93,7 +93,7 @@ def usable_datasets(
     return usable
 
 
-def _advice_to_prepare(gate: Gate, task: TaskView) -> str:
+def advice_to_prepare(gate: Gate, task: TaskView) -> str:
     """`missing_dataset_text`, with the shorter way if an approval can embed images that the home has imported."""
     if advice := _further_classes_advice(gate, task):
         return advice
@@ -124,13 +124,13 @@ def _further_classes_advice(gate: Gate, task: TaskView) -> str:
 
 def approval_entry(
     gate: Gate,
-    context: Context,
+    context: GateContext,
     task: TaskView,
     name: str,
     consent: Consent = Consent.NONE,
     *,
     named: Sequence[str] = (),
-) -> Entry:
+) -> LedgerEntry:
     """The entry that approves a task for a dataset and reserves its cost.
 
     Others see whether a node takes part, so the cost is estimated from published counts alone. `named` lists the
@@ -159,13 +159,13 @@ def approval_entry(
 
 def approve(
     gate: Gate,
-    context: Context,
+    context: GateContext,
     task: TaskView,
     name: str,
     consent: Consent = Consent.NONE,
     *,
     named: Sequence[str] = (),
-    reviewed: Entry | None = None,
+    reviewed: LedgerEntry | None = None,
     note: str = "",
 ) -> None:
     """Approve a task for a dataset; the running node then registers. A task that has lost its binding resumes.
@@ -186,7 +186,7 @@ def approve(
     if (
         task.takes_part and not task.profile.needs_exact_consent
     ):  # which has no reservation, and resumes once it has the consent
-        _resume(gate, context, task, name, Approval.MANUAL, named)
+        resume_registration(gate, context, task, name, Approval.MANUAL, named)
     gate.release(context, task, replace(entry, event=Event.APPROVED, note=note))
 
 
@@ -196,7 +196,7 @@ def prepare_dataset(gate: Gate, task: TaskView, name: str) -> None:
         gate.store.for_task(name, task.specification, task.terms)
 
 
-def _has_reviewed_data(gate: Gate, entry: Entry, reviewed: Entry) -> bool:
+def _has_reviewed_data(gate: Gate, entry: LedgerEntry, reviewed: LedgerEntry) -> bool:
     """Whether a dataset has the reviewed records.
 
     A private task's registration gives the file the keyed split, and so another version. Every other change of the file
@@ -233,12 +233,12 @@ def reject(gate: Gate, task: TaskView, reason: str) -> None:
     with gate.ledger.locked():
         binding = gate.ledger.binding(task.key)
         dataset = "" if binding is None else binding.dataset
-        gate.ledger.append(Entry(event=Event.REJECTED, task=task.key, dataset=dataset, note=reason))
+        gate.ledger.append(LedgerEntry(event=Event.REJECTED, task=task.key, dataset=dataset, note=reason))
 
 
 def register(
     gate: Gate,
-    context: Context,
+    context: GateContext,
     task: TaskView,
     name: str,
     approval: Approval,
@@ -338,7 +338,8 @@ def _levelled(histogram: tuple[int, ...]) -> tuple[int, ...]:
     return tuple(next(shares) if count else 0 for count in histogram)
 
 
-def _bound_name(gate: Gate, task: TaskView, old_salt: Callable[[], Hash]) -> str:
+def bound_name(gate: Gate, task: TaskView, old_salt: Callable[[], Hash]) -> str:
+    """The name of the dataset that a task is bound to; raises `PolicyError` if it cannot serve the task."""
     binding = gate.ledger.binding(task.key)
     if gate.ledger.decision(task.key) is Event.REJECTED:
         raise PolicyError(f"the owner has rejected it: leave it with `bflnode task leave {short(task.key)}`")
@@ -386,8 +387,8 @@ def _recover_name(gate: Gate, task: TaskView, old_salt: Callable[[], Hash]) -> s
     return next((name for name in store.names() if data_commitment(store.path(name), salt) == commitment), "")
 
 
-def _resume(
-    gate: Gate, context: Context, task: TaskView, name: str, approval: Approval, named: Sequence[str] = ()
+def resume_registration(
+    gate: Gate, context: GateContext, task: TaskView, name: str, approval: Approval, named: Sequence[str] = ()
 ) -> None:
     """Record a registration that is on the chain already."""
     assert task.participant is not None, "only a registered task resumes"
@@ -395,7 +396,7 @@ def _resume(
     gate.release(context, task, _within_limit(gate, context, task, entry, entry.cost or 0.0))
 
 
-def _registration_entry(gate: Gate, task: TaskView, name: str, count: int, approval: Approval) -> Entry:
+def _registration_entry(gate: Gate, task: TaskView, name: str, count: int, approval: Approval) -> LedgerEntry:
     if summary(gate.store.path(name)).is_table:
         entry = gate.task_data(Event.REGISTRATION, task, name).entry
     else:
@@ -417,7 +418,7 @@ def _registered_count(gate: Gate, task: TaskView, name: str) -> int:
     return registration.count if registration is not None and registration.dataset == name else 0
 
 
-def _within_limit(gate: Gate, context: Context, task: TaskView, entry: Entry, counting: float) -> Entry:
+def _within_limit(gate: Gate, context: GateContext, task: TaskView, entry: LedgerEntry, counting: float) -> LedgerEntry:
     """Lower a reservation, and so add noise, where only the cost of counts would exceed the limit.
 
     Owners set the limit to exactly the epsilon of their founding task, or of tasks before edition 4, and neither

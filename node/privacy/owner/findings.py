@@ -13,13 +13,13 @@ from bflnode.fl.tables.values.table import name_key
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.testnet_file import has_seeded_division
 from bflnode.node.data.datasets import summary
-from bflnode.node.privacy.context import NO_TASK, Context
+from bflnode.node.privacy.context import NO_TASK, GateContext
 from bflnode.node.privacy.datasets.people import Holder, Match
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.state.privacy_ledger import RELEASES, Event
 
-from .inheritance import Gap, Relatives
+from .inheritance import Gap, RelatedDatasets
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,11 +39,11 @@ class Finding:
     advice: str
 
 
-def findings(gate: Gate, context: Context, recipe_tasks: Collection[str] = ()) -> list[Finding]:
+def findings(gate: Gate, context: GateContext, recipe_tasks: Collection[str] = ()) -> list[Finding]:
     """All findings; `recipe_tasks` are ids of further recipe tasks that the context lacks. Raises as `Gate` does."""
     recipes = dict.fromkeys((*(task.key for task in context.tasks if task.profile.needs_code_approval), *recipe_tasks))
     return [
-        *(_weaker_policy(gate, gap) for gap in Relatives(gate, context).gaps()),
+        *(_weaker_policy(gate, gap) for gap in RelatedDatasets(gate, context).gaps()),
         *(finding for key in recipes for finding in _public_seeds(gate, context, key)),
         *_changed_data(gate, context),
         *(finding for name in gate.store.names() for finding in changed_unit(gate, name)),
@@ -107,7 +107,7 @@ def _weaker_policy(gate: Gate, gap: Gap) -> Finding:
     return Finding("weaker-policy", gap.name, tasks, text, f"unless you intend that, {gap.advice}")
 
 
-def _public_seeds(gate: Gate, context: Context, key: str) -> Iterator[Finding]:
+def _public_seeds(gate: Gate, context: GateContext, key: str) -> Iterator[Finding]:
     """An entry without a base model was not written by the training, but after the loss of the ledger."""
     models = (one for one in gate.ledger.entries(key) if one.event is Event.MODEL and one.base)
     rounds = [one for one in models if one.note != SECRET_SEEDS]
@@ -125,7 +125,7 @@ def _public_seeds(gate: Gate, context: Context, key: str) -> Iterator[Finding]:
         )
 
 
-def _changed_data(gate: Gate, context: Context) -> Iterator[Finding]:
+def _changed_data(gate: Gate, context: GateContext) -> Iterator[Finding]:
     for task in context.tasks:
         sums = [one for one in gate.ledger.entries(task.key) if one.event is Event.MODEL and one.version]
         is_readable = task.profile.colluders is None

@@ -16,7 +16,7 @@ from bflnode.fl.dp.people import People
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tables.views.derivation import listed
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets._lost_exports import used_elsewhere
 from bflnode.node.privacy.datasets.people import Holder, Match, datasets_text
 from bflnode.node.privacy.datasets.store import budget_name
@@ -82,10 +82,10 @@ class Gap:
     advice: str
 
 
-class Relatives:
+class RelatedDatasets:
     """The datasets of a home, removed ones included, as sources of restrictions. Methods raise as `Gate` does."""
 
-    def __init__(self, gate: Gate, context: Context) -> None:
+    def __init__(self, gate: Gate, context: GateContext) -> None:
         self._gate, self._context, self._store = gate, context, gate.store
 
     @cached_property

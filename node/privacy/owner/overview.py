@@ -21,11 +21,11 @@ from bflnode.node.privacy.accounting.budget import (
     shared_cost,
     tasks_without_noise,
 )
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import load_former_use, needs_new_approval
 from bflnode.node.privacy.disclosure.cohort_rules import abstain_command, awaits_abstention, check_masked_sites
 from bflnode.node.privacy.disclosure.cohorts import (
-    _full_noise_reason,
+    full_noise_reason,
     member_names,
     released_cohort,
     relies_on_peers,
@@ -39,13 +39,13 @@ from bflnode.node.privacy.guarantee import epsilon_asked, unconditional_epsilon
 from bflnode.node.privacy.policy import load_policies
 from bflnode.node.privacy.preparation import manifest_model
 from bflnode.node.state.participation import awaited_approval
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 from ._binding import choose_dataset, fits, refusal_of
-from .enrolment import _advice_to_prepare, approval_entry, candidates
+from .enrolment import advice_to_prepare, approval_entry, candidates
 
 
-def privacy_status(gate: Gate, context: Context) -> chain_types.PrivacyStatus:
+def privacy_status(gate: Gate, context: GateContext) -> chain_types.PrivacyStatus:
     """The privacy part of a node's status. A damaged ledger or policy file is reported in it."""
     status: chain_types.PrivacyStatus = {
         "approval": "automatic" if context.is_automatic else "manual",
@@ -67,7 +67,7 @@ def privacy_status(gate: Gate, context: Context) -> chain_types.PrivacyStatus:
     return status
 
 
-def budget_json(gate: Gate, context: Context, budget: str) -> chain_types.PrivacyBudget:
+def budget_json(gate: Gate, context: GateContext, budget: str) -> chain_types.PrivacyBudget:
     """One budget. `left_epsilon` is at the delta of a new task, and rounded down so that such a task is accepted."""
     found = balance(gate.store, context, budget)
     left = epsilon_at(found.left, delta_for(found.count, is_fixed=context.has_fixed_delta))
@@ -108,7 +108,7 @@ def shared_noise_json(
     return {"members": members, "colluders": min(thresholds), "unconditional_epsilon": epsilon_at(spent, delta)}
 
 
-def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]:
+def pending_tasks(gate: Gate, context: GateContext) -> list[chain_types.PendingTask]:
     """Open tasks that wait for the owner: for a decision, consent to a recipe or to exact sums, or a dataset."""
     if not context.is_client:
         return []
@@ -142,7 +142,7 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
                 if is_ready and choice.others:
                     pending[-1]["dataset_choice"] = choice.facts
             elif not name and (needs_decision or needs_consent or has_manifest or not profile.has_model):
-                pending.append(offer(gate, context, task, "", _advice_to_prepare(gate, task)))
+                pending.append(offer(gate, context, task, "", advice_to_prepare(gate, task)))
     return pending
 
 
@@ -172,7 +172,7 @@ def _has_filters(gate: Gate, task: TaskView) -> bool:
     return False
 
 
-def _may_expose_site(gate: Gate, context: Context, task: TaskView) -> bool:
+def _may_expose_site(gate: Gate, context: GateContext, task: TaskView) -> bool:
     """Whether a task that trains without noise needs a named risk because of its sites."""
     if task.is_private or task.profile.needs_exact_consent or task.participant is not None:
         return False
@@ -188,13 +188,13 @@ def _may_expose_site(gate: Gate, context: Context, task: TaskView) -> bool:
     return False
 
 
-def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str = "") -> chain_types.PendingTask:
+def offer(gate: Gate, context: GateContext, task: TaskView, name: str, obstacle: str = "") -> chain_types.PendingTask:
     """The privacy cost and the pay of taking part in a task with a dataset; without a name, with a new one."""
     if name:
         entry = approval_entry(gate, context, task, name)
     else:
         whole = task.cost(0).models + task.cost(0).count if task.is_private else 0.0
-        entry = Entry(event=Event.APPROVED, task=task.key, reserved=whole)
+        entry = LedgerEntry(event=Event.APPROVED, task=task.key, reserved=whole)
     model = manifest_model(gate.store.home, task)
     after = balance(gate.store, context, entry.budget, entry)
     if task.takes_part:  # the entry that resumes a task omits the cost of the count, which stays spent
@@ -230,7 +230,7 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
     if task.terms is not None and profile.colluders is not None:
         policy = gate.store.policy(name)
         answer["members"] = member_names(gate.store.home, map(account_text, task.members))
-        if reason := _full_noise_reason(gate.store, name, task, map(account_text, task.members)):
+        if reason := full_noise_reason(gate.store, name, task, map(account_text, task.members)):
             answer["full_noise"] = reason
         if relies_on_peers(policy, task, ()):
             peers = set(policy.peers) - {account_text(gate.store.home.load_account())}

@@ -18,7 +18,7 @@ from bflnode.fl.sums.site_counts.rows import analysis_rows, people_text, trainin
 from bflnode.fl.tables.schemas.columns import TargetClass, text_of
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.query_types import Query, QueryPart, QueryRisk
-from bflnode.node.privacy.context import NO_TASK, Context, TaskView
+from bflnode.node.privacy.context import NO_TASK, GateContext, TaskView
 from bflnode.node.privacy.datasets.new_splits import split_warning
 from bflnode.node.privacy.disclosure.cohort_rules import newcomer_warning
 from bflnode.node.privacy.disclosure.cohorts import member_names
@@ -32,7 +32,7 @@ from bflnode.node.privacy.disclosure.site_intercepts import site_intercept_warni
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import is_of_table, site_sums_text
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Entry
+from bflnode.node.state.privacy_ledger import LedgerEntry
 from bflnode.node.workers.sum_jobs import sum_task
 
 from ._binding import choose_dataset
@@ -42,7 +42,7 @@ from .risk_list import EXACT, Risk, task_risks
 
 def task_query(
     gate: Gate,
-    context: Context,
+    context: GateContext,
     task: TaskView,
     dataset: str = "",
     consent: Consent = Consent.NONE,
@@ -114,7 +114,7 @@ def founding_parts(genesis: Genesis, schema: bytes, plan: bytes) -> list[QueryPa
     return [_analysis_part(one) for one in request.analyses]
 
 
-def _likely_dataset(gate: Gate, context: Context, task: TaskView, named: list[str]) -> str:
+def _likely_dataset(gate: Gate, context: GateContext, task: TaskView, named: list[str]) -> str:
     found = candidates(gate, context, task, Consent.EXACT, named=named)
     name = choose_dataset(gate, context, task, found=found).dataset
     return name if name in gate.store.names() else ""
@@ -153,7 +153,7 @@ def risk_json(risk: Risk) -> QueryRisk:
 
 
 def _add_verdict(
-    query: Query, gate: Gate, context: Context, task: TaskView, consent: Consent, named: Sequence[str]
+    query: Query, gate: Gate, context: GateContext, task: TaskView, consent: Consent, named: Sequence[str]
 ) -> None:
     """Add the risks and the warnings that involve other tasks, and raise the gate's refusal of a plain approval."""
     name, risks = query["dataset"], list[Risk]()
@@ -172,7 +172,7 @@ def _add_verdict(
         gate.check(context, task, approval_entry(gate, context, task, name, Consent.EXACT, named=[*query["consents"]]))
 
 
-def _analysis_warnings(gate: Gate, context: Context, task: TaskView, approval: Entry) -> list[str]:
+def _analysis_warnings(gate: Gate, context: GateContext, task: TaskView, approval: LedgerEntry) -> list[str]:
     store = gate.store
     found = [objection_warning(*one) for one in filter_objections(store, task, approval).items()]
     found += filter(None, [newcomer_warning(store, context, task)])

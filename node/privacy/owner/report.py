@@ -21,7 +21,7 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.accounting.budget import last_registration, missing_rounds, recovered_cost, unrecorded_cost
 from bflnode.node.privacy.budget_text import MECHANISM
 from bflnode.node.privacy.checks import policy_obstacle
-from bflnode.node.privacy.context import NO_TASK, Context, TaskView
+from bflnode.node.privacy.context import NO_TASK, GateContext, TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import rebuilt_notes
 from bflnode.node.privacy.datasets.sent_data import sent_without_noise
 from bflnode.node.privacy.datasets.withdrawal_checks import lost_list_text
@@ -31,7 +31,7 @@ from bflnode.node.privacy.disclosure.cohorts import release_event, released_coho
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import epsilon_asked, task_delta
 from bflnode.node.state._dataset_choices import recorded_choice
-from bflnode.node.state.privacy_ledger import _WITHDRAWAL_NOTE, ACTIONS, RELEASES, Entry, Event
+from bflnode.node.state.privacy_ledger import ACTIONS, RELEASES, WITHDRAWAL_NOTE, Event, LedgerEntry
 
 from .findings import findings
 from .overview import budget_json, shared_noise_json
@@ -48,7 +48,7 @@ _UPPER_BOUND = (
 )
 
 
-def signed_report(gate: Gate, context: Context, key: AccountKey, chain_id: ChainId) -> Json:
+def signed_report(gate: Gate, context: GateContext, key: AccountKey, chain_id: ChainId) -> Json:
     """The report on all datasets, removed ones included, with its signature."""
     entries = gate.ledger.entries()
     uses = _uses(gate, context, entries)
@@ -75,11 +75,11 @@ def signed_report(gate: Gate, context: Context, key: AccountKey, chain_id: Chain
     return {"report": report, "signature": key.sign(KIND, chain_id, _payload(report)).hex()}
 
 
-def recorded_actions(gate: Gate, context: Context) -> list[Json]:
+def recorded_actions(gate: Gate, context: GateContext) -> list[Json]:
     """The actions of people, oldest first. `actor` is None for those that an earlier version recorded."""
     actions: list[Json] = []
     for entry in gate.ledger.entries():
-        is_withdrawal = (entry.event, entry.note) == (Event.ADDED, _WITHDRAWAL_NOTE)  # the list has its own record
+        is_withdrawal = (entry.event, entry.note) == (Event.ADDED, WITHDRAWAL_NOTE)  # the list has its own record
         if (entry.event in ACTIONS or entry.actor) and not is_withdrawal:
             task = context.task(entry.task)
             consents = [*["exact"] * entry.is_exact, *entry.consents, *["differencing"] * entry.allows_differencing]
@@ -112,7 +112,7 @@ def is_genuine(document: Any) -> bool:
         return False
 
 
-def policy_json(gate: Gate, context: Context, name: str) -> Json:
+def policy_json(gate: Gate, context: GateContext, name: str) -> Json:
     """A dataset's policy with the default resolved; `requires_privacy` is None if the dataset is gone or damaged."""
     policy = gate.store.policy(name)
     try:
@@ -141,9 +141,9 @@ def _payload(report: Json) -> bytes:
     return encode((sha256(json.dumps(report, sort_keys=True, separators=(",", ":")).encode()).digest(),))
 
 
-def _uses(gate: Gate, context: Context, entries: Sequence[Entry]) -> list[Json]:
+def _uses(gate: Gate, context: GateContext, entries: Sequence[LedgerEntry]) -> list[Json]:
     """One summary per task and dataset, also for registrations that only the chain knows."""
-    groups: dict[tuple[str, str, bool], list[Entry]] = {}
+    groups: dict[tuple[str, str, bool], list[LedgerEntry]] = {}
     for entry in (one for one in entries if one.event is not Event.ROW_SETS):
         # A task that is still unattributed is listed below, with its whole cost.
         if entry.task and (entry.event is not Event.RECOVERED or last_registration(gate.ledger.entries(entry.task))):
@@ -157,12 +157,14 @@ def _uses(gate: Gate, context: Context, entries: Sequence[Entry]) -> list[Json]:
             name, _ = gate.store.recognise(task.id, task.participant.data_commitment) or ("", "")
             cost = unrecorded_cost(task, entries, gate.store) if task.is_private else None
             count = task.participant.samples
-            entry = Entry(event=Event.REGISTRATION, time_ms=0, task=task.key, dataset=name, cost=cost, count=count)
+            entry = LedgerEntry(
+                event=Event.REGISTRATION, time_ms=0, task=task.key, dataset=name, cost=cost, count=count
+            )
             uses.append(_use(gate, task, [entry]))
     return uses
 
 
-def _published_files(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
+def _published_files(gate: Gate, task: TaskView | None, entries: Sequence[LedgerEntry]) -> Json:
     """A requester's files are a use of their own, so that they do not hide the epsilon of its part in the task."""
     use = _use(gate, None, entries) | {"published_files": [entry.note for entry in entries]}
     if task is None:
@@ -170,7 +172,7 @@ def _published_files(gate: Gate, task: TaskView | None, entries: Sequence[Entry]
     return use | {"name": task.specification.name, "requester": account_text(task.requester)}
 
 
-def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
+def _use(gate: Gate, task: TaskView | None, entries: Sequence[LedgerEntry]) -> Json:
     first, times = entries[0], [entry.time_ms for entry in entries if entry.time_ms]
     cost = sum(entry.cost or 0.0 for entry in entries)
     sent = Event.MODEL if task is None else release_event(task)
@@ -221,7 +223,7 @@ def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
     }
 
 
-def _lacks_records(task: TaskView, entries: Sequence[Entry]) -> bool:
+def _lacks_records(task: TaskView, entries: Sequence[LedgerEntry]) -> bool:
     """Whether part of a task's use is known only from the chain, as after the loss or restore of a home."""
     if task.participant is None:
         return False

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from bflnode.node.privacy.budget_text import SITE_FIGURES
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.disclosure._task_consents import CODE, NO_PRIVACY, TASK_CONSENTS, TaskConsentError
 from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, masked_cohorts, newcomer_warning
 from bflnode.node.privacy.disclosure.cohorts import names_text
@@ -30,7 +30,7 @@ from bflnode.node.privacy.disclosure.risks import (
 )
 from bflnode.node.privacy.disclosure.site_intercepts import has_intercept_pair
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.state.privacy_ledger import Entry
+from bflnode.node.state.privacy_ledger import LedgerEntry
 
 from .enrolment import Consent, approval_entry
 
@@ -56,7 +56,7 @@ class Risk:
         return {EXACT: "--exact", CODE: "--recipe FOLDER"}.get(self.name) or with_consents("", [self.name]).strip()
 
 
-def task_risks(gate: Gate, context: Context, task: TaskView, name: str, *, asks_owner: bool = False) -> list[Risk]:
+def task_risks(gate: Gate, context: GateContext, task: TaskView, name: str, *, asks_owner: bool = False) -> list[Risk]:
     """The risks of a task for a dataset, required ones first. Raises `PolicyError` if no consent allows the task.
 
     With `asks_owner`, a person decides on each one. Only then does the list include lifting a table's default privacy
@@ -86,7 +86,7 @@ def task_risks(gate: Gate, context: Context, task: TaskView, name: str, *, asks_
     return [exact] * task.profile.needs_exact_consent + sorted(risks.values(), key=lambda one: one.name != NO_PRIVACY)
 
 
-def absence_warnings(gate: Gate, context: Context, task: TaskView, name: str) -> list[str]:
+def absence_warnings(gate: Gate, context: GateContext, task: TaskView, name: str) -> list[str]:
     """An override also decides for the sites that are left out, so it names them."""
     if not task.profile.counts_in_pins:
         return []
@@ -99,7 +99,9 @@ def absence_warnings(gate: Gate, context: Context, task: TaskView, name: str) ->
     ]
 
 
-def _optional_risks(gate: Gate, context: Context, task: TaskView, entry: Entry) -> Iterator[tuple[str, list[str]]]:
+def _optional_risks(
+    gate: Gate, context: GateContext, task: TaskView, entry: LedgerEntry
+) -> Iterator[tuple[str, list[str]]]:
     """The safeguards that act only after the approval, once the sites or the pooled sums are known."""
     if task.is_private:
         return
@@ -115,7 +117,7 @@ def _optional_risks(gate: Gate, context: Context, task: TaskView, entry: Entry) 
         yield SITE_MEANS, []
 
 
-def _row_risks(gate: Gate, context: Context, task: TaskView, entry: Entry) -> Iterator[tuple[str, list[str]]]:
+def _row_risks(gate: Gate, context: GateContext, task: TaskView, entry: LedgerEntry) -> Iterator[tuple[str, list[str]]]:
     store, name = gate.store, entry.dataset
     others = list(other_analyses(store, context, task, entry.budget))
     if small := small_filters(store, task, name):

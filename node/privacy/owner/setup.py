@@ -17,14 +17,14 @@ from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Training, change_settings, load_configuration
 from bflnode.node.data.datasets import summary
-from bflnode.node.privacy.context import NO_TASK, Context, ContextReader, TaskView
+from bflnode.node.privacy.context import NO_TASK, ContextReader, GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.consent import needed_consents
 from bflnode.node.privacy.disclosure.filters import small_filters
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
 from bflnode.storage.errors import disk_errors
 
 from .enrolment import Consent, approval_entry, approve, candidates
@@ -33,11 +33,11 @@ from .risk_list import EXACT, task_risks
 _log = logging.getLogger(__name__)
 
 
-def founding_context(founding: TaskPublish) -> Context:
+def founding_context(founding: TaskPublish) -> GateContext:
     """The gate's context before there is a genesis, in which the first dataset may serve the founding task."""
     terms = terms_in_force(founding.terms, rules_of(LATEST_EDITION))
     task, limit = TaskView(NO_TASK, founding.specification, terms, is_founding=True), limit_agreed(terms)
-    return Context(tasks=(task,), limit=Training().epsilon if limit is None else limit)
+    return GateContext(tasks=(task,), limit=Training().epsilon if limit is None else limit)
 
 
 def member_rows(home: Home, founding: TaskPublish) -> int:
@@ -46,11 +46,11 @@ def member_rows(home: Home, founding: TaskPublish) -> int:
     if not task.profile.publishes_count:
         return 1  # says only that the site has data
     if task.is_private:
-        return round(gate.release_count(Context(), task, FIRST) / (1 - TEST_SHARE))
+        return round(gate.release_count(GateContext(), task, FIRST) / (1 - TEST_SHARE))
     plan = gate.task_data(Event.COUNT, task, FIRST)
     entry = plan.entry
     rows = max(1, entry.rows + summary(plan.path).tests)  # the size of a folder dataset is unknown, and 0 means no data
-    gate.release(Context(), task, replace(entry, cost=None, count=rows))
+    gate.release(GateContext(), task, replace(entry, cost=None, count=rows))
     return rows
 
 
@@ -101,7 +101,7 @@ def set_approval(home: Home, approval: Approval) -> None:
         change_settings(home, {"tasks": {"automatic": approval is Approval.AUTOMATIC}})
     ledger = DatasetStore(home).ledger
     with ledger.locked():
-        ledger.append(Entry(event=Event.MODE, note=approval.value))
+        ledger.append(LedgerEntry(event=Event.MODE, note=approval.value))
 
 
 def approve_founding_tasks(home: Home, genesis: Genesis) -> None:
@@ -119,6 +119,6 @@ def approve_founding_tasks(home: Home, genesis: Genesis) -> None:
             approve(gate, context, task, FIRST)
 
 
-def genesis_context(home: Home, genesis: Genesis) -> Context:
+def genesis_context(home: Home, genesis: Genesis) -> GateContext:
     """The gate's context before the first block."""
     return ContextReader(genesis, home.load_account()).read(genesis_state(genesis), load_configuration(home))

@@ -19,7 +19,7 @@ from bflnode.node.api.site_model_types import LOCAL_ONLY, NextStep
 from bflnode.node.api.site_scores import common_next_step, commonest_step, scored_metrics
 from bflnode.node.config.home import HomeError, expanded
 from bflnode.node.formatting import listed
-from bflnode.node.founding.sites import NETWORK_FILE, Wish, stated_settings
+from bflnode.node.founding.sites import NETWORK_FILE, SiteNetworkOptions, stated_settings
 from bflnode.node.state.next_step import MIN_TREE_SITES, has_levelled_off
 from bflnode.node.tasks.task_file import AUTO, flatten, nest
 from bflnode.node.testnets._advised_model import (
@@ -215,7 +215,7 @@ def _shares_noise(report: Json) -> bool:
 
 
 def _filed_settings(options: TestnetOptions) -> dict[str, Any]:
-    return flatten(stated_settings(expanded(options.sites), Wish())) if options.sites else {}
+    return flatten(stated_settings(expanded(options.sites), SiteNetworkOptions())) if options.sites else {}
 
 
 def _boosting_cause(names: list[str]) -> str:

@@ -15,7 +15,7 @@ from bflnode.node.task_profile import can_scale_sums
 from bflnode.node.tasks._default_model import with_table_model
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import with_default_participants
-from bflnode.node.tasks.sums import _method_of
+from bflnode.node.tasks.sums import method_of
 from bflnode.node.tasks.task_file import flatten, nest
 from bflnode.node.tasks.venues import TRIAL
 from bflnode.node.testnets.faulty_nodes import unscalable_text
@@ -104,7 +104,7 @@ def settings_conflict(settings: Mapping[str, Any], sites: int, faulty: int = 0) 
         return str(error)
     if not faulty or resolved.trains_locally:
         return ""
-    if not can_scale_sums(_method_of(resolved), is_private=bool(resolved.epsilon), shares_noise=resolved.shared_noise):
+    if not can_scale_sums(method_of(resolved), is_private=bool(resolved.epsilon), shares_noise=resolved.shared_noise):
         return unscalable_text(grows_trees=resolved.grows_trees, shares_noise=resolved.shared_noise)
     return ""
 

@@ -26,7 +26,7 @@ from bflnode.fl.tables.sites import common_schema
 from bflnode.fl.tables.values.table import Column, Table
 from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.node.data.datasets import IMAGES, TABLE
-from bflnode.node.founding.sites import Site, Wish, draft_options, model_settings
+from bflnode.node.founding.sites import Site, SiteNetworkOptions, draft_options, model_settings
 from bflnode.node.tasks.roles import with_task_schema
 from bflnode.node.testnets.task import flag_spelling
 
@@ -39,7 +39,7 @@ MIN_TEXT_SHARE = 0.1
 """A text column needs a value in this proportion of the rows with an outcome, since an encoder skips the others."""
 
 
-def read_facts(datasets: Sequence[Site], sites: int, wish: Wish, progress: Progress) -> DataFacts:
+def read_facts(datasets: Sequence[Site], sites: int, wish: SiteNetworkOptions, progress: Progress) -> DataFacts:
     """The facts about one dataset for all sites, or one for each.
 
     `wish.settings` must include the sites' network file and any schema file.
@@ -69,14 +69,14 @@ def _without_warnings() -> Iterator[None]:
         logger.setLevel(level)
 
 
-def _image_sides(dataset: Site, wish: Wish) -> list[int]:
+def _image_sides(dataset: Site, wish: SiteNetworkOptions) -> list[int]:
     listing = list_images(dataset.path, None, dataset.source_with(wish).labels)
     spread = listing.entries[:: max(1, len(listing.entries) // SAMPLED_IMAGES)]
     with closing(ImageReader(replace(listing, entries=spread), None).images()) as images:
         return [max(one.pixels.shape[1:]) for one in islice(images, SAMPLED_IMAGES) if one.pixels is not None]
 
 
-def _table_facts(datasets: Sequence[Site], sites: int, wish: Wish, progress: Progress) -> DataFacts:
+def _table_facts(datasets: Sequence[Site], sites: int, wish: SiteNetworkOptions, progress: Progress) -> DataFacts:
     settings = model_settings({**wish.settings, "architecture": TREES, "encoder": "", "text": "", "target": ""})
     reading = TableOptions(unit=wish.unit, schema=settings.columns)
     if settings.columns is not None:
@@ -122,7 +122,7 @@ def _filled_rows(column: Column) -> int:
     return int((distinct(column)[1] != NOTHING).sum())
 
 
-def _task_schema(stated: Schema, wish: Wish) -> Schema | None:
+def _task_schema(stated: Schema, wish: SiteNetworkOptions) -> Schema | None:
     """A data dictionary gets its target from the options."""
     if not stated.is_dictionary:
         return stated
@@ -148,7 +148,7 @@ def _text_columns(table: Table, target: str, draft: DraftOptions) -> tuple[str, 
     return tuple(sorted(lengths, key=lambda name: -lengths[name]))
 
 
-def _sole_texts(table: Table, wish: Wish, draft: DraftOptions, failure: DatasetError) -> tuple[str, ...]:
+def _sole_texts(table: Table, wish: SiteNetworkOptions, draft: DraftOptions, failure: DatasetError) -> tuple[str, ...]:
     """The text columns of a table whose draft has failed. Raises `DatasetError` unless an encoder is the remedy."""
     if not (table.has(wish.target) and (texts := _text_columns(table, wish.target, draft))):
         raise failure

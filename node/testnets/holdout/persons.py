@@ -19,13 +19,13 @@ from bflnode.fl.tables.values.table import Table
 from bflnode.node.data.datasets import TABLE
 from bflnode.node.founding.introducing import founders_data, learnt_first
 from bflnode.node.founding.network_file import Agreement
-from bflnode.node.founding.sites import Site, Wish
+from bflnode.node.founding.sites import Site, SiteNetworkOptions
 
 
 def read_with_persons(
     agreement: Agreement,
     site: Site,
-    wish: Wish,
+    wish: SiteNetworkOptions,
     progress: Progress,
     *,
     is_one_of_several: bool = False,

@@ -11,7 +11,7 @@ from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext, S
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.rounds._sum_bounds import judge_sums
-from bflnode.consensus.rounds.screening import judge
+from bflnode.consensus.rounds.screening import screen_updates
 from bflnode.fl.sums._screen import measure
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.methods import engine_for
@@ -81,6 +81,6 @@ def median_clip(_folder: object = None) -> Iterator[bytes]:
             sites = [SiteContext(position, one, NO_BLOB) for position, one in enumerate(samples)]
             sites[0] = replace(sites[0], sketch=sketch, is_opposed=True, is_confirmed=True)
             context = ScreenContext(tuple(sites), 40 * case, screens_mistakes=True, clips_near_median=True)
-            updates = judge(context, norms, [5000] * count, (), [sketch] * count)
+            updates = screen_updates(context, norms, [5000] * count, (), [sketch] * count)
             found.append(repr([(one.limit, one.maximum) for one in updates]).encode() + _verdicts(updates))
         yield b"".join(found)

@@ -18,7 +18,7 @@ import numpy as np
 
 from bflnode.consensus.chain.screen_records import ScreenContext
 from bflnode.consensus.chain.selection_terms import Report, SelectionTerms
-from bflnode.consensus.chain.specification import Combination, Weighting
+from bflnode.consensus.chain.specification import AggregationFunctionId, Weighting
 from bflnode.consensus.rounds.clustering import centroids, cluster, matrix_from_triangle
 from bflnode.fl.aggregate.optimiser import SECOND, Step
 from bflnode.fl.aggregate.prototypes import serialize_samples
@@ -358,7 +358,7 @@ def clustering(_folder: Path) -> Iterator[bytes]:
 
 def selection(_folder: Path) -> Iterator[bytes]:
     """Pooled metrics and the best round, from two sites' reports of either sign that leave remainders."""
-    for combination, is_maximised in ((Combination.MEAN, True), (Combination.MEDIAN, False)):
+    for combination, is_maximised in ((AggregationFunctionId.MEAN, True), (AggregationFunctionId.MEDIAN, False)):
         harness = network(edition=5)
         harness.registers = False
         terms = replace(TERMS, selection=SelectionTerms("loss", is_maximised, 0, trains=True))

@@ -7,7 +7,7 @@ from itertools import product
 from pathlib import Path
 from unittest.mock import patch
 
-from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.rounds.cluster_choice import cluster_history
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.rounds import test_group_bases, test_kept_clusters
@@ -31,8 +31,8 @@ GROUP_HISTORIES = (
 
 def queue_and_pay(_folder: Path, edition: int = 7) -> Iterator[bytes]:
     """Each round's clusters, centroids, aggregator, failover order and balances, with chosen and fixed clusters."""
-    for groups, rule, is_adaptive in product(GROUPS, (Rule.PRIOR_ROWS, Rule.PAA), (True, False)):
-        if rule is Rule.PAA and is_adaptive:
+    for groups, rule, is_adaptive in product(GROUPS, (StrategyId.PRIOR_ROWS, StrategyId.PAA), (True, False)):
+        if rule is StrategyId.PAA and is_adaptive:
             continue
         harness = network(edition=edition, actors=SITES)
         harness.registers, harness.labels = False, [int(group) for group in groups]

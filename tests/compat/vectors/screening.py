@@ -10,7 +10,7 @@ from bflnode.consensus.chain.label_grades import label_verdicts
 from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.rounds.cluster_choice import choose_clusters
-from bflnode.consensus.rounds.screening import judge
+from bflnode.consensus.rounds.screening import screen_updates
 from bflnode.consensus.store.task_tables import ClusterHistory
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.rounds.test_opposition import play
@@ -49,7 +49,9 @@ def _random_round(seed: str, count: int, shared: int) -> bytes:
         agreement = int(integers(f"{name} agreement", 1, 4000)[0]) + (0 if is_odd else 4000)
         sites.append(site)
         measurements.append((200 + 30 * length if is_odd else 100, agreement, 0, _sketch(update)))
-    return _verdicts(judge(ScreenContext(tuple(sites), screens_mistakes=True), *zip(*measurements, strict=True)))
+    return _verdicts(
+        screen_updates(ScreenContext(tuple(sites), screens_mistakes=True), *zip(*measurements, strict=True))
+    )
 
 
 def opposition(_folder: Path) -> Iterator[bytes]:
@@ -97,7 +99,7 @@ def label_bits(_folder: Path) -> Iterator[bytes]:
             sites = tuple(SiteContext(index, 100, NO_BLOB, label_report=one) for index, one in enumerate(reports))
             context = ScreenContext(sites, screens_mistakes=True, checks_labels=True, is_second_version=True)
             exponents = (exponent, *[0] * (count - 1))
-            rounds.append(_verdicts(judge(context, [100] * count, [5000] * count, exponents, ())))
+            rounds.append(_verdicts(screen_updates(context, [100] * count, [5000] * count, exponents, ())))
         yield b"".join(rounds)
 
 
@@ -118,7 +120,7 @@ def agreement_without_sketches(_folder: Path) -> Iterator[bytes]:
     for is_strict in (False, True):
         context = ScreenContext(sites, screens_mistakes=True, is_strict=is_strict, is_second_version=True)
         rounds = ((-3000, typical, typical + 1, typical + 2) for typical in range(0, 6000, 100))
-        yield b"".join(_verdicts(judge(context, [100] * 4, agreements, (), ())) for agreements in rounds)
+        yield b"".join(_verdicts(screen_updates(context, [100] * 4, agreements, (), ())) for agreements in rounds)
 
 
 def cluster_choice(_folder: Path, max_clusters: int = 8, **kind: bool) -> Iterator[bytes]:

@@ -26,7 +26,7 @@ from bflnode.consensus.chain.genesis import (
     task_id,
     validate_genesis,
 )
-from bflnode.consensus.chain.specification import Combination, ProbeMode, Rule, Similarity, Weighting
+from bflnode.consensus.chain.specification import AggregationFunctionId, ProbeMode, Similarity, StrategyId, Weighting
 from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.codec.encoding import encode
 from bflnode.consensus.codec.hashing import tagged_hash
@@ -286,7 +286,7 @@ def test_genesis_built_in_code_is_held_to_the_same_rules() -> None:
 def test_weights_go_with_the_mean_alone() -> None:
     specification = replace(TASK.specification, weighting=Weighting.SAMPLES)
     validate_genesis(replace(GENESIS, tasks=(replace(TASK, specification=specification),)))
-    robust = replace(specification, combination=Combination.KRUM)
+    robust = replace(specification, combination=AggregationFunctionId.KRUM)
     with pytest.raises(GenesisError) as refused:
         validate_genesis(replace(GENESIS, tasks=(replace(TASK, specification=robust),)))
     assert str(refused.value) == (
@@ -299,7 +299,7 @@ def test_weights_go_with_the_mean_alone() -> None:
     ("changes", "complaint"),
     [
         (
-            {"rule": Rule.PAA, "shared_permille": 500},
+            {"rule": StrategyId.PAA, "shared_permille": 500},
             "shared_permille: is 500 although the rule is PAA, which shares nothing; use 1000, or the rule prior_rows",
         ),
         (
@@ -371,10 +371,10 @@ def test_defaults_of_a_task_are_those_of_the_papers_evaluation_but_for_the_rule(
     assert (task.epochs, task.batch_size, task.learning_rate_micro) == (5, 64, 1_000)
     assert (task.psi, task.clusters, task.tolerance) == (32, 2, 10)
     assert (task.probe_mode, task.weighting) == (ProbeMode.PUBLIC, Weighting.UNIFORM)
-    assert (task.rule, task.combination) == (Rule.PRIOR_ROWS, Combination.MEAN)
+    assert (task.rule, task.combination) == (StrategyId.PRIOR_ROWS, AggregationFunctionId.MEAN)
     assert (task.step_permille, task.momentum_permille) == (1250, 700)
     assert (task.shared_permille, task.similarity) == (300, Similarity.UPDATES)
-    assert list(DEFAULTS_BY_RULE[Rule.PAA].values()) == [1000, 0, 1000, Similarity.PROTOTYPES]
+    assert list(DEFAULTS_BY_RULE[StrategyId.PAA].values()) == [1000, 0, 1000, Similarity.PROTOTYPES]
     assert task.deadlines == default_deadlines()
 
 

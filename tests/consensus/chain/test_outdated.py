@@ -6,7 +6,7 @@ import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.outdated import is_outdated
-from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.chain.terms import BFLN_TERMS, SHAPLEY_TERMS, terms_in_force
@@ -14,7 +14,7 @@ from tests.consensus.setups import SPECIFICATION
 
 EDITIONS = range(1, LATEST_EDITION + 1)
 
-ONE_MODEL, CLUSTERS = (replace(SPECIFICATION, rule=Rule.PAA, clusters=count) for count in (1, 2))
+ONE_MODEL, CLUSTERS = (replace(SPECIFICATION, rule=StrategyId.PAA, clusters=count) for count in (1, 2))
 
 PRIVATE = replace(BFLN_TERMS, epsilon_milli=2_000)
 

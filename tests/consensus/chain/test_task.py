@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.chain.task import MAX_CLASS_BITMAP_BYTES, Exclusion, Phase, class_bitmap, held_classes
 from bflnode.consensus.codec.types import MAX_CLASSES
 from bflnode.consensus.rounds.registration import newcomers_base
@@ -11,7 +11,9 @@ from bflnode.consensus.store.tables import MODELS, PARTICIPANTS, participant_key
 from tests.consensus.harness import Harness
 
 
-def opened(histograms: tuple[tuple[int, int], ...] = ((5, 5),) * 4, rule: Rule = Rule.PRIOR_ROWS, **changes) -> Harness:
+def opened(
+    histograms: tuple[tuple[int, int], ...] = ((5, 5),) * 4, rule: StrategyId = StrategyId.PRIOR_ROWS, **changes
+) -> Harness:
     harness = Harness(rule=rule, rounds=6, clients_start=len(histograms), **changes)
     harness.block(*(harness.register(actor, histogram=held) for actor, held in enumerate(histograms)))
     return harness

@@ -16,7 +16,7 @@ from bflnode.consensus.chain.transaction import (
 )
 from bflnode.consensus.codec.types import TOKEN, BlobId, Hash
 from bflnode.consensus.store.tables import current_round
-from bflnode.consensus.store.task_tables import VALUATIONS, Stage, Valuation
+from bflnode.consensus.store.task_tables import VALUATIONS, ShapleyEvaluation, Stage
 from tests.consensus.harness import Harness
 from tests.consensus.setups import DEADLINES, SPECIFICATION
 
@@ -77,7 +77,7 @@ def ordered(
     return harness
 
 
-def valuation_of(harness: Harness) -> Valuation:
+def valuation_of(harness: Harness) -> ShapleyEvaluation:
     """How far the valuing of the task is."""
     valuation = VALUATIONS.get(harness.tree, harness.task_id)
     assert valuation is not None, "the task isn't valued yet"

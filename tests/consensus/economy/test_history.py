@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.codec.types import Hash, TransactionId
 from bflnode.consensus.economy.history import entry_behind, noted_tasks, steps
-from bflnode.consensus.economy.reputation import Shown, note_task, present_entry, standing
+from bflnode.consensus.economy.reputation import TaskConduct, note_task, present_entry, reputation_score
 from bflnode.consensus.economy.scheduling import leave_task
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage, Valuation, Worth
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, ShapleyEvaluation, ShapleyValue, Stage
 from bflnode.consensus.store.workspace import Workspace
 
 from .contract_harness import VALUED_TERMS, ordered
@@ -31,11 +31,11 @@ def end_task(work: Workspace, task: Task, worths: Sequence[int] | None) -> None:
     """End a task as the ledger does, with what its models were worth where that was found."""
     accounts = [entry.account for entry in work.genesis.accounts[:CLIENTS]]
     losses, value = (b"", None) if worths is None else (bytes(4), TransactionId(bytes(32)))
-    valuation = Valuation(task.id, Stage.DONE, Hash(bytes(32)), (), (), losses, value, (), 0, 0)
+    valuation = ShapleyEvaluation(task.id, Stage.DONE, Hash(bytes(32)), (), (), losses, value, (), 0, 0)
     VALUATIONS.put(work.view, task.id, valuation)
     by_account = None if worths is None else dict(zip(accounts, worths, strict=True))
     for account, worth in (by_account or {}).items():
-        WORTH.put(work.view, task.id + account, Worth(worth, 0))
+        WORTH.put(work.view, task.id + account, ShapleyValue(worth, 0))
     work.put_task(replace(task, status=TaskStatus.DONE))
     leave_task(work, task)
     note_task(work, task, by_account)
@@ -60,7 +60,7 @@ def test_a_bad_task_is_forgotten_with_the_next_one_that_ends_without_the_account
     for number, (rounds, faults) in enumerate((([{0, 1}], [1, 1]), ([{0}], []), ([{0, 1}], []))):
         end_task(work, put_ended(work, rounds, number=number, faults=faults), None)
     history = steps(noted_tasks(work.view, anna), ben)
-    assert [step.shown for step in history] == [Shown.BAD, None, Shown.GOOD]
+    assert [step.shown for step in history] == [TaskConduct.BAD, None, TaskConduct.GOOD]
     assert [(step.entry.good, step.entry.bad) for step in history] == [(0, 1), (0, 0), (1, 0)]
 
 
@@ -71,7 +71,7 @@ def test_the_entry_behind_a_payout_is_that_of_before_its_task() -> None:
     while harness.task.status is TaskStatus.VALUING:
         harness.step()
     client = harness.settled(2).clients[0]
-    now = standing(harness.tree, harness.task.requester, client.account)
+    now = reputation_score(harness.tree, harness.task.requester, client.account)
     assert now == client.standing, "it has earned a point, and lost half of the advance"
     entry = entry_behind(harness.tree, harness.task, client.account, client.standing)
     assert entry is not None

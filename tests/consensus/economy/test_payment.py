@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from bflnode.consensus.chain.terms import BFLN_TERMS, WHOLE, Pay, Terms
 from bflnode.consensus.codec.types import MAX_INTEGER
-from bflnode.consensus.economy.payment import FinalPayment, comfort, final_payment, in_proportion, round_payment
+from bflnode.consensus.economy.payment import FinalPayment, fallback_pay, final_payment, in_proportion, round_payment
 
 SPLIT = replace(BFLN_TERMS, pay=Pay.SHAPLEY, value=6_500, reputation=2_500, aggregator=500, centre=500)
 
@@ -88,5 +88,5 @@ def test_the_centre_gets_its_part_of_the_reward(terms: Terms, reward: int) -> No
 
 
 def test_clients_of_a_round_without_an_aggregation_share_their_parts_alike() -> None:
-    assert comfort(SPLIT, 20_000_000, 4) == 4_500_000
-    assert comfort(BFLN_TERMS, 20_000_000, 4) == 5_000_000
+    assert fallback_pay(SPLIT, 20_000_000, 4) == 4_500_000
+    assert fallback_pay(BFLN_TERMS, 20_000_000, 4) == 5_000_000

@@ -5,11 +5,11 @@ import pytest
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import GenesisError
 from bflnode.consensus.chain.outdated import is_outdated
-from bflnode.consensus.chain.specification import Combination, Rule, Similarity
+from bflnode.consensus.chain.specification import AggregationFunctionId, Similarity, StrategyId
 from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.terms import BFLN_TERMS, terms_in_force, training_version
 from bflnode.consensus.chain.transaction import TaskCancel
-from bflnode.consensus.economy.reputation import standing
+from bflnode.consensus.economy.reputation import reputation_score
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.store.membership import pool_amount
 from bflnode.consensus.store.tables import all_tasks
@@ -33,7 +33,7 @@ def test_tasks_follow_each_other_while_the_pool_can_pay():
     harness, scores = opened(**REPEATING, admission_pool=3_999), []
     for _ in range(3):
         harness.play_round()
-        scores.append(standing(harness.tree, harness.account(0), harness.account(1)))
+        scores.append(reputation_score(harness.tree, harness.account(0), harness.account(1)))
         (successor,) = open_tasks(harness.tree)
         assert (successor.clients, successor.specification.clients_start) == (0, 4)
         assert find_task(successor.specification.name, all_tasks(harness.tree), harness.account(1)) == successor
@@ -106,14 +106,14 @@ def test_the_upgrade_does_not_revive_a_series_that_was_cancelled():
 @pytest.mark.parametrize(
     ("edition", "combination", "shared", "renewed"),
     [
-        (8, Combination.MEAN, 300, (0, True)),
-        (8, Combination.MEAN, 500, (500, False)),
-        (9, Combination.MEAN, 300, (300, False)),
-        (8, Combination.MEDIAN, 300, (300, False)),
+        (8, AggregationFunctionId.MEAN, 300, (0, True)),
+        (8, AggregationFunctionId.MEAN, 500, (500, False)),
+        (9, AggregationFunctionId.MEAN, 300, (300, False)),
+        (8, AggregationFunctionId.MEDIAN, 300, (300, False)),
     ],
 )
 def test_only_the_default_from_before_group_models_is_replaced_by_them(edition, combination, shared, renewed):
-    method = {"rule": Rule.PRIOR_ROWS, "combination": combination, "similarity": Similarity.UPDATES}
+    method = {"rule": StrategyId.PRIOR_ROWS, "combination": combination, "similarity": Similarity.UPDATES}
     harness = Harness(**REPEATING, **method, shared_permille=shared, edition=edition, actors=5)
 
     harness.block(signed(harness, (0, 1, 2, 3), 13))

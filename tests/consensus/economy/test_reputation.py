@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.reputation import is_barred, note_task, standing
+from bflnode.consensus.economy.reputation import is_barred, note_task, reputation_score
 from bflnode.consensus.store.task_tables import MAX_GOOD, REQUESTERS
 from bflnode.consensus.store.workspace import Workspace
 
@@ -38,7 +38,7 @@ class Book:
         note_task(self.work, task, by_account)
 
     def standing(self, who: int) -> int:
-        return standing(self.work.view, self.requester, self.accounts[who])
+        return reputation_score(self.work.view, self.requester, self.accounts[who])
 
     def is_barred(self, who: int) -> bool:
         return is_barred(self.work.view, self.requester, self.accounts[who])
@@ -115,7 +115,7 @@ def test_a_book_says_nothing_to_other_requesters() -> None:
     for _ in range(2):
         book.end_task([{CARA}], faults=[BEN])
     other = book.accounts[DAN]
-    assert standing(book.work.view, other, book.accounts[BEN]) == 2_000
+    assert reputation_score(book.work.view, other, book.accounts[BEN]) == 2_000
     assert not is_barred(book.work.view, other, book.accounts[BEN])
 
 

@@ -14,12 +14,12 @@ from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import Hash, TransactionId
 from bflnode.consensus.economy import valuation
-from bflnode.consensus.economy.reputation import standing
+from bflnode.consensus.economy.reputation import reputation_score
 from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.rounds.duties import duties
 from bflnode.consensus.store.supply import money
 from bflnode.consensus.store.tables import TASKS
-from bflnode.consensus.store.task_tables import VALUATIONS, VALUING, WORTH, Stage, Valuation, Worth
+from bflnode.consensus.store.task_tables import VALUATIONS, VALUING, WORTH, ShapleyEvaluation, ShapleyValue, Stage
 from bflnode.consensus.store.workspace import BlockContext, Workspace
 from tests.consensus.setups import OUTSIDER, START_MS, make_keys, make_setup
 
@@ -84,7 +84,7 @@ class Chain:
         return task
 
     @property
-    def valuation(self) -> Valuation:
+    def valuation(self) -> ShapleyEvaluation:
         found = VALUATIONS.get(self.tree, self.task_id)
         assert found is not None
         return found
@@ -95,7 +95,7 @@ class Chain:
         return [entry.amount for entry in self.worths]
 
     @property
-    def worths(self) -> list[Worth]:
+    def worths(self) -> list[ShapleyValue]:
         found = [WORTH.get(self.tree, self.task_id + key.account) for key in self.keys]
         return [entry for entry in found if entry is not None]
 
@@ -153,7 +153,7 @@ def test_who_was_worth_nothing_gets_nothing_and_no_point() -> None:
     chain.block(*(chain.judge(who) for who in range(3)))
     assert [amount > 0 for amount in chain.paid] == [True, False, False, True]
     requester = chain.task.requester
-    assert [standing(chain.tree, requester, key.account) for key in chain.keys] == [2_000, 1_000, 1_000, 2_000]
+    assert [reputation_score(chain.tree, requester, key.account) for key in chain.keys] == [2_000, 1_000, 1_000, 2_000]
 
 
 def test_without_a_key_the_pot_goes_to_the_clients_by_rounds() -> None:

@@ -10,10 +10,10 @@ from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.economy.audit import due_values, first_wrong, stated_values
 from bflnode.consensus.economy.history import noted_tasks, steps
-from bflnode.consensus.economy.reputation import Shown, present_entry, shown_by
+from bflnode.consensus.economy.reputation import TaskConduct, present_entry, shown_by
 from bflnode.consensus.store.membership import lineage, pool_amount
 from bflnode.consensus.store.tables import ACCOUNTS
-from bflnode.consensus.store.task_tables import WORTH, BookEntry, Stage
+from bflnode.consensus.store.task_tables import WORTH, ReputationEntry, Stage
 from tests.consensus.deciding import decision, member, removal, replace_key
 from tests.consensus.economy.contract_harness import (
     REQUESTER,
@@ -116,12 +116,12 @@ def test_heirs_inherit_open_tasks_pending_pay_and_reputation() -> None:
     assert harness.balance(client) == before + first + second + centre
     assert first_wrong(due_values(harness.tree, harness.task), stated_values(harness.tree, harness.task)) is None
     owner, account = (harness.account(replace_key(harness, actor)) for actor in (requester, client))
-    expected = BookEntry(good=1, bad=0, tasks=1, noted=1)
+    expected = ReputationEntry(good=1, bad=0, tasks=1, noted=1)
     assert present_entry(harness.tree, owner, account) == expected
     assert steps(noted_tasks(harness.tree, owner), account)[-1].entry == expected
 
 
-@pytest.mark.parametrize(("edition", "paid_rounds", "shown"), [(7, 0, Shown.NOTHING), (8, 2, Shown.GOOD)])
+@pytest.mark.parametrize(("edition", "paid_rounds", "shown"), [(7, 0, TaskConduct.NOTHING), (8, 2, TaskConduct.GOOD)])
 def test_unchanged_rounds_of_a_replaced_key_count_once_from_edition_8(edition, paid_rounds, shown):
     """Sites 0 and 1 send two unchanged models, then two new ones. Site 0 gets a new key in between."""
     harness = network(edition=edition)

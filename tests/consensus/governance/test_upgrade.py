@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from bflnode.consensus.chain.edition import LATEST_EDITION, Rules, rules_of
+from bflnode.consensus.chain.edition import LATEST_EDITION, EditionRules, rules_of
 from bflnode.consensus.chain.specification import ProbeMode
 from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.transaction import Approval, Fault, Transaction, Upgrade
@@ -46,7 +46,7 @@ def test_the_new_rules_hold_from_the_next_block_on() -> None:
     harness = first_edition()
     work = Workspace(harness.genesis, harness.context(), harness.tree)
     upgrade(work, Upgrade(EDITION, LAST_HEIGHT, approvals(harness, (0, 1, 2))))
-    assert (work.rules, current_edition(work.view)) == (Rules(), EDITION)
+    assert (work.rules, current_edition(work.view)) == (EditionRules(), EDITION)
 
     harness.block(signed(harness, (0, 1, 2)))
 

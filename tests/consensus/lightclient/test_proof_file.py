@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from bflnode.consensus.chain.block import BlockCommit, Header, transactions_root
 from bflnode.consensus.chain.quorum import ValidatorSet
-from bflnode.consensus.chain.specification import Rule, Weighting
+from bflnode.consensus.chain.specification import StrategyId, Weighting
 from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.codec.encoding import encode
 from bflnode.consensus.codec.merkle import inclusion_proof
@@ -180,7 +180,7 @@ def test_weight_is_equal_where_the_task_says_so() -> None:
 
 
 def test_where_one_model_is_for_all_it_is_made_of_all_clusters() -> None:
-    harness = opened(actors=4, rule=Rule.PRIOR_ROWS)
+    harness = opened(actors=4, rule=StrategyId.PRIOR_ROWS)
     settled_round = harness.play_round()
     found = check(encode_proof(light_chain(harness), model_claim(harness, 0)), harness).proven
 

@@ -12,7 +12,7 @@ from bflnode.consensus.chain.transaction import Fault
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.rounds.aggregators import race_weight
 from bflnode.consensus.rounds.duties import Aggregate
-from bflnode.consensus.validators.leaders import HEAD_STARTS, aggregator_line
+from bflnode.consensus.validators.leaders import HEAD_STARTS, draw_aggregators
 from tests.consensus.economy.contract_harness import TERMS, ordered
 from tests.consensus.harness import Harness, at_phase, opened
 from tests.consensus.setups import DEADLINES
@@ -96,7 +96,7 @@ def test_a_race_records_the_stakes_that_its_draw_used() -> None:
         current = harness.round
         weights = (Validator(one.account, race_weight(one.stake, one.standing)) for one in current.candidates)
         racers = ValidatorSet(tuple(sorted(weights, key=lambda entry: entry.account)))
-        redrawn = aggregator_line((), racers, harness.task.beacon, current.slot, (), length=MAX_PLACES)
+        redrawn = draw_aggregators((), racers, harness.task.beacon, current.slot, (), length=MAX_PLACES)
         assert redrawn == current.places
         assert Candidate(harness.account(1), stake, standing=2000) in current.candidates
 

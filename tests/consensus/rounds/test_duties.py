@@ -27,7 +27,14 @@ from bflnode.consensus.rounds.duties import (
     last_settled,
 )
 from bflnode.consensus.store.tables import TASKS, current_rules
-from bflnode.consensus.store.task_tables import BOOK, VALUATIONS, BookEntry, Stage, Valuation, book_key
+from bflnode.consensus.store.task_tables import (
+    REPUTATIONS,
+    VALUATIONS,
+    ReputationEntry,
+    ShapleyEvaluation,
+    Stage,
+    book_key,
+)
 from bflnode.consensus.store.tree import StateView
 from tests.consensus.harness import Harness, at_phase, opened
 from tests.consensus.setups import DEADLINES, MODEL_BYTES, OUTSIDER, SPECIFICATION
@@ -54,7 +61,7 @@ def contract_duties(task: Task, account: AccountId) -> tuple[Duty, ...]:
     """What an account owes to a contract that is in the place of a chain's only task."""
     view = StateView(Harness().tree)
     TASKS.put(view, task.id, task)
-    VALUATIONS.put(view, task.id, Valuation(task.id, Stage.UNSEAL, None, (), (), b"", None, (), 0, 0))
+    VALUATIONS.put(view, task.id, ShapleyEvaluation(task.id, Stage.UNSEAL, None, (), (), b"", None, (), 0, 0))
     return duties(Harness().genesis, view, account, has_credential=False, is_client=False)
 
 
@@ -81,7 +88,7 @@ def test_who_is_barred_by_a_requester_owes_no_registration_for_its_contracts() -
     view = StateView(harness.tree)
     TASKS.put(view, harness.task_id, replace(harness.task, terms=BFLN_TERMS, requester=requester))
     assert len(duties(harness.genesis, view, account, has_credential=False)) == 1
-    BOOK.put(view, book_key(requester, account), BookEntry(good=0, bad=2, tasks=2, noted=0))
+    REPUTATIONS.put(view, book_key(requester, account), ReputationEntry(good=0, bad=2, tasks=2, noted=0))
     assert duties(harness.genesis, view, account, has_credential=False) == ()
 
 

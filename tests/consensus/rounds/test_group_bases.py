@@ -6,7 +6,7 @@ import pytest
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.screen_records import CONFUSED
-from bflnode.consensus.chain.specification import Combination, Rule, Similarity
+from bflnode.consensus.chain.specification import AggregationFunctionId, Similarity, StrategyId
 from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.chain.terms import NO_BLOB, contract_faults, unsupported_term
 from bflnode.consensus.chain.transaction import AggregateBody, ChoiceCommit, ScreenedAggregate
@@ -18,7 +18,7 @@ from bflnode.consensus.rounds.duties import Train
 from bflnode.consensus.rounds.groups.bases import allowed_clusters
 from bflnode.consensus.rounds.groups.roster import result_source, round_roster
 from bflnode.consensus.rounds.label_check import heeds_label_report
-from bflnode.consensus.rounds.screening import context_for, judge
+from bflnode.consensus.rounds.screening import context_for, screen_updates
 from bflnode.node.state.results import received_model, result_models
 from bflnode.node.state.retention import Retention
 from tests.consensus.economy.contract_harness import ORDER, TERMS, VALUED_TERMS, accept, network, publish
@@ -27,7 +27,12 @@ from tests.consensus.harness import blob, similarity
 from .test_label_check import reveal
 
 GROUPED = replace(TERMS, adapts_clusters=True, has_group_models=True)
-METHOD = {"rule": Rule.PRIOR_ROWS, "similarity": Similarity.UPDATES, "shared_permille": 0, "momentum_permille": 700}
+METHOD = {
+    "rule": StrategyId.PRIOR_ROWS,
+    "similarity": Similarity.UPDATES,
+    "shared_permille": 0,
+    "momentum_permille": 700,
+}
 
 
 class Sites:
@@ -62,7 +67,7 @@ class Sites:
         clients = [current.clients[position] for position in current.included]
         norms, agreements = tuple(10_000 if actor in oversized else 100 for actor in present), (5_000,) * len(present)
         context = context_for(current, current.included)
-        verdicts = judge(context, norms, agreements) if context else ()
+        verdicts = screen_updates(context, norms, agreements) if context else ()
         accepted = [kinds[actor] for at, actor in enumerate(present) if not verdicts or verdicts[at].is_accepted]
         triangle = triangle_from_matrix(similarity(accepted, within, between))
         most = allowed_clusters(task.specification, task.terms, task.round)
@@ -254,7 +259,7 @@ def test_only_edition_nine_has_the_term():
     ("changes", "terms"),
     [
         ({"shared_permille": 300}, GROUPED),
-        ({"combination": Combination.MEDIAN}, GROUPED),
+        ({"combination": AggregationFunctionId.MEDIAN}, GROUPED),
         ({"similarity": Similarity.PROTOTYPES}, GROUPED),
         ({}, replace(VALUED_TERMS, has_group_models=True)),
     ],

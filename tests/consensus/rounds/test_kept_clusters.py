@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.privacy.outputs.final_scores import site_task
@@ -18,7 +18,7 @@ from tests.consensus.setups import SPECIFICATION
 from .test_group_bases import GROUPED, METHOD, Sites
 from .test_queue_rotation import chain
 
-PAA = {"rule": Rule.PAA, "shared_permille": 1000, "momentum_permille": 0}
+PAA = {"rule": StrategyId.PAA, "shared_permille": 1000, "momentum_permille": 0}
 SHRINKAGE = {"shared_permille": 300}
 
 
@@ -171,7 +171,7 @@ def test_only_new_tasks_with_several_models_and_no_groups_have_the_rule():
     [(11, False, [False, False]), (11, True, [False, True]), (12, False, [True] * 2)],
 )
 def test_a_repetition_has_the_rule_of_the_edition_in_which_it_begins(edition, is_upgraded, expected):
-    harness = chain("00111", 4, edition=edition, rounds=1, repeats=True, rule=Rule.PAA)
+    harness = chain("00111", 4, edition=edition, rounds=1, repeats=True, rule=StrategyId.PAA)
     if is_upgraded:
         harness.block(signed(harness, (0, 1, 2, 3), 12))
     harness.play_round()

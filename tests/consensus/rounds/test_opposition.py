@@ -13,7 +13,7 @@ from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.chain.terms import NO_BLOB, terms_in_force, unsupported_term
 from bflnode.consensus.chain.transaction import screened_body
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.rounds.screening import context_for, judge
+from bflnode.consensus.rounds.screening import context_for, screen_updates
 from bflnode.fl.aggregate.screen import measure_fully
 from bflnode.node.runtime.screening_health import ScreeningLog
 from tests.consensus.economy.contract_harness import TERMS, ordered
@@ -51,7 +51,7 @@ def claim(harness, updates, **changes):
     current, found = harness.round, measured(updates)
     if len(exponents := changes.get("variance_exponents", ())) == len(updates):
         found = found._replace(variance_exponents=exponents)
-    verdicts = judge(context_for(current, current.included), *found)
+    verdicts = screen_updates(context_for(current, current.included), *found)
     plain = harness.aggregate(labels=harness.planted(sum(one.is_accepted for one in verdicts))).body
     body = screened_body(plain, *found._replace(**changes))
     return harness.sign(harness.actor(current.aggregator), body)
@@ -102,13 +102,13 @@ def test_first_round_verdicts_of_both_editions(updates, is_trivial, old, new):
     sites = tuple(SiteContext(at, 9, NO_BLOB, has_trivial_labels=is_trivial and not at) for at in range(len(updates)))
     for edition, expected in ((6, old), (7, new)):
         context = ScreenContext(sites, screens_mistakes=terms_in_force(TERMS, rules_of(edition)).screens_mistakes)
-        assert letters(judge(context, *measured(updates))) == expected
+        assert letters(screen_updates(context, *measured(updates))) == expected
 
 
 def test_resembling_a_single_class_site_does_not_excuse_a_flip():
     sites = tuple(SiteContext(at, 9, NO_BLOB, has_trivial_labels=at == 1) for at in range(4))
     updates = np.array([[-1, 1], [0, 1], [1, 0], [1, 0]])
-    assert letters(judge(ScreenContext(sites, screens_mistakes=True), *measured(updates))) == "O..."
+    assert letters(screen_updates(ScreenContext(sites, screens_mistakes=True), *measured(updates))) == "O..."
 
 
 @pytest.mark.parametrize(("accepted_rounds", "expected"), [(0, "OO"), (1, "DD")])
@@ -117,7 +117,7 @@ def test_weak_opposition_counts_only_for_a_first_update(accepted_rounds, expecte
     updates = np.hstack([np.full((10, 1), 0.55), np.eye(10)])
     updates[:2] *= -1
     found = measured(updates)._replace(agreements=(-630, -977, *[4_200] * 8))  # two flips on Fashion-MNIST
-    assert letters(judge(ScreenContext(sites, screens_mistakes=True), *found)) == expected + "." * 8
+    assert letters(screen_updates(ScreenContext(sites, screens_mistakes=True), *found)) == expected + "." * 8
 
 
 def test_confused_classes_confirm_no_episode():
@@ -125,7 +125,7 @@ def test_confused_classes_confirm_no_episode():
     for is_confused in (False, True):
         report = encode_report(0.5, is_confused=is_confused)
         site = SiteContext(0, 9, NO_BLOB, label_report=report, sketch=found.sketches[0], is_opposed=True)
-        verdict, *_ = judge(ScreenContext((site, *others), screens_mistakes=True), *found)
+        verdict, *_ = screen_updates(ScreenContext((site, *others), screens_mistakes=True), *found)
         assert (verdict.is_opposed, verdict.is_confirmed) == (True, not is_confused)
 
 
@@ -134,7 +134,7 @@ def test_an_update_that_only_edition_12_clips_still_ends_a_confirmed_episode():
     site = SiteContext(0, 9, NO_BLOB, sketch=found.sketches[0], is_opposed=True, is_confirmed=True)
     context = ScreenContext((site, *others), screens_mistakes=True, clips_near_median=True)
     for norm, is_opposed in ((200, False), (201, True)):
-        verdict, *_ = judge(context, *found._replace(norms=(norm, 100, 100, 100)))
+        verdict, *_ = screen_updates(context, *found._replace(norms=(norm, 100, 100, 100)))
         assert (verdict.is_opposed, verdict.is_clipped) == (is_opposed, not is_opposed)
 
 
@@ -195,7 +195,7 @@ def test_a_small_model_has_no_sketch_and_no_opposed_update(edition, weights, exp
 
     found = measure_fully(sent, [start] * 4, min_sketched_weights=context.min_sketched_weights)
 
-    assert (letters(judge(context, *found)), bool(found.sketches)) == (expected, "O" in expected)
+    assert (letters(screen_updates(context, *found)), bool(found.sketches)) == (expected, "O" in expected)
 
 
 def test_convergence_warns_no_site_of_a_small_model():

@@ -17,7 +17,7 @@ from bflnode.consensus.rounds.aggregators import packing_queue
 from bflnode.consensus.rounds.duties import UnsealData
 from bflnode.consensus.rounds.publication import PUBLISHING_PRICE, publishing_price
 from bflnode.consensus.store.tables import TASKS, current_round
-from bflnode.consensus.store.task_tables import TASK_QUEUES, VALUING, WORTH, Worth
+from bflnode.consensus.store.task_tables import TASK_QUEUES, VALUING, WORTH, ShapleyValue
 from tests.consensus.economy.contract_harness import (
     KEY,
     ORDER,
@@ -358,7 +358,7 @@ def test_other_tasks_learn_while_one_is_valued_and_its_deadlines_need_blocks() -
     harness.task_id = valued
     assert harness.task.status is TaskStatus.DONE
     each = [WORTH.get(harness.tree, valued + harness.account(actor)) for actor in (0, 1, 2)]
-    assert each == [Worth(0, ORDER.reward * 7 // 10 // 3)] * 3, "without a key by rounds"
+    assert each == [ShapleyValue(0, ORDER.reward * 7 // 10 // 3)] * 3, "without a key by rounds"
 
 
 def test_a_key_that_comes_before_learning_is_over_is_kept_for_its_requester_alone() -> None:

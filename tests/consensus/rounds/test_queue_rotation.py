@@ -5,7 +5,7 @@ from itertools import groupby
 
 import pytest
 
-from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.economy.scheduling import open_tasks
@@ -39,7 +39,7 @@ def chain(groups, validators=None, **changes):
         "founding_terms": BFLN_TERMS,
         "proposes_blocks": True,
         "deadlines": {"reveal_ms": 60_000, "available_ms": 60_000},
-        "rule": Rule.PRIOR_ROWS,
+        "rule": StrategyId.PRIOR_ROWS,
         "clusters": len(set(groups)),
         "rounds": 201,
         "reward": 1_000,
@@ -138,7 +138,7 @@ def test_a_queued_proposer_that_fails_is_followed_by_another():
     ],
 )
 def test_paa_keeps_the_centroids_of_the_paper(last_is_central, groups, validators, elected):
-    harness = chain(groups, validators, rule=Rule.PAA)
+    harness = chain(groups, validators, rule=StrategyId.PAA)
     play(harness, 1)
     assert Counter(play(harness, 2 * len(elected))) == dict.fromkeys(elected, 2)
 

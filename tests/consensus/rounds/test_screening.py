@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.screen_records import MAX_NORM, ScreenContext, ScreenedUpdate, SiteContext
-from bflnode.consensus.chain.specification import Combination
+from bflnode.consensus.chain.specification import AggregationFunctionId
 from bflnode.consensus.chain.task import Exclusion, Phase, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB, Screen, screen_of, terms_in_force, unsupported_term
 from bflnode.consensus.chain.transaction import Fault, ScreenedAggregate, Upgrade
@@ -16,7 +16,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.economy.audit import due_round, first_wrong, stated_round
 from bflnode.consensus.economy.reputation import present_entry
-from bflnode.consensus.rounds.screening import MEDIAN_CLIP_MULTIPLE, context_for, judge
+from bflnode.consensus.rounds.screening import MEDIAN_CLIP_MULTIPLE, context_for, screen_updates
 from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.consensus.store.task_tables import WORTH
 from bflnode.node.queries.rounds import clusters_json, round_json
@@ -49,7 +49,7 @@ FOUR, FAULTY, OPPOSED = (0, 1, 2, 3), (10_000, 100, 100, 100), (-5000, 5000, 500
 def judged(norms, agreements=None, *, samples=None, trivial=(), **context):
     counts = enumerate(samples or [10] * len(norms))
     sites = tuple(SiteContext(at, count, NO_BLOB, has_trivial_labels=at in trivial) for at, count in counts)
-    return judge(ScreenContext(sites, **context), norms, agreements or [0] * len(norms))
+    return screen_updates(ScreenContext(sites, **context), norms, agreements or [0] * len(norms))
 
 
 def letters(updates):
@@ -105,7 +105,7 @@ def test_any_measurements_leave_an_update_and_can_be_stored(sites, recent, data)
         (6, {}, Screen.UNSET, Screen.ON),
         (5, {}, Screen.UNSET, Screen.OFF),
         (6, {}, Screen.OFF, Screen.OFF),
-        (6, {"combination": Combination.MEDIAN}, Screen.UNSET, Screen.OFF),
+        (6, {"combination": AggregationFunctionId.MEDIAN}, Screen.UNSET, Screen.OFF),
         (6, {"architecture": "recipe/a"}, Screen.UNSET, Screen.OFF),
         (6, {"architecture": "recipe/a"}, Screen.ON, Screen.ON),
     ],
@@ -118,7 +118,7 @@ def test_default(edition, changes, asked, expected):
 def claim(harness, norms, agreements=None):
     harness.play_to(Phase.AGGREGATE)
     current, agreements = harness.round, agreements or (0,) * len(norms)
-    verdicts = judge(context_for(current, current.included), norms, agreements)
+    verdicts = screen_updates(context_for(current, current.included), norms, agreements)
     plain = harness.aggregate(labels=harness.planted(sum(one.is_accepted for one in verdicts))).body
     body = ScreenedAggregate(plain.slot, plain.triangle, plain.outputs, None, norms, agreements)
     return harness.sign(harness.actor(current.aggregator), body)

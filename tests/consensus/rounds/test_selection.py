@@ -6,7 +6,7 @@ import pytest
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.selection_terms import MILLIONTHS, Report, SelectionTerms
-from bflnode.consensus.chain.specification import Combination, Weighting
+from bflnode.consensus.chain.specification import AggregationFunctionId, Weighting
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB, unsupported_term
 from bflnode.consensus.chain.transaction import Commit, model_commitment, reveal_body
@@ -60,7 +60,8 @@ def metrics(harness):
 
 
 @pytest.mark.parametrize(
-    ("changes", "expected"), [({}, 0.8), ({"combination": Combination.MEDIAN, "weighting": Weighting.UNIFORM}, 0.7)]
+    ("changes", "expected"),
+    [({}, 0.8), ({"combination": AggregationFunctionId.MEDIAN, "weighting": Weighting.UNIFORM}, 0.7)],
 )
 def test_reports_are_pooled_under_the_round_that_made_the_model(changes, expected):
     harness = selecting(**changes)

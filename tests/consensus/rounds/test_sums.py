@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.chain.specification import Combination, Similarity, Weighting
+from bflnode.consensus.chain.specification import AggregationFunctionId, Similarity, Weighting
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.task import MAX_ATTEMPTS, Phase, TaskStatus
 from bflnode.consensus.chain.terms import Election, contract_faults
@@ -188,7 +188,7 @@ def test_aggregations_of_the_wrong_form_are_refused():
     ("chosen", "changes", "field"),
     [
         (terms(), {"clusters": 2}, "specification.clusters"),
-        (terms(), {"combination": Combination.MEDIAN}, "specification.combination"),
+        (terms(), {"combination": AggregationFunctionId.MEDIAN}, "specification.combination"),
         (terms(), {"clients_max": 65}, "specification.clients_max"),
         (terms(colluders=2), {}, "specification.clients_min"),
         (terms(Method.COX), {}, "terms.epsilon_milli"),

@@ -7,25 +7,25 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bflnode.consensus.chain.genesis import default_parameters
-from bflnode.consensus.tendermint.block_time import Moment
+from bflnode.consensus.tendermint.block_time import BlockClock
 
 PARAMETERS = default_parameters()
 TOLERANCE_MS, HEARTBEAT_MS = PARAMETERS.clock_tolerance_ms, PARAMETERS.heartbeat_ms
 NOON_MS, HOUR_MS = 1_800_000_000_000, 3_600_000
 
 
-def moment(*, ahead_ms: int = 0, passed_ms: int = 0, off_ms: int = 0) -> Moment:
+def moment(*, ahead_ms: int = 0, passed_ms: int = 0, off_ms: int = 0) -> BlockClock:
     """At noon, with a parent that was decided some time ago, when it was ahead of the right time by so much.
 
     `off_ms`: how far the own clock is ahead.
     """
     parent_ms = NOON_MS - passed_ms + ahead_ms
-    return Moment(PARAMETERS, NOON_MS + off_ms, parent_ms, parent_ms, passed_ms)
+    return BlockClock(PARAMETERS, NOON_MS + off_ms, parent_ms, parent_ms, passed_ms)
 
 
-def following(now: Moment, time_ms: int, passed_ms: int) -> Moment:
+def following(now: BlockClock, time_ms: int, passed_ms: int) -> BlockClock:
     """Some time after a block with that time was decided."""
-    return Moment(PARAMETERS, now.clock_ms + passed_ms, time_ms, now.chain_after_ms(time_ms), passed_ms)
+    return BlockClock(PARAMETERS, now.clock_ms + passed_ms, time_ms, now.chain_after_ms(time_ms), passed_ms)
 
 
 def test_a_block_has_the_time_of_its_leaders_clock() -> None:
@@ -49,7 +49,7 @@ def test_blocks_may_be_older_in_later_rounds_but_not_further_ahead() -> None:
 @pytest.mark.parametrize("off_ms", [-HOUR_MS, HOUR_MS])
 def test_whose_clock_is_wrong_accepts_the_others_times(off_ms: int) -> None:
     """The first block that it gets sets the chain's clock right, by which it also leads later rounds."""
-    now = Moment.at_start(PARAMETERS, NOON_MS + off_ms, NOON_MS)
+    now = BlockClock.at_start(PARAMETERS, NOON_MS + off_ms, NOON_MS)
     for time_ms in range(NOON_MS + 400, NOON_MS + 60_000, 400):
         now = following(now, time_ms, 400)
         assert now.accepts(time_ms + 400, 0)
@@ -89,7 +89,7 @@ def test_hostile_leaders_gain_the_tolerance_once(pauses: list[tuple[int, bool]],
         assert furthest_ms <= TOLERANCE_MS + max(0, direction * ahead_ms)
         now = following(now, time_ms, passed_ms)
         if has_restarted:
-            now = Moment.at_start(PARAMETERS, now.clock_ms, now.parent_ms)
+            now = BlockClock.at_start(PARAMETERS, now.clock_ms, now.parent_ms)
 
 
 @pytest.mark.parametrize("off_ms", [-HOUR_MS, 0, HOUR_MS])

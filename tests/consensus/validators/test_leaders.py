@@ -14,7 +14,7 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
 from bflnode.consensus.rounds.aggregators import packing_queue
 from bflnode.consensus.store.tables import all_tasks, current_queue, current_validators, running_rounds, task_beacon
-from bflnode.consensus.validators.leaders import aggregator_line, current_leader, in_turn, leader
+from bflnode.consensus.validators.leaders import current_leader, draw_aggregators, in_turn, leader
 from tests.consensus.harness import Harness, at_phase, opened
 
 ACCOUNTS = tuple(AccountId(bytes([number]) * 32) for number in range(1, 6))
@@ -73,7 +73,7 @@ def test_many_validators_of_little_stake_delay_nobody() -> None:
     silent = [leader((), validators, None, height=height, round_=0) in dust for height in range(1_000)]
 
     assert sum(silent) <= 20
-    lines = [aggregator_line((), validators, Hash(bytes([number]) * 32), SLOT) for number in range(100)]
+    lines = [draw_aggregators((), validators, Hash(bytes([number]) * 32), SLOT) for number in range(100)]
     assert all(any(account not in dust for account in line) for line in lines)
 
 
@@ -165,16 +165,16 @@ def test_edition_5_refuses_a_task_with_terms_that_proposes_blocks():
 
 def test_line_is_the_queue_then_validators_drawn_from_the_beacon() -> None:
     """Next aggregator = head of the queue; if it is empty, validators in an order drawn from the beacon."""
-    assert aggregator_line((D, B, A, C), VALIDATORS, BEACON, SLOT) == (D, B, A)
-    drawn = aggregator_line((), VALIDATORS, BEACON, SLOT)
+    assert draw_aggregators((D, B, A, C), VALIDATORS, BEACON, SLOT) == (D, B, A)
+    drawn = draw_aggregators((), VALIDATORS, BEACON, SLOT)
     assert len(set(drawn)) == LINE_LENGTH
-    filled = aggregator_line((drawn[1],), VALIDATORS, BEACON, SLOT)
+    filled = draw_aggregators((drawn[1],), VALIDATORS, BEACON, SLOT)
     assert filled[0] == drawn[1]
     assert len(set(filled)) == LINE_LENGTH
 
 
 def test_drawn_line_depends_on_the_beacon() -> None:
-    lines = {aggregator_line((), VALIDATORS, Hash(bytes([number]) * 32), SLOT) for number in range(20)}
+    lines = {draw_aggregators((), VALIDATORS, Hash(bytes([number]) * 32), SLOT) for number in range(20)}
     assert len(lines) > 5
     assert {line[0] for line in lines} == set(ACCOUNTS)
 
@@ -187,7 +187,7 @@ def test_a_few_micro_tokens_choose_no_line() -> None:
             ValidatorSet((Validator(A, 4 * TOKEN + extra), *(Validator(other, 30 * TOKEN) for other in (B, C, D, E))))
             for extra in range(200)
         )
-        return {aggregator_line((), validators, BEACON, SLOT, earlier) for validators in changed}
+        return {draw_aggregators((), validators, BEACON, SLOT, earlier) for validators in changed}
 
     assert len(lines(())) == 1
     assert len(lines(None)) > 20
@@ -208,14 +208,14 @@ def test_the_next_line_is_drawn_by_stakes_of_before_the_beacon_was_known() -> No
     while harness.slot.attempt == 0:
         harness.wait_until_due()
     queue, beacon = packing_queue(harness.tree, harness.task), task_beacon(harness.tree, harness.task)
-    assert line_of(harness) == aggregator_line(queue, stakes, beacon, harness.slot, stakes.validators)
+    assert line_of(harness) == draw_aggregators(queue, stakes, beacon, harness.slot, stakes.validators)
     left = ValidatorSet((Validator(A, 10), Validator(E, 10_000)))
-    assert aggregator_line((), left, BEACON, SLOT, VALIDATORS.validators[:3]) == (A, E)
+    assert draw_aggregators((), left, BEACON, SLOT, VALIDATORS.validators[:3]) == (A, E)
 
 
 def test_line_is_as_long_as_there_are_validators() -> None:
     alone = ValidatorSet((Validator(A, 1),))
-    assert aggregator_line((), alone, BEACON, SLOT) == (A,)
+    assert draw_aggregators((), alone, BEACON, SLOT) == (A,)
 
 
 def test_line_of_the_running_round_is_the_recorded_one() -> None:

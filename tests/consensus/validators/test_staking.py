@@ -27,7 +27,7 @@ from bflnode.consensus.store.tables import (
 )
 from bflnode.consensus.store.workspace import EventKind, Workspace
 from bflnode.consensus.validators import staking
-from bflnode.consensus.validators.staking import Standing, standing
+from bflnode.consensus.validators.staking import ValidatorStatus, validator_status
 from tests.consensus.harness import Harness, at_phase
 from tests.consensus.setups import OUTSIDER, PARAMETERS, START_MS, make_keys, make_setup
 
@@ -58,7 +58,7 @@ def chain(**changes: Any) -> Harness:
 
 def test_bonded_tokens_leave_the_free_balance_and_vote_from_the_next_height_on() -> None:
     harness = chain(actors=5, stakes=(10, 10, 10, 10))
-    assert standing(harness.tree, harness.account(4)) is Standing.NONE
+    assert validator_status(harness.tree, harness.account(4)) is ValidatorStatus.NONE
     before = current_validators(harness.tree).hash
     harness.block(harness.bond(4, 30, fee=2))
     assert (harness.balance(4), harness.stake(4)) == (968, Stake(30, (), None, False))
@@ -66,7 +66,7 @@ def test_bonded_tokens_leave_the_free_balance_and_vote_from_the_next_height_on()
     assert harness.header.validators_hash == before
     assert harness.header.next_validators_hash == current_validators(harness.tree).hash != before
     assert current_validators(harness.tree).stake_of(harness.account(4)) == 30
-    assert standing(harness.tree, harness.account(4)) is Standing.ACTIVE
+    assert validator_status(harness.tree, harness.account(4)) is ValidatorStatus.ACTIVE
     harness.wait(100)
     assert len(harness.last_commit.signatures) == 5
 
@@ -98,7 +98,7 @@ def test_stake_transactions_use_up_nonces_and_expire() -> None:
 def test_who_has_less_than_the_minimum_does_not_vote() -> None:
     harness = chain(actors=5, stakes=(10, 10, 10, 10), parameters={"minimum_stake": 10})
     harness.block(harness.bond(4, 9))
-    assert standing(harness.tree, harness.account(4)) is Standing.WAITING
+    assert validator_status(harness.tree, harness.account(4)) is ValidatorStatus.WAITING
     assert harness.voting == (0, 1, 2, 3)
     harness.block(harness.bond(4, 1))
     assert harness.voting == (0, 1, 2, 3, 4)
@@ -111,7 +111,7 @@ def test_at_most_so_many_with_the_largest_stakes_vote(monkeypatch: pytest.Monkey
     harness.block(harness.bond(4, 11), harness.bond(5, 10))
     assert harness.voting == (0, 1, 4), "of equal stakes the lower key"
     assert current_queue(harness.tree) == (harness.account(1),), "who is no validator any more leaves the queue"
-    assert standing(harness.tree, harness.account(2)) is Standing.WAITING
+    assert validator_status(harness.tree, harness.account(2)) is ValidatorStatus.WAITING
     harness.block(harness.unbond(4, 11))
     assert harness.voting == (0, 1, 2), "the next one takes the place"
 
@@ -148,7 +148,7 @@ def test_unbonding_everything_leaves_the_set_and_in_the_end_no_record() -> None:
     harness.block(harness.unbond(0, 10))
     assert harness.voting == (1, 2, 3)
     assert current_queue(harness.tree) == (harness.account(2),)
-    assert standing(harness.tree, harness.account(0)) is Standing.WAITING
+    assert validator_status(harness.tree, harness.account(0)) is ValidatorStatus.WAITING
     harness.wait(UNBONDING_MS)
     assert (harness.balance(0), STAKES.get(harness.tree, harness.account(0))) == (1_010, None)
 
@@ -288,7 +288,7 @@ def test_evidence_takes_half_of_everything_and_the_vote() -> None:
     assert pool(harness) == POOL + 51
     assert harness.voting == (1, 2, 3)
     assert current_queue(harness.tree) == (harness.account(1),)
-    assert standing(harness.tree, harness.account(0)) is Standing.TOMBSTONED
+    assert validator_status(harness.tree, harness.account(0)) is ValidatorStatus.TOMBSTONED
     [(key, offence)] = OFFENCES.scan(harness.tree)
     assert key == harness.account(0) + harness.height.to_bytes(8, "big") + bytes([OffenceKind.DOUBLE_SIGN])
     assert (offence.slashed, offence.time_ms) == (51, harness.now_ms)
@@ -394,7 +394,7 @@ def test_who_misses_too_many_commits_is_jailed_and_leaves_the_queue() -> None:
     assert harness.voting == (0, 2, 3)
     assert harness.stake(1) == Stake(10, (), harness.now_ms + JAIL_MS, False), "it costs no stake"
     assert current_queue(harness.tree) == (harness.account(2), harness.account(3))
-    assert standing(harness.tree, harness.account(1)) is Standing.JAILED
+    assert validator_status(harness.tree, harness.account(1)) is ValidatorStatus.JAILED
     assert kinds(harness) == [EventKind.JAILED]
     harness.wait(BLOCK_MS)
     assert [member.account for member in current_attendance(harness.tree).members] == [

@@ -15,7 +15,7 @@ from bflnode.fl.images import dicom as image_dicom
 from bflnode.fl.images.file import UnreadableImage, decode_image
 from bflnode.fl.images.folder import load_image_folder, load_images
 from bflnode.fl.images.labels import LabelOptions
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
 from tests.fl.images.test_folder import write_tar, write_tree, write_zip
@@ -140,7 +140,7 @@ def test_an_image_that_may_show_a_name_is_never_a_published_sample(
 
     assert probe_set("mixed") == probe_set("plain")
     assert "never published (a/name.dcm)" in caplog.text
-    with pytest.raises(OrderError, match="burned-in text"):
+    with pytest.raises(TaskSettingsError, match="burned-in text"):
         probe_set("named")
 
 

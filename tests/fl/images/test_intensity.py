@@ -10,7 +10,7 @@ from bflnode.fl.images.intensity import Intensity, to_uint8
 from bflnode.fl.loaders.datasets import DatasetError, load
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.serving.unlabelled import read_unlabelled
-from bflnode.node.data.ingest import Learnt, Source, load_options
+from bflnode.node.data.ingest import DataRequirements, DataSource, load_options
 from tests.fl.images.test_folder import write_tree
 from tests.fl.scans import dicom, scan
 
@@ -86,7 +86,7 @@ def test_poor_scaling_is_reported(
 def test_default_scale_warns_and_is_the_same_in_every_command(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, kind: str, factors: list[float], reason: str
 ) -> None:
-    images, task = [RAMP * factor for factor in factors * 4], Learnt("scans", architecture("cnn/1x8x8/2"), ())
+    images, task = [RAMP * factor for factor in factors * 4], DataRequirements("scans", architecture("cnn/1x8x8/2"), ())
     if kind == "npz":
         np.savez(path := tmp_path / "a.npz", x=images, inputs=np.array(images)[:, None], y=[0, 1] * 4)
     else:
@@ -94,7 +94,7 @@ def test_default_scale_warns_and_is_the_same_in_every_command(
     predicted = None if kind == "npz" else sorted(map(bytes, read_unlabelled(path, (1, 8, 8)).inputs))
     for known in (task, None):
         caplog.clear()
-        shard = load(kind, path, load_options(Source(), known))
+        shard = load(kind, path, load_options(DataSource(), known))
         trained = sorted(map(bytes, (*shard.train.inputs, *shard.test.inputs)))
         predicted = predicted or trained  # prediction refuses such arrays
         assert trained == predicted

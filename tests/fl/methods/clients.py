@@ -7,7 +7,7 @@ import numpy as np
 
 from bflnode.fl.aggregate.robust import RobustRule
 from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes
-from bflnode.fl.methods.method import Gathered, Local, Sent
+from bflnode.fl.methods.method import AggregationInput, ClientContext, ClientUpdate
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.tensors.weights import Tensor, Tensors, parse
 from bflnode.fl.train.fitting import TrainingConfig
@@ -24,9 +24,9 @@ def data(labels: Sequence[int], seed: int = 0) -> LabelledData:
     return LabelledData(inputs, np.array(labels, dtype=np.int64), numbered_classes(3))
 
 
-def local(labels: Sequence[int] = (0, 0, 1, 1, 1, 1), **changes: object) -> Local:
+def local(labels: Sequence[int] = (0, 0, 1, 1, 1, 1), **changes: object) -> ClientContext:
     own = data(labels)
-    made = Local(
+    made = ClientContext(
         client=0,
         round=1,
         architecture=TINY,
@@ -39,13 +39,15 @@ def local(labels: Sequence[int] = (0, 0, 1, 1, 1, 1), **changes: object) -> Loca
 
 def sent(
     client: int, tensors: Tensors, *, received: Tensors | None = None, histogram: Sequence[int] = (1, 1, 1)
-) -> Sent:
+) -> ClientUpdate:
     before = initial() if received is None else received
-    return Sent(client=client, samples=sum(histogram), histogram=tuple(histogram), received=before, tensors=tensors)
+    return ClientUpdate(
+        client=client, samples=sum(histogram), histogram=tuple(histogram), received=before, tensors=tensors
+    )
 
 
-def gathered(*all_sent: Sent, labels: Sequence[int] = (), clients: int = 0) -> Gathered:
-    return Gathered(
+def gathered(*all_sent: ClientUpdate, labels: Sequence[int] = (), clients: int = 0) -> AggregationInput:
+    return AggregationInput(
         round=1,
         seed=0,
         architecture=TINY,

@@ -18,7 +18,7 @@ from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes
 from bflnode.fl.methods import fedproto, fedprox, fedrod, mixtures
 from bflnode.fl.methods.fedproto import COUNTS, PROTOTYPES, SOFT_PREDICTIONS, own_hyper_knowledge
 from bflnode.fl.methods.fedrod import TwoHeads
-from bflnode.fl.methods.method import Local
+from bflnode.fl.methods.method import ClientContext
 from bflnode.fl.methods.mixtures import Mixture
 from bflnode.fl.methods.registry import make_method
 from bflnode.fl.models.architectures import architecture
@@ -60,10 +60,10 @@ def known(codes: Sequence[float], counts: Sequence[int]) -> dict[str, Tensor]:
     return {PROTOTYPES: means, COUNTS: np.array(counts, dtype=np.int64)}
 
 
-def client(labels: Sequence[int], received: dict[str, Tensor], kept: dict[str, Tensor] | None = None) -> Local:
+def client(labels: Sequence[int], received: dict[str, Tensor], kept: dict[str, Tensor] | None = None) -> ClientContext:
     inputs = np.random.default_rng(0).random((len(labels), 1, 1, 2), dtype=np.float32)
     own = LabelledData(inputs, np.array(labels, dtype=np.int64), numbered_classes(3))
-    return Local(
+    return ClientContext(
         client=0,
         round=2,
         architecture=TINY,
@@ -75,7 +75,7 @@ def client(labels: Sequence[int], received: dict[str, Tensor], kept: dict[str, T
 
 
 def looks(
-    monkeypatch: pytest.MonkeyPatch, module: object, name: str, local: Local, by: float = 0.0, **settings: float
+    monkeypatch: pytest.MonkeyPatch, module: object, name: str, local: ClientContext, by: float = 0.0, **settings: float
 ) -> list[Look]:
     """Each training of a method's round, whose parameters are first moved by `by`."""
     found: list[Look] = []
@@ -109,7 +109,7 @@ def looks(
     return found
 
 
-def entropy(look: Look, local: Local) -> float:
+def entropy(look: Look, local: ClientContext) -> float:
     """The plain cross entropy of a module."""
     data = local.shard.train
     with torch.inference_mode():

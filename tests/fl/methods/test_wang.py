@@ -11,7 +11,7 @@ from bflnode.consensus.economy import reputation as ledger
 from bflnode.fl.methods._mechanism import Decision, decide
 from bflnode.fl.methods._state import decode_state, encode_state
 from bflnode.fl.methods._wang import shapley_values
-from bflnode.fl.methods.method import Gathered, MethodError
+from bflnode.fl.methods.method import AggregationInput, MethodError
 from bflnode.fl.methods.registry import make_method
 from bflnode.fl.train.local import measure
 from bflnode.methods import Bfln, Wang
@@ -25,7 +25,7 @@ def predicting(*logits: float):
     return BLANK | {"decision.bias": np.array(logits, dtype=np.float32)}
 
 
-def with_updates(*updates, **changes) -> Gathered:
+def with_updates(*updates, **changes) -> AggregationInput:
     return replace(gathered(*updates), data=lambda client=None: VALIDATION, **changes)
 
 

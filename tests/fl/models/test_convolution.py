@@ -144,7 +144,7 @@ def test_fit_skips_padding_and_takes_the_steps_of_torchs_adam(is_proximal):
     ours, theirs, anchor = (resnet(shape).double() for _ in range(3))
     for module in (ours, theirs):
         module.register_forward_pre_hook(lambda _, given: (given[0].double(),))
-    objective, seen = fitting.Near(anchor, 1.0) if is_proximal else fitting.cross_entropy, []
+    objective, seen = fitting.ProximalObjective(anchor, 1.0) if is_proximal else fitting.cross_entropy, []
 
     config = fitting.TrainingConfig(epochs=2)
     fitting.fit(ours, data, config, objective, on_progress=lambda *_: seen.append(len(skipping(ours))))

@@ -14,7 +14,7 @@ from bflnode.fl.recipes import RecipeConfig, RecipeError
 from bflnode.fl.recipes.declaration import Declaration, declare
 from bflnode.fl.recipes.learner import count_samples, describe, recipe_learner, stop_processes
 from bflnode.fl.tensors.weights import parse, serialize, table_of
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.declared import declared_settings
 from bflnode.node.tasks.publish import draft_recipe
 from bflnode.node.tasks.task_file import parse_settings
@@ -194,7 +194,7 @@ def test_other_aggregation_code_is_probed(serve, code, expected):
         assert declared_settings(found, settings()).settings == expected
         assert not any("not checked" in note for note in found.notes)
         return
-    with pytest.raises(OrderError, match=f'{expected}.*set combination = "mean"'):
+    with pytest.raises(TaskSettingsError, match=f'{expected}.*set combination = "mean"'):
         declared_settings(found, settings())
     replaced = declared_settings(found, settings(combination="mean"))
     assert replaced.settings.keys() <= {"rounds"}

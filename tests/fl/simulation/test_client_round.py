@@ -3,7 +3,7 @@ import torch
 
 from bflnode.fl.methods.method import FedAvg
 from bflnode.fl.models.architectures import architecture
-from bflnode.fl.simulation.client_round import NO_TENSORS, ClientJob, Player, in_groups
+from bflnode.fl.simulation.client_round import NO_TENSORS, ClientJob, ClientRunner, in_groups
 from bflnode.fl.simulation.population import PopulationOptions, load_data, make_population
 from bflnode.fl.train.fitting import TrainingConfig
 
@@ -42,4 +42,4 @@ def test_whoever_trains_on_the_data_of_several_clients_is_measured_on_those_aske
         measures_global=False,
     )
 
-    assert [entry.samples for entry in Player(population).play(job).post] == [len(population.test(0))]
+    assert [entry.samples for entry in ClientRunner(population).play(job).post] == [len(population.test(0))]

@@ -10,7 +10,7 @@ from bflnode.fl.tables.draft.draft_options import DraftOptions
 from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.loading import TableOptions, load_table
 from bflnode.fl.tables.sites import common_schema, parted
-from bflnode.node.founding.sites import Wish, draft_options, model_settings
+from bflnode.node.founding.sites import SiteNetworkOptions, draft_options, model_settings
 from tests.fl.tables.tables import csv_of, table_of
 
 TREES = DraftOptions(for_trees=True)
@@ -44,7 +44,7 @@ def test_trees_lose_no_column_to_further_levels():
 @pytest.mark.parametrize(("depth", "levels"), [(4, 51), (8, 31)])
 def test_further_levels_never_push_a_trials_histograms_over_their_limit(depth, levels):
     table = table_of(**{f"c{number}": regions(50) for number in range(40)}, y=[f"k{row % 20}" for row in range(302)])
-    options = draft_options(Wish(), model_settings({"architecture": "trees", "depth": depth}))
+    options = draft_options(SiteNetworkOptions(), model_settings({"architecture": "trees", "depth": depth}))
     assert len(drafted(table, "y", options=options).schema.columns[0].levels) == levels
 
 

@@ -4,7 +4,7 @@ import pytest
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.encoding import encoded, encoded_inputs
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.translation import without_left_out
 from tests.fl.tables.tables import table_of
@@ -51,7 +51,7 @@ def test_a_site_with_other_names_units_and_words_becomes_the_same() -> None:
         cp=["zwei", "?", "zwei", "zwei"],
         Zustimmung=["ja", "ja", "Nein", "nein"],
     )
-    answers = Answers(
+    answers = ColumnMapping(
         column={"num": "Befund", "chol": "cholesterin"},
         factor={"chol": 38.67},
         value={"sex": {"W": "female", "m": "male"}, "cp": {"zwei": "2", "?": ""}, "num": {"krank": "ill"}},
@@ -64,7 +64,7 @@ def test_a_site_with_other_names_units_and_words_becomes_the_same() -> None:
 
 def test_numbers_that_cannot_be_count_as_missing() -> None:
     inputs = encoded_inputs(
-        table_of(chol=["5.2", "1001", "200", "high"], sex=[1, 1, 1, 1], cp=[1, 1, 1, 1]), SCHEMA, Answers()
+        table_of(chol=["5.2", "1001", "200", "high"], sex=[1, 1, 1, 1], cp=[1, 1, 1, 1]), SCHEMA, ColumnMapping()
     )
     assert inputs[:, 0, 0, :2].tolist() == [[0, PRESENT], [0, PRESENT], [0, 0], [0, PRESENT]]
 
@@ -75,4 +75,4 @@ def test_prediction_needs_no_target_but_every_column() -> None:
     part = table_of(chol=[200], cp=[1])
     with pytest.raises(DatasetError, match="no column 'sex'"):
         encoded_inputs(part, SCHEMA)
-    assert encoded_inputs(part, SCHEMA, Answers(column={"sex": ""}))[0, 0, 0, 2] == 0
+    assert encoded_inputs(part, SCHEMA, ColumnMapping(column={"sex": ""}))[0, 0, 0, 2] == 0

@@ -8,7 +8,7 @@ import pytest
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.checks.parsing import close_votes
 from bflnode.fl.tables.readers.reading import read_table
-from bflnode.fl.tables.schemas.mapping import parse_answers
+from bflnode.fl.tables.schemas.mapping import parse_mapping
 from bflnode.fl.tables.values.table import Reading
 from tests.fl.tables.saved import saved
 
@@ -31,7 +31,7 @@ def test_two_stray_quotes_never_join_rows_silently(tmp_path: Path, separator: st
             read_table(path)
     else:
         assert [said in doubt.question for doubt in read_table(path).doubts] == [True]
-    assert read_table(path, parse_answers(b'quoting = "none"', path).reading).column("text").verbatim() == texts
+    assert read_table(path, parse_mapping(b'quoting = "none"', path).reading).column("text").verbatim() == texts
     joined = read_table(path, Reading(quoting="double"))
     assert (joined.rows, joined.doubts) == (14, ())
 

@@ -9,7 +9,7 @@ from bflnode.fl.aggregate.strategies import PRIOR_ROWS, AggregationRule, Contrib
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.loaders.datasets import load_digits
-from bflnode.fl.methods.method import Local
+from bflnode.fl.methods.method import ClientContext
 from bflnode.fl.methods.prior_rows import PriorRows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.inference import logits
@@ -33,7 +33,7 @@ def federate(method, network, trains, rounds, learning_rate=0.01):
         config = TrainingConfig(learning_rate=learning_rate, seed=number, device="cpu")
         common = {"round": number, "architecture": network, "config": config, "received": received}
         updates = [
-            method.train(Local(client=site, shard=Shard(train, train), kept=kept[site], **common))
+            method.train(ClientContext(client=site, shard=Shard(train, train), kept=kept[site], **common))
             for site, train in enumerate(trains)
         ]
         contributions = [

@@ -13,8 +13,8 @@ from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.train.fitting import (
     Fit,
-    Near,
     Objective,
+    ProximalObjective,
     TrainingConfig,
     TrainingError,
     cross_entropy,
@@ -69,7 +69,10 @@ def test_many_at_once_learn_what_torch_teaches_each(name: str, objective: Object
 def test_many_at_once_are_held_near_their_anchors() -> None:
     anchors = [one.module for one in fits("mlp", has_priors=False)]
     ours, theirs = (
-        [replace(one, objective=way(Near(anchor, 2.0))) for one, anchor in zip(made, anchors[::-1], strict=True)]
+        [
+            replace(one, objective=way(ProximalObjective(anchor, 2.0)))
+            for one, anchor in zip(made, anchors[::-1], strict=True)
+        ]
         for way, made in ((lambda near: near, fits("mlp", has_priors=False)), (by_torch, fits("mlp", has_priors=False)))
     )
     assert np.allclose(fit_all(ours), fit_all(theirs), rtol=1e-5)

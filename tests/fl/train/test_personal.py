@@ -9,7 +9,7 @@ from scipy.ndimage import shift
 from sklearn.linear_model import LogisticRegression
 
 from bflnode.fl.data.samples import LabelledData, Shard
-from bflnode.fl.methods.method import FedAvg, Local, MethodError
+from bflnode.fl.methods.method import ClientContext, FedAvg, MethodError
 from bflnode.fl.methods.prior_rows import PriorRows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.networks import get_tensors, load_classifier
@@ -43,7 +43,9 @@ def loaded(model, tensors, data):
 def client(name, labels=(0, 0, 1) * 8):
     model = architecture(name)
     data = noise(model, labels)
-    return Local(client=0, round=1, architecture=model, shard=Shard(data, data), config=CONFIG, received=initial(model))
+    return ClientContext(
+        client=0, round=1, architecture=model, shard=Shard(data, data), config=CONFIG, received=initial(model)
+    )
 
 
 def head(slope):

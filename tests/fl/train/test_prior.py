@@ -10,7 +10,7 @@ import torch
 from bflnode.fl.aggregate.strategies import PRIOR_ROWS, AggregationRule, Contribution, outputs
 from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes
 from bflnode.fl.loaders.datasets import load_digits
-from bflnode.fl.methods.method import Local
+from bflnode.fl.methods.method import ClientContext
 from bflnode.fl.methods.prior_rows import PriorRows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.inference import repeatable_torch
@@ -46,7 +46,9 @@ def test_training_with_the_prior_sends_what_the_experiments_method_sends() -> No
     shard, config = Shard(data([0, 0, 1, 1, 1]), data([0, 1])), TrainingConfig(epochs=2, batch_size=2, seed=4)
     with repeatable_torch(1):
         update = PriorRows().train(
-            Local(client=0, round=1, architecture=TINY, shard=shard, config=config, received=parse(INITIAL, TINY.table))
+            ClientContext(
+                client=0, round=1, architecture=TINY, shard=shard, config=config, received=parse(INITIAL, TINY.table)
+            )
         )
 
     with_it = measured_round(

@@ -8,7 +8,7 @@ from typing import Any, get_type_hints
 
 import pytest
 
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.queries.dispatch import INSPECTIONS
 from bflnode.node.queries.reader import Reader
 from bflnode.node.rpc.methods import RpcMethods
@@ -38,7 +38,7 @@ def parameters(function: Callable[..., Any]) -> dict[str, Any]:
 
 @pytest.mark.parametrize("method", sorted({**INSPECTIONS, **LIVE}.keys() - {"audit", "audit_progress"}))
 def test_a_question_has_the_parameters_and_the_answer_of_its_method(method: str) -> None:
-    asked, answered = getattr(Questions if method == "statement" else Reader, method), {**INSPECTIONS, **LIVE}[method]
+    asked, answered = getattr(NodeApi if method == "statement" else Reader, method), {**INSPECTIONS, **LIVE}[method]
 
     assert get_type_hints(asked)["return"] == get_type_hints(answered)["return"]
     if method != "verify":  # which says in each call whether models are aggregated again

@@ -15,7 +15,7 @@ from bflnode.consensus.codec.records import Record
 from bflnode.consensus.economy.audit import due_round, due_values, first_wrong, stated_round, stated_values
 from bflnode.consensus.economy.contribution import packed, unpacked
 from bflnode.consensus.store.tables import SETTLED, TASKS, settled_key
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Valuation
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, ShapleyEvaluation
 from bflnode.consensus.store.tree import StateReader, StateTree, StateView, Table
 from bflnode.node.audit.payouts import PayoutAudit, audit_payouts
 from bflnode.node.config.home import Home
@@ -80,7 +80,7 @@ def first_client(**numbers: int) -> Callable[[SettledRound], SettledRound]:
     return changed
 
 
-def other_loss(valuation: Valuation) -> Valuation:
+def other_loss(valuation: ShapleyEvaluation) -> ShapleyEvaluation:
     first, *others = unpacked(valuation.losses)
     return replace(valuation, losses=packed([first + 1, *others]))
 
@@ -137,7 +137,7 @@ def test_a_changed_number_of_a_learning_round_is_named(
     ],
 )
 def test_a_changed_number_of_a_valuing_is_named(
-    home: Home, valued: Harness, changed: Callable[[Valuation], Valuation], name: str
+    home: Home, valued: Harness, changed: Callable[[ShapleyEvaluation], ShapleyEvaluation], name: str
 ) -> None:
     change(home, VALUATIONS, valued.task_id, changed)
     found = run("reward", "audit", "--home", home.root)

@@ -9,7 +9,7 @@ import plyvel
 import pytest
 
 from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, Block, BlockCommit
-from bflnode.consensus.chain.specification import Combination, ProbeMode, Rule, Similarity, Weighting
+from bflnode.consensus.chain.specification import AggregationFunctionId, ProbeMode, Similarity, StrategyId, Weighting
 from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.keys import account_text
@@ -157,12 +157,12 @@ def test_aggregators_own_probe_and_weights_by_samples_are_verified_too(chain: Ca
 
 
 RULES: tuple[dict[str, object], ...] = (
-    {"rule": Rule.PRIOR_ROWS, "step_permille": 2000},
-    {"rule": Rule.PRIOR_ROWS, "combination": Combination.MULTI_KRUM},
-    {"rule": Rule.PRIOR_ROWS, "shared_permille": 500, "similarity": Similarity.UPDATES},
-    {"combination": Combination.MEDIAN},
-    {"combination": Combination.NORM_CLIPPING, "step_permille": 1500},
-    {"combination": Combination.KRUM},
+    {"rule": StrategyId.PRIOR_ROWS, "step_permille": 2000},
+    {"rule": StrategyId.PRIOR_ROWS, "combination": AggregationFunctionId.MULTI_KRUM},
+    {"rule": StrategyId.PRIOR_ROWS, "shared_permille": 500, "similarity": Similarity.UPDATES},
+    {"combination": AggregationFunctionId.MEDIAN},
+    {"combination": AggregationFunctionId.NORM_CLIPPING, "step_permille": 1500},
+    {"combination": AggregationFunctionId.KRUM},
 )
 
 
@@ -182,7 +182,7 @@ def test_every_rule_is_verified_and_the_plain_mean_in_its_place_is_found(
 
 
 def test_the_model_that_all_trained_from_is_needed_where_the_rule_says_so(chain: Callable[..., LearningChain]) -> None:
-    made = chain(rule=Rule.PRIOR_ROWS, step_permille=2000)
+    made = chain(rule=StrategyId.PRIOR_ROWS, step_permille=2000)
     made.run_round()
     made.run_round()
     task = made.store.genesis.tasks[0].specification

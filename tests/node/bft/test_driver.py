@@ -32,7 +32,7 @@ from bflnode.consensus.ledger import build_block
 from bflnode.consensus.store.tables import current_attendance
 from bflnode.consensus.store.workspace import BlockContext
 from bflnode.consensus.tendermint.machine import MAX_PROPOSALS_KEPT
-from bflnode.consensus.tendermint.messages import ROUNDS_AHEAD, AgreementStatus, Step
+from bflnode.consensus.tendermint.messages import ROUNDS_AHEAD, ConsensusStatus, Step
 from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.bft import driver as limits
 from bflnode.node.bft import status_exchange as statuses
@@ -369,7 +369,7 @@ async def test_a_status_is_answered_with_what_is_missing_but_not_as_often_as_it_
         wires.sites[asker] = site  # its messages go round in a circle, which does no harm
         site.driver.deliver(MessageReceived(sign_vote(key_of(1), genesis.chain_id, VoteKind.PREVOTE, 1, 0, NIL), asker))
         for _ in range(50):
-            site.driver.deliver(StatusReceived(AgreementStatus(1, 0, Step.PROPOSE, ()), asker))
+            site.driver.deliver(StatusReceived(ConsensusStatus(1, 0, Step.PROPOSE, ()), asker))
         await settle_inbox(site)
         assert 0 < wires.carried.count((site.id, asker, CERTIFICATES)) < 10
 

@@ -12,11 +12,11 @@ from bflnode.consensus.chain.transaction import Evidence, Transaction
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlockId
 from bflnode.consensus.store.tables import stake_of
-from bflnode.node.bft.evidence_pool import Accusations
+from bflnode.node.bft.evidence_pool import EvidencePool
 from bflnode.storage.errors import StorageError
 from tests.node.drivers import Site, Wires, genesis_of, key_of
 
-Open = Callable[[], Accusations]
+Open = Callable[[], EvidencePool]
 
 
 class Case:
@@ -29,8 +29,8 @@ class Case:
         self.refusal: Rejection | None = None
         self.accusations = self.open()
 
-    def open(self) -> Accusations:
-        return Accusations(self.folder, self.site.chain, self.site.key, self._submit)
+    def open(self) -> EvidencePool:
+        return EvidencePool(self.folder, self.site.chain, self.site.key, self._submit)
 
     def proof(self, number: int, round_: int = 0) -> Evidence:
         votes = (

@@ -12,7 +12,7 @@ from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId, ChainId, Hash, Signature
 from bflnode.consensus.store.tables import ACCOUNTS
-from bflnode.node.bft.driver import AgreementDriver
+from bflnode.node.bft.driver import ConsensusDriver
 from bflnode.node.bft.mempool import MAX_OFFERED, NoRoomError
 from bflnode.node.bft.transaction_relay import REFUSED_RATE, _fitting
 from bflnode.node.p2p.messages import MAX_BATCH, MAX_GOSSIP_BYTES, PENDING, TRANSACTIONS, Batch, transactions_topic
@@ -235,7 +235,7 @@ async def test_what_a_block_has_is_told_apart_without_looking_at_it(
 async def test_who_has_just_caught_up_drops_what_it_cannot_judge_and_blames_nobody(
     alone: Node, included: Transaction, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(AgreementDriver, "is_outdated", True)
+    monkeypatch.setattr(ConsensusDriver, "is_outdated", True)
     for batch in overtaken(alone, 2 * int(REFUSED_RATE.burst)):
         assert alone.relay.receive(batch.to_bytes(), PEER) is False
 

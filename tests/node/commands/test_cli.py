@@ -14,7 +14,7 @@ import pytest
 from click.testing import Result
 
 from bflnode.consensus.chain.genesis import format_genesis
-from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.codec.keys import SecretKey, account_text
 from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes, save_shard
 from bflnode.fl.tensors.weights import parse
@@ -48,10 +48,10 @@ def faulty(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Harness]:
 @pytest.fixture(scope="module")
 def learned(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A home in which two learning rounds were settled, with all models and with data of its own."""
-    return home_with_data(tmp_path_factory.mktemp("learned") / "home", Rule.PAA)
+    return home_with_data(tmp_path_factory.mktemp("learned") / "home", StrategyId.PAA)
 
 
-def home_with_data(root: Path, rule: Rule) -> Path:
+def home_with_data(root: Path, rule: StrategyId) -> Path:
     home = learning_home(root, rule=rule)
     shape = ARCHITECTURE.input_shape
     generator = np.random.default_rng(1)
@@ -297,7 +297,7 @@ def test_model_is_measured_with_what_the_node_trained_last(learned: Path) -> Non
 
 
 def test_own_data_is_measured_as_the_tasks_clients_do(tmp_path: Path) -> None:
-    home = home_with_data(tmp_path, Rule.PRIOR_ROWS)
+    home = home_with_data(tmp_path, StrategyId.PRIOR_ROWS)
     found = read("model", "eval", "--home", home)
     assert (found["has_prior"], found["has_memory"]) == (True, True)
     older = read("model", "eval", "--cluster", "0", "--round", "1", "--home", home)

@@ -18,13 +18,13 @@ from bflnode.consensus.store.tree import StateView
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.loaders.options import split_off_tests
 from bflnode.node.config.settings import Tasks, change_settings, load_configuration
-from bflnode.node.privacy.context import Context, ContextReader
+from bflnode.node.privacy.context import ContextReader, GateContext
 from bflnode.node.privacy.owner.enrolment import approval_entry, approve, register
 from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.tasks import task_json
-from bflnode.node.state.privacy_ledger import Approval, Entry, Event, Ledger
+from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry, PrivacyLedger
 from bflnode.node.stewardship.approvals import PreparedApproval
 from bflnode.node.stewardship.descriptions import NEXT_ROUND, next_step
 from bflnode.node.tasks.policy import TaskPolicy
@@ -141,11 +141,11 @@ def test_an_approval_says_when_no_further_round_is_open_to_the_node(epsilon_mill
     ],
 )
 def test_an_approved_node_registers_only_while_a_round_remains_as_the_command_says(tmp_path, changes, registers):
-    harness, ledger = masked(epsilon_milli=2_000), Ledger(tmp_path / "ledger")
+    harness, ledger = masked(epsilon_milli=2_000), PrivacyLedger(tmp_path / "ledger")
     state, task = StateView(harness.tree), replace(harness.task, **changes)
     TASKS.put(state, task.id, task)
     with ledger.locked():
-        ledger.append(Entry(event=Event.APPROVED, task=task.id.hex()))
+        ledger.append(LedgerEntry(event=Event.APPROVED, task=task.id.hex()))
     chosen = TaskPolicy(Tasks(), bytes(32), ledger).chosen(state, [Register(task.id, task.specification, task.terms)])
     view = ContextReader(harness.genesis, bytes(32)).read(state).task(task.id.hex())
     said = next_step(task_json(state, task), view, has_account=True)
@@ -159,7 +159,7 @@ def test_a_review_survives_the_split_of_a_simultaneous_registration_but_no_impor
     def add_scans(seed):
         inputs = np.random.default_rng(seed).random((60, 1, 1, 2), "f4")
         data = LabelledData(inputs, np.arange(60) % 2, ("healthy", "ill"))
-        store_dataset(site.gate.store, Context(), "scans", split_off_tests(data))
+        store_dataset(site.gate.store, GateContext(), "scans", split_off_tests(data))
 
     add_scans(0)
     task = site.task(site.publish(schema=NO_BLOB))

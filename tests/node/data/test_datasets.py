@@ -12,7 +12,7 @@ from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, save_shard
-from bflnode.node.data.datasets import DataSets, data_commitment, schema_blob
+from bflnode.node.data.datasets import DatasetFiles, data_commitment, schema_blob
 
 DIGITS = tuple(map(str, range(10)))
 SALT = tagged_hash("salt")
@@ -38,11 +38,11 @@ def save(
 
 
 @pytest.fixture
-def sets(tmp_path: Path) -> DataSets:
-    return DataSets(tmp_path / "shard.npz", tmp_path / "sets")
+def sets(tmp_path: Path) -> DatasetFiles:
+    return DatasetFiles(tmp_path / "shard.npz", tmp_path / "sets")
 
 
-def test_the_first_that_fits_is_taken(sets: DataSets, tmp_path: Path) -> None:
+def test_the_first_that_fits_is_taken(sets: DatasetFiles, tmp_path: Path) -> None:
     save(tmp_path / "shard.npz", side=9)
     second = save(tmp_path / "sets" / "b.npz")
     assert sets.fitting(SPECIFICATION) == second
@@ -50,12 +50,12 @@ def test_the_first_that_fits_is_taken(sets: DataSets, tmp_path: Path) -> None:
     assert sets.fitting(SPECIFICATION) == first
 
 
-def test_a_node_without_a_first_data_set_takes_others(sets: DataSets, tmp_path: Path) -> None:
+def test_a_node_without_a_first_data_set_takes_others(sets: DatasetFiles, tmp_path: Path) -> None:
     only = save(tmp_path / "sets" / "a.npz")
     assert sets.fitting(SPECIFICATION) == only
 
 
-def test_where_nothing_fits_it_is_said_of_each(sets: DataSets, tmp_path: Path) -> None:
+def test_where_nothing_fits_it_is_said_of_each(sets: DatasetFiles, tmp_path: Path) -> None:
     with pytest.raises(DatasetError, match=r"shard\.npz: No such file .*`bflnode data add`"):
         sets.fitting(SPECIFICATION)
     save(tmp_path / "shard.npz", side=9)
@@ -65,7 +65,7 @@ def test_where_nothing_fits_it_is_said_of_each(sets: DataSets, tmp_path: Path) -
         sets.fitting(SPECIFICATION)
 
 
-def test_a_contract_takes_its_own_classes_alone(sets: DataSets, tmp_path: Path) -> None:
+def test_a_contract_takes_its_own_classes_alone(sets: DatasetFiles, tmp_path: Path) -> None:
     """MNIST and Fashion-MNIST have the same shape and the same number of classes."""
     clothes = tuple(f"garment {number}" for number in range(10))
     save(tmp_path / "shard.npz")
@@ -74,7 +74,7 @@ def test_a_contract_takes_its_own_classes_alone(sets: DataSets, tmp_path: Path) 
         sets.fitting(SPECIFICATION, replace(BFLN_TERMS, class_names=clothes))
 
 
-def test_a_task_with_a_schema_takes_only_what_was_encoded_by_it(sets: DataSets, tmp_path: Path) -> None:
+def test_a_task_with_a_schema_takes_only_what_was_encoded_by_it(sets: DatasetFiles, tmp_path: Path) -> None:
     """Raw numbers in a network that standardises have the right shape, and would spoil everybody's model."""
     terms = replace(BFLN_TERMS, schema=schema_blob(b"of the task"))
     save(tmp_path / "shard.npz")
@@ -86,7 +86,7 @@ def test_a_task_with_a_schema_takes_only_what_was_encoded_by_it(sets: DataSets, 
     assert sets.fitting(SPECIFICATION, BFLN_TERMS) == tmp_path / "shard.npz"
 
 
-def test_only_a_task_of_the_genesis_takes_data_with_fewer_classes(sets: DataSets, tmp_path: Path) -> None:
+def test_only_a_task_of_the_genesis_takes_data_with_fewer_classes(sets: DatasetFiles, tmp_path: Path) -> None:
     save(tmp_path / "shard.npz", names=DIGITS[:4])
     assert sets.fitting(SPECIFICATION) == tmp_path / "shard.npz"
     with pytest.raises(DatasetError, match="has 4 classes but the task has 10"):
@@ -94,7 +94,7 @@ def test_only_a_task_of_the_genesis_takes_data_with_fewer_classes(sets: DataSets
 
 
 def test_training_takes_the_data_that_was_registered_although_another_now_comes_first(
-    sets: DataSets, tmp_path: Path
+    sets: DatasetFiles, tmp_path: Path
 ) -> None:
     second = save(tmp_path / "sets" / "b.npz")
     commitment = data_commitment(second, SALT)
@@ -106,7 +106,7 @@ def test_training_takes_the_data_that_was_registered_although_another_now_comes_
     assert sets.registered(None, SALT, SPECIFICATION) == first
 
 
-def test_data_that_changes_is_read_anew(sets: DataSets, tmp_path: Path) -> None:
+def test_data_that_changes_is_read_anew(sets: DatasetFiles, tmp_path: Path) -> None:
     save(tmp_path / "shard.npz", side=9)
     before = sets.state()
     with pytest.raises(DatasetError):

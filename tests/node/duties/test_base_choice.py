@@ -13,7 +13,7 @@ from bflnode.consensus.store.tables import all_tasks
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.duties.client import ClientWork
+from bflnode.node.duties.client import ClientDuties
 from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.workers.worker_protocol import TrainJob, WarmUpJob
@@ -57,7 +57,7 @@ async def add_images(node, folder, convention, *options):
 async def test_a_late_site_and_one_with_new_data_train_from_their_group_s_model(
     tmp_path, monkeypatch, model, conventions
 ):
-    count, reveal, held = len(conventions), ClientWork.reveal, {4}
+    count, reveal, held = len(conventions), ClientDuties.reveal, {4}
     homes, recipe = (
         small_network(tmp_path, validators=4, clients=count - 3).homes,
         write_recipe(tmp_path / "own", IMAGES),
@@ -67,7 +67,7 @@ async def test_a_late_site_and_one_with_new_data_train_from_their_group_s_model(
         await eventually(lambda: duty.slot.number not in held)
         return await reveal(self, duty)
 
-    monkeypatch.setattr(ClientWork, "reveal", reveal_later)
+    monkeypatch.setattr(ClientDuties, "reveal", reveal_later)
     (tmp_path / "task.toml").write_text(f"{TASK}participants = {count}\n{model}")
     async with running(homes) as nodes:
         await until_done(nodes)
@@ -109,13 +109,13 @@ async def test_a_late_site_and_one_with_new_data_train_from_their_group_s_model(
 async def test_under_paa_a_late_site_trains_its_own_model_from_that_of_a_cluster_of_one(tmp_path, monkeypatch):
     """The late site does not validate, and the model that suits it is one site's update, which only parties get."""
     homes, recipe = small_network(tmp_path, validators=1, clients=3).homes, write_recipe(tmp_path / "own", IMAGES)
-    reveal, held = ClientWork.reveal, {2}
+    reveal, held = ClientDuties.reveal, {2}
 
     async def reveal_later(self, duty):
         await eventually(lambda: duty.slot.number not in held)
         return await reveal(self, duty)
 
-    monkeypatch.setattr(ClientWork, "reveal", reveal_later)
+    monkeypatch.setattr(ClientDuties, "reveal", reveal_later)
     method = 'participants = 3\nrecipe = "own"\nrule = "paa"\nsimilarity = "updates"\nlabel_check = false\n'
     (tmp_path / "task.toml").write_text(TASK.replace("rounds = 6", "rounds = 3") + method)
     async with running(homes) as nodes:

@@ -19,7 +19,7 @@ from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties import baseline_schedule
 from bflnode.node.duties.baseline_schedule import DEFERRED_OVERDUE_S, MAX_POLL_GAP_S, BaselineSchedule
 from bflnode.node.duties.final_scoring import FinalScorer
-from bflnode.node.duties.local_baseline import Controls
+from bflnode.node.duties.local_baseline import BaselineTrainer
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
 from bflnode.node.rpc import server
 from bflnode.node.rpc.methods import RpcMethods
@@ -202,7 +202,7 @@ async def test_scores_that_have_failed_are_not_awaited(tmp_path, monkeypatch):
 
 @pytest.mark.slow
 async def test_a_stopped_nodes_baseline_is_named_and_not_awaited(home, monkeypatch):
-    monkeypatch.setattr(Controls, "_measure", never_finishes)
+    monkeypatch.setattr(BaselineTrainer, "_measure", never_finishes)
     async with running([home]) as [node]:
         await until_done([node])
         task, said = task_of(node), []

@@ -12,7 +12,7 @@ from bflnode.fl.tensors.compression import DecodedModel, encoded
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Event, Ledger
+from bflnode.node.state.privacy_ledger import Event, PrivacyLedger
 from bflnode.node.tasks.sizing import footprint
 from bflnode.node.workers.job_files import write_trained
 from bflnode.node.workers.worker_protocol import TrainJob
@@ -92,7 +92,7 @@ async def test_compression_works_with(tmp_path, options):
     async with running(homes) as nodes:
         await until_done(nodes)
         sent = [client_of(settled, nodes[0].key.account).revealed for settled in settled_rounds(nodes[0])]
-    charged = [entry for entry in Ledger(homes[0].privacy_ledger).entries() if entry.event is Event.MODEL]
+    charged = [entry for entry in PrivacyLedger(homes[0].privacy_ledger).entries() if entry.event is Event.MODEL]
     size = nodes[0].chain.genesis.tasks[0].terms.compressed_bytes
     assert [(one.model.hex(), one.size) for one in sent] == [(entry.blob, size) for entry in charged]
     assert all(entry.cost for entry in charged) == ("epsilon" in options["agreed"])

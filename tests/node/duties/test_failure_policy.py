@@ -18,12 +18,12 @@ from bflnode.node.config.home import Home, HomeError
 from bflnode.node.duties import failures
 from bflnode.node.duties.errors import DatasetUnusableError
 from bflnode.node.duties.final_scoring import FinalScorer
-from bflnode.node.duties.local_baseline import Controls
+from bflnode.node.duties.local_baseline import BaselineTrainer
 from bflnode.node.duties.personalisation import Personaliser
 from bflnode.node.duties.scoring import Scorer
 from bflnode.node.privacy.outputs.pending_baselines import PendingRound
 from bflnode.node.workers import worker
-from bflnode.node.workers.trainer import Trainer, TrainerError
+from bflnode.node.workers.trainer import WorkerError, WorkerHandle
 from bflnode.node.workers.worker_protocol import WORKER_MESSAGES, CompareJob, PersonalJob, RunJob, SiteScoreJob
 from bflnode.storage.errors import MissingError, QuotaError, StorageError, from_os_error
 from tests.node.command_line import run
@@ -84,7 +84,7 @@ def faults_in_the_worker():
 def faults_in_the_node():
     place = Path("blobs"), "cause", "remedy"
     return {
-        "killed worker": (TrainerError("killed"), LOST_PROCESS),
+        "killed worker": (WorkerError("killed"), LOST_PROCESS),
         "unfit dataset": (DatasetError("unfit"), ("1 failed", "1 no scores", "1 failed", "1 polled")),
         "no approval": (DatasetUnusableError("no"), ("1 failed", "1 no scores", "1 postponed", "1 polled")),
         "damaged home": (HomeError("damaged"), ("1 failed", "1 failed", "1 postponed", "1 polled")),
@@ -95,7 +95,7 @@ def faults_in_the_node():
     }
 
 
-class FailingTrainer(Trainer):
+class FailingTrainer(WorkerHandle):
     """Every job meets one error. An error in the worker takes the real way, through its response."""
 
     def __init__(self, error, is_in_worker):
@@ -127,7 +127,7 @@ async def score_finally(node, tools, _task):
 
 
 async def train_baseline(node, tools, task):
-    controls = Controls(tools, tools.trainer, None)
+    controls = BaselineTrainer(tools, tools.trainer, None)
     view = tools.context().task(task.hex())
     is_over = await controls._try_round(view, PendingRound(Slot(task, 1, 0), view.specification.initial_model))
     assert controls.problem
@@ -163,7 +163,7 @@ async def reaction(job, node, error, is_in_worker):
 
 
 async def end_with_all_four_jobs_undone(node, patch):
-    execute = Trainer._execute
+    execute = WorkerHandle._execute
 
     async def lose_own_jobs(trainer, job, on_progress):
         is_baseline = Path(getattr(job, "output_path", "")).name.startswith("control-")
@@ -171,7 +171,7 @@ async def end_with_all_four_jobs_undone(node, patch):
             raise HomeError("not now")
         return await execute(trainer, job, on_progress)
 
-    patch.setattr(Trainer, "_execute", lose_own_jobs)
+    patch.setattr(WorkerHandle, "_execute", lose_own_jobs)
     patch.setattr(failures, "FIRST_RETRY_S", 1000)
     async with going([node]):
         await until_ended(node)

@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 import trio
 
-from bflnode.consensus.chain.specification import Rule, Similarity, TaskSpecification, Weighting
+from bflnode.consensus.chain.specification import Similarity, StrategyId, TaskSpecification, Weighting
 from bflnode.consensus.chain.task import Aggregation, Exclusion, Revealed, SettledClient
 from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.chain.transaction import Fault, ProbeOpening, Slot
@@ -42,7 +42,7 @@ from bflnode.node.duties import validator as limits
 from bflnode.node.duties.client import training_job
 from bflnode.node.duties.errors import CannotFulfilError
 from bflnode.node.duties.handlers import DutyWork
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.runtime.node import Node
 from bflnode.node.state.journal import Journal
 from bflnode.node.workers._causes import cause_in_worker
@@ -207,7 +207,7 @@ async def test_a_validators_full_disk_is_not_held_against_the_probe(tmp_path, mo
 async def test_means_are_weighted_by_samples_where_the_task_says_so(tmp_path: Path) -> None:
     async with bench(tmp_path) as at:
         one_cluster = replace(
-            at.specification, clusters=1, weighting=Weighting.SAMPLES, rule=Rule.PAA, step_permille=1000
+            at.specification, clusters=1, weighting=Weighting.SAMPLES, rule=StrategyId.PAA, step_permille=1000
         )
         body = await at.work.aggregate(at.aggregate_duty(specification=one_cluster))
         expected = serialize(mean([parse(model, at.architecture.table) for model in at.weights], [1, 2, 3]))
@@ -369,8 +369,8 @@ async def test_what_a_private_model_tells_is_written_down_before_anybody_hears_o
     async with bench(tmp_path) as at:
         terms = replace(BFLN_TERMS, epsilon_milli=2000)
         duty = Train(at.slot, at.specification.initial_model, at.specification, at.soon_ms(), terms)
-        on_chain = Context.task  # the gate classifies an output by the chain's terms
-        monkeypatch.setattr(Context, "task", lambda context, key: replace(on_chain(context, key), terms=terms))
+        on_chain = GateContext.task  # the gate classifies an output by the chain's terms
+        monkeypatch.setattr(GateContext, "task", lambda context, key: replace(on_chain(context, key), terms=terms))
 
         def kill(*_: object, **__: object) -> None:
             raise KilledError

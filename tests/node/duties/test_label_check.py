@@ -12,7 +12,7 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.duties.client import ClientWork
+from bflnode.node.duties.client import ClientDuties
 from bflnode.node.privacy.outputs.label_warnings import label_warning, record_warning
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.rpc.vital_signs import basic_signs
@@ -66,11 +66,11 @@ async def start_task(nodes, folder, settings):
 @pytest.fixture
 def hold_round(monkeypatch):
     """A function that keeps all nodes from revealing in a round; 0 for none."""
-    reveal = ClientWork.reveal
+    reveal = ClientDuties.reveal
 
     def hold(number):
         monkeypatch.setattr(
-            ClientWork,
+            ClientDuties,
             "reveal",
             lambda self, duty: (never_reveal if duty.slot.number == number else reveal)(self, duty),
         )

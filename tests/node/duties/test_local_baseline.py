@@ -28,14 +28,14 @@ from bflnode.node.api.site_scores import steps_cautions
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
 from bflnode.node.duties import baseline_schedule, failures, local_baseline
-from bflnode.node.duties.local_baseline import Controls, Trained
-from bflnode.node.privacy.context import Context
+from bflnode.node.duties.local_baseline import BaselineTrainer, Trained
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
 from bflnode.node.privacy.outputs.stored_models import stored_models
 from bflnode.node.runtime.node import Node
 from bflnode.node.testnets.processes import poll
 from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.trainer import JobError, Trainer
+from bflnode.node.workers.trainer import JobError, WorkerHandle
 from bflnode.node.workers.worker_protocol import RefusalReason, TrainJob
 from bflnode.node.workers.worker_start import set_idle_priority
 from tests.node.command_line import read, run
@@ -49,7 +49,7 @@ def trained(node: Node, number: int, base: BlobId | None = None) -> Trained:
     return Trained(Slot(task.id, number, 0), base or task.specification.initial_model, task.specification)
 
 
-def controls_of(node: Node) -> Controls:
+def controls_of(node: Node) -> BaselineTrainer:
     controls = node.participant._controls
     assert controls is not None
     return controls
@@ -74,7 +74,7 @@ async def never_finishes(*_):
 
 @pytest.mark.slow
 async def test_the_export_of_a_federated_model_does_not_wait_for_the_baseline(tmp_path, monkeypatch):
-    monkeypatch.setattr(Controls, "_measure", never_finishes)
+    monkeypatch.setattr(BaselineTrainer, "_measure", never_finishes)
     monkeypatch.setattr(baseline_schedule, "OVERDUE_S", math.inf)
     async with running(small_network(tmp_path, validators=1, rounds=1, control=True).homes) as [node]:
         for which in ("global", "personalised"):
@@ -99,7 +99,7 @@ async def test_a_baseline_that_is_deferred_restarted_and_postponed_equals_a_prom
         verdict = (await scored(node))["verdict"]
         accuracies = [entry.control_accuracy for entry in node.journal.entries()]
 
-    measure = Controls._measure
+    measure = BaselineTrainer._measure
 
     async def stopped_in_the_second_round(controls, trained):
         assert not controls.schedule.is_site_training()
@@ -111,7 +111,7 @@ async def test_a_baseline_that_is_deferred_restarted_and_postponed_equals_a_prom
 
     monkeypatch.setattr(baseline_schedule, "MAX_CONCURRENT_BYTES", 0)
     with monkeypatch.context() as patch, trio.fail_after(DEADLINE_S):
-        patch.setattr(Controls, "_measure", stopped_in_the_second_round)
+        patch.setattr(BaselineTrainer, "_measure", stopped_in_the_second_round)
         interrupted = trio.Event()
         async with running([late]):
             await interrupted.wait()
@@ -130,7 +130,7 @@ async def test_a_baseline_that_is_deferred_restarted_and_postponed_equals_a_prom
 
     monkeypatch.setattr(failures, "FIRST_RETRY_S", 1000)
     with monkeypatch.context() as patch:
-        patch.setattr(Controls, "_train", on_a_full_disk)
+        patch.setattr(BaselineTrainer, "_train", on_a_full_disk)
         async with running([late]) as [node]:
             site = await scored(node)
             assert (site["postponed"], "postponed" in site["no_baseline_reason"]) == (["local-only"], True)
@@ -165,7 +165,7 @@ async def test_a_baseline_that_is_deferred_restarted_and_postponed_equals_a_prom
 @pytest.mark.slow
 async def test_a_baseline_is_given_up_when_the_owner_turns_it_off(tmp_path, monkeypatch):
     [home] = small_network(tmp_path, validators=1, control=True, agreed={"wait_for_all": True}).homes
-    monkeypatch.setattr(Controls, "_measure", never_finishes)
+    monkeypatch.setattr(BaselineTrainer, "_measure", never_finishes)
     async with running([home]) as nodes:
         await until_done(nodes)
     assert pending_rounds(home)
@@ -176,7 +176,11 @@ async def test_a_baseline_is_given_up_when_the_owner_turns_it_off(tmp_path, monk
 
 @pytest.mark.slow
 async def test_a_withdrawal_during_a_round_repeats_it_without_those_people(tmp_path, monkeypatch):
-    [home], jobs, train = small_network(tmp_path, validators=1, rounds=2, control=True).homes, [], Controls._train
+    [home], jobs, train = (
+        small_network(tmp_path, validators=1, rounds=2, control=True).homes,
+        [],
+        BaselineTrainer._train,
+    )
 
     async def train_during_withdrawal(controls, job):
         jobs.append(job)
@@ -187,7 +191,7 @@ async def test_a_withdrawal_during_a_round_repeats_it_without_those_people(tmp_p
         return result
 
     withdrawn = SimpleNamespace(people={"someone"}, forbids=lambda _: False)
-    monkeypatch.setattr(Controls, "_train", train_during_withdrawal)
+    monkeypatch.setattr(BaselineTrainer, "_train", train_during_withdrawal)
     async with running([home]) as [node]:
         await until_done([node])
         await scored(node)
@@ -230,7 +234,7 @@ async def test_no_round_is_left_out_on_a_slow_machine_or_for_a_pruned_model(tmp_
 async def test_a_large_baseline_ends_for_the_next_task_unless_it_is_overdue(tmp_path, monkeypatch, is_overdue):
     [home] = small_network(tmp_path, validators=1, control=True, agreed={"wait_for_all": True}).homes
     monkeypatch.setattr(baseline_schedule, "MAX_CONCURRENT_BYTES", 0)
-    is_training, train = [False], Controls._train
+    is_training, train = [False], BaselineTrainer._train
 
     async def long_training(controls, job):
         return await train(controls, replace(job, epochs=10**6))
@@ -238,13 +242,13 @@ async def test_a_large_baseline_ends_for_the_next_task_unless_it_is_overdue(tmp_
     async with running([home]) as [node]:
         controls, worker = controls_of(node), controls_of(node)._trainer
         with monkeypatch.context() as patch:
-            patch.setattr(Controls, "_train", long_training)
+            patch.setattr(BaselineTrainer, "_train", long_training)
             await eventually(lambda: worker.status().job == "TrainJob" and worker.status().process_id)
         [task], process = all_tasks(node.chain.tree), worker.status().process_id
         assert not controls.schedule.gives_way(task.id)
         with monkeypatch.context() as patch:
             registering = replace(node.participant.context().tasks[0], status=TaskStatus.REGISTRATION)
-            patch.setattr(Context, "open_tasks", (registering,))
+            patch.setattr(GateContext, "open_tasks", (registering,))
             assert controls.schedule.gives_way(task.id)
         monkeypatch.setattr(controls.schedule, "is_site_training", lambda: is_training[0])
         is_training[0] = True
@@ -261,8 +265,8 @@ async def test_an_export_that_waits_for_the_baseline_shows_its_steps(tmp_path, m
     [home] = small_network(tmp_path, validators=1, control=True, agreed={"wait_for_all": True}).homes
     monkeypatch.setattr(baseline_schedule, "MAX_CONCURRENT_BYTES", 0)
     monkeypatch.setattr(wait_notices, "FIRST_LINE_S", 0)
-    train = Controls._train
-    monkeypatch.setattr(Controls, "_train", lambda controls, job: train(controls, replace(job, epochs=10**6)))
+    train = BaselineTrainer._train
+    monkeypatch.setattr(BaselineTrainer, "_train", lambda controls, job: train(controls, replace(job, epochs=10**6)))
     monkeypatch.setattr(wait, "time", Mock(monotonic=lambda: 0, sleep=Mock(side_effect=KeyboardInterrupt)))  # one poll
     async with running([home]) as [node]:
         await eventually(node.baseline_job)
@@ -294,8 +298,8 @@ def test_idle_priority_reaches_a_recipe_in_its_own_session():
 
 @pytest.mark.slow
 async def test_a_small_baseline_has_idle_priority_while_a_task_runs_until_it_is_far_behind(tmp_path, monkeypatch):
-    [home], train = small_network(tmp_path, validators=1, rounds=1000, control=True).homes, Controls._train
-    monkeypatch.setattr(Controls, "_train", lambda controls, job: train(controls, replace(job, epochs=10**6)))
+    [home], train = small_network(tmp_path, validators=1, rounds=1000, control=True).homes, BaselineTrainer._train
+    monkeypatch.setattr(BaselineTrainer, "_train", lambda controls, job: train(controls, replace(job, epochs=10**6)))
     monkeypatch.setattr(baseline_schedule, "MAX_ROUNDS_BEHIND", 1000)
     async with running([home]) as [node]:
         worker, schedule = controls_of(node)._trainer, controls_of(node).schedule
@@ -309,13 +313,13 @@ async def test_a_small_baseline_has_idle_priority_while_a_task_runs_until_it_is_
 
 @pytest.mark.slow
 async def test_a_private_tasks_baseline_runs_adam_at_its_usual_rate(tmp_path, monkeypatch):
-    jobs, run = [], Trainer.run
+    jobs, run = [], WorkerHandle.run
 
     async def recorded(trainer, job, *arguments, **options):
         jobs.append(job)
         return await run(trainer, job, *arguments, **options)
 
-    monkeypatch.setattr(Trainer, "run", recorded)
+    monkeypatch.setattr(WorkerHandle, "run", recorded)
     async with running(small_network(tmp_path, validators=1, control=True, agreed={"epsilon": 2}).homes) as [node]:
         await eventually(lambda: any(entry.control_accuracy is not None for entry in node.journal.entries()))
     rates = [(job.noise is not None, job.learning_rate) for job in jobs if isinstance(job, TrainJob)]

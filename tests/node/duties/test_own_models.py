@@ -15,7 +15,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.node.data.datasets import uniform_histogram
 from bflnode.node.data.model_files import checked_model
 from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.duties.client import ClientWork
+from bflnode.node.duties.client import ClientDuties
 from bflnode.node.privacy.outputs.personal_models import personal_memory
 from tests.contrib.test_recipe_sandbox import bubblewrap_obstacle
 from tests.fl.recipes.tiny import tiny_recipe
@@ -83,7 +83,7 @@ async def test_an_own_model_is_personalised_across_a_restart_and_compared_with_i
     async with running(homes) as nodes:
         await until_done(nodes)
         with monkeypatch.context() as held:
-            held.setattr(ClientWork, "reveal", never_reveal)
+            held.setattr(ClientDuties, "reveal", never_reveal)
             task = await publish(nodes[0], tmp_path, 'rounds = 2\ncompression = "int8"\ntraining.learning_rate = 0.01')
             await eventually(lambda: all(getattr(learning_round(one), "phase", None) is Phase.REVEAL for one in nodes))
     settings = homes[0].configuration_file

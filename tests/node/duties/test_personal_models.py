@@ -13,7 +13,7 @@ from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.rounds.duties import Train
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.fl.data.samples import as_float, load_shard, save_shard
-from bflnode.fl.methods.method import Local
+from bflnode.fl.methods.method import ClientContext
 from bflnode.fl.methods.prior_rows import PriorRows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.inference import logits, repeatable_torch
@@ -48,7 +48,7 @@ def simulated(node, method, slot, base, kept):
     job = training_job(specification, tools, base="", output="", slot=slot)
     config = TrainingConfig(epochs=job.epochs, learning_rate=job.learning_rate, seed=job.seed, device="cpu")
     shard, received = load_shard(node.home.shard), parse(node.blobs.get(base), MLP.table)
-    local = Local(
+    local = ClientContext(
         client=0, round=slot.number, architecture=MLP, shard=shard, config=config, received=received, kept=kept
     )
     with repeatable_torch(1):

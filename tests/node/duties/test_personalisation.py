@@ -25,7 +25,7 @@ from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime.round_log import ROUND_LOGGER
 from bflnode.node.studies.sites import Sites
 from bflnode.node.studies.training import TrainingResults
-from bflnode.node.workers.trainer import JobError, TrainerError
+from bflnode.node.workers.trainer import JobError, WorkerError
 from bflnode.node.workers.worker_protocol import PersonalJob, RefusalReason
 from tests.node.command_line import read, run
 from tests.node.duties.test_base_choice import add_images
@@ -220,7 +220,7 @@ async def test_a_lost_worker_is_replaced_and_a_lasting_failure_postpones_the_rou
 
         async def failing(job, on_progress):
             if isinstance(job, PersonalJob) and next(fails, True):
-                raise TrainerError("the trainer process was killed")
+                raise WorkerError("the trainer process was killed")
             return await execute(job, on_progress)
 
         monkeypatch.setattr(node.trainer, "_execute", failing)

@@ -18,7 +18,7 @@ from bflnode.node.runtime.round_log import ROUND_LOGGER
 from bflnode.node.testnets import homes
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.report import make_report
-from bflnode.node.workers.trainer import TrainerError
+from bflnode.node.workers.trainer import WorkerError
 from bflnode.node.workers.worker_protocol import AggregateJob, MatrixJob, ScreenJob, SumJob, TrainJob, UpdateMatrixJob
 from tests.node.networks import eventually
 from tests.node.nodes import (
@@ -249,7 +249,7 @@ async def test_the_retry_after_a_crash_also_outlasts_its_attempt(tmp_path, monke
 
         async def crash_then_be_late():
             if count[AggregateJob] == 1:
-                raise TrainerError("the trainer process ended")
+                raise WorkerError("the trainer process ended")
             await until(node, lambda: is_aggregating(node, 1))
 
         count = count_jobs(node, monkeypatch, crash_then_be_late)

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.chain.specification import Rule, Similarity
+from bflnode.consensus.chain.specification import Similarity, StrategyId
 from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.codec.types import BlobId
@@ -18,7 +18,7 @@ from bflnode.fl.models.task_model import task_model
 from bflnode.fl.recipes.installation import SECRET_SEEDS
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties import runner
-from bflnode.node.duties.client import ClientWork
+from bflnode.node.duties.client import ClientDuties
 from bflnode.node.duties.models import check_model
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Event
@@ -156,7 +156,7 @@ async def test_a_node_that_restarts_reveals_the_random_model_that_it_committed_t
     async with running(homes) as nodes:
         await until_done(nodes)
         with monkeypatch.context() as held:
-            held.setattr(ClientWork, "reveal", never_reveal)
+            held.setattr(ClientDuties, "reveal", never_reveal)
             await publish(nodes[0], tmp_path, "rounds = 1")
             await until(nodes[0], lambda: getattr(learning_round(nodes[0]), "phase", None) is Phase.REVEAL)
             await eventually(lambda: all(getattr(learning_round(one), "phase", None) is Phase.REVEAL for one in nodes))
@@ -208,7 +208,7 @@ async def test_shapley_pay_waits_for_approvals_and_gives_a_harmful_client_nothin
     ("changes", "terms", "feature"),
     [
         ({"similarity": Similarity.PROTOTYPES}, {}, "prototypes"),
-        ({"rule": Rule.PRIOR_ROWS}, {}, "prior-rows"),
+        ({"rule": StrategyId.PRIOR_ROWS}, {}, "prior-rows"),
         ({}, {"epsilon_milli": 1}, "epsilon"),
         ({}, {"schema": BlobId(b"s" * 32)}, "a schema"),
     ],
@@ -216,7 +216,7 @@ async def test_shapley_pay_waits_for_approvals_and_gives_a_harmful_client_nothin
 def test_validators_refuse_settings_that_a_recipe_cannot_follow(tmp_path, changes, terms, feature):
     recipe = tiny_spec(tiny_recipe(tmp_path / "own"))
     model = task_model(recipe.architecture_id, TaskManifest(recipe=recipe).to_bytes())
-    task = replace(STANDARD_TASK, model_bytes=model.size_bytes, rule=Rule.PAA, similarity=Similarity.UPDATES)
+    task = replace(STANDARD_TASK, model_bytes=model.size_bytes, rule=StrategyId.PAA, similarity=Similarity.UPDATES)
     check_model(task, BFLN_TERMS, model)
     with pytest.raises(ValueError, match=f"cannot be used with {feature}"):
         check_model(replace(task, **changes), replace(BFLN_TERMS, **terms), model)

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import trio
 
-from bflnode.consensus.chain.specification import Combination, Rule
+from bflnode.consensus.chain.specification import AggregationFunctionId, StrategyId
 from bflnode.consensus.chain.task import LINE_LENGTH, class_bitmap
 from bflnode.consensus.chain.transaction import AggregateBody, Attest, Fault
 from bflnode.consensus.rounds.duties import Aggregate
@@ -45,7 +45,7 @@ class RuleBreaker(DutyWork):
         current = learning_round(self.node)
         assert current is not None
         if len(current.line) == LINE_LENGTH and duty.slot.number == 1:
-            paper = {"rule": Rule.PAA, "combination": Combination.MEAN, "step_permille": 1000}
+            paper = {"rule": StrategyId.PAA, "combination": AggregationFunctionId.MEAN, "step_permille": 1000}
             specification = replace(duty.specification, **paper)  # type: ignore[arg-type]  # fields by name
             duty = replace(duty, specification=specification)
         body = await super().aggregate(duty)

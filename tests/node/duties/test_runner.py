@@ -17,7 +17,7 @@ from bflnode.node.duties import runner as limits
 from bflnode.node.duties.errors import CannotFulfilError
 from bflnode.node.runtime.node import Node
 from bflnode.node.sync import synchroniser
-from bflnode.node.workers.trainer import TrainerError
+from bflnode.node.workers.trainer import WorkerError
 from bflnode.storage.errors import MissingError
 from tests.node.bft.test_transaction_relay import transfer
 from tests.node.networks import eventually
@@ -65,7 +65,7 @@ async def go_on_without(absent: Node, nodes: Sequence[Node], monkeypatch: pytest
     await let_pass(nodes, monkeypatch, is_over)
 
 
-@pytest.mark.parametrize("failure", [TrainerError("killed"), MissingError(Path("/blob"), "not here", "Fetch it")])
+@pytest.mark.parametrize("failure", [WorkerError("killed"), MissingError(Path("/blob"), "not here", "Fetch it")])
 async def test_a_duty_that_failed_is_done_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failure: Exception
 ) -> None:

@@ -20,7 +20,7 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.duties.context import Tools
+from bflnode.node.duties.context import DutyContext
 from bflnode.node.duties.scoring import Scorer
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.served_task import write_choice
@@ -90,7 +90,7 @@ def returned_site(target, outcomes, weight, bias, is_newton=True):
         return WORKER_MESSAGES.decode(WORKER_MESSAGES.encode(run_job(job, print, 1))[4:])
 
     trainer, exchange, journal = SimpleNamespace(run=work), SimpleNamespace(attempt=attempt), Journal(home.rounds)
-    tools = Tools(b"", harness.keys[0], blobs, exchange, None, trainer, journal, home.shard, home.scratch, "cpu")
+    tools = DutyContext(b"", harness.keys[0], blobs, exchange, None, trainer, journal, home.shard, home.scratch, "cpu")
     scorer = Scorer(harness, tools, trainer)
     trio.run(scorer.catch_up)
     assert not jobs

@@ -13,7 +13,7 @@ from bflnode.consensus.chain.terms import SHAPLEY_TERMS, Terms
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import BlobId, Hash, TransactionId
-from bflnode.consensus.economy.contribution import TOLERANCE, packed, unpacked, worth
+from bflnode.consensus.economy.contribution import TOLERANCE, approximate_shapley_values, packed, unpacked
 from bflnode.consensus.economy.valuation import players
 from bflnode.consensus.rounds.duties import JudgeLosses, Train, ValueModels
 from bflnode.consensus.store.tables import all_tasks
@@ -21,7 +21,7 @@ from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.data.samples import as_float, load_shard
 from bflnode.node.clock import now_ms
 from bflnode.node.duties.errors import CannotFulfilError
-from bflnode.node.duties.valuation import Valuer
+from bflnode.node.duties.valuation import ShapleyEvaluator
 from bflnode.node.keys.sealing import seal
 from bflnode.node.runtime.node import Node
 from tests.consensus.economy.ended import make_settled
@@ -42,9 +42,9 @@ class Valued:
         self.rounds = rounds
         self.terms: Terms | None = None
 
-    def valuer(self) -> Valuer:
+    def valuer(self) -> ShapleyEvaluator:
         """One that remembers nothing."""
-        return Valuer(self.node.participant._work._tools)
+        return ShapleyEvaluator(self.node.participant._work._tools)
 
     def duty(self, seconds: float = 60.0) -> ValueModels:
         return ValueModels(Hash(bytes(32)), self.specification, KEY, now_ms() + int(1000 * seconds), self.terms)
@@ -95,7 +95,7 @@ def settled(number: int, base: BlobId, models: Sequence[BlobId]) -> SettledRound
 async def test_a_judge_finds_the_centres_losses_again_and_any_wrong_one(tmp_path: Path) -> None:
     async with valued(tmp_path) as at:
         body = await at.valuer().value(at.duty(), at.rounds)
-        found = worth(players(at.rounds), body.losses)
+        found = approximate_shapley_values(players(at.rounds), body.losses)
         assert found[ANNA] > 0
         assert found[BEN] > 0
         assert found[IDLE] == 0

@@ -10,7 +10,7 @@ from bflnode.fl.aggregate.prototypes import choose_probe
 from bflnode.fl.simulation.population import make_population
 from bflnode.node.experiments import classifier_run
 from bflnode.node.experiments.classifier_run import Run
-from bflnode.node.experiments.pool import SamePool
+from bflnode.node.experiments.pool import InProcessPool
 from bflnode.node.experiments.run import make_configured_method, population_options, read_data
 
 from .test_run import folder as folder
@@ -38,7 +38,7 @@ def test_the_number_of_clusters_in_the_first_round_and_after_a_resume(folder, te
     made = folder(f"{FILE}training.epochs = 10\n{text}" if "methods" in text else FILE + text)
     (plan,) = made.plans
     population = make_population(read_data(made), population_options(made.experiment, plan.alpha, plan.seed))
-    interrupted = Run(made, plan, make_configured_method(plan.entry), population, SamePool(population))
+    interrupted = Run(made, plan, make_configured_method(plan.entry), population, InProcessPool(population))
     list(islice(interrupted.rounds(), 3))
     interrupted.save()
     run(made)
@@ -51,7 +51,7 @@ def test_clients_that_are_not_sampled_stay_in_the_history_of_a_ledger(folder):
     made = folder(FILE + "sample = 4\ntask = {}")
     (plan,) = made.plans
     population = make_population(read_data(made), population_options(made.experiment, plan.alpha, plan.seed))
-    sampled = Run(made, plan, make_configured_method(plan.entry), population, SamePool(population))
+    sampled = Run(made, plan, make_configured_method(plan.entry), population, InProcessPool(population))
     next(sampled.rounds())
     ((_, history),) = CLUSTER_HISTORIES.scan(sampled.chain.tree)
     assert sampled._clients(1) != sampled._clients(2)

@@ -9,7 +9,7 @@ from bflnode.fl.simulation.population import load_data, make_population
 from bflnode.node.experiments._own_code import experiment_rules
 from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import Experiment, ExperimentError, parse_experiment, plans, read_experiment
-from bflnode.node.experiments.pool import SamePool
+from bflnode.node.experiments.pool import InProcessPool
 from bflnode.node.experiments.run import checked_methods, population_options
 from bflnode.node.experiments.store import make_folder
 
@@ -168,7 +168,7 @@ def test_the_ends_of_the_chains_ranges_make_a_genesis(settings: str, tmp_path: P
     population = make_population(load_data("digits", None), population_options(folder.experiment, 0.5, 1))
     (method,) = checked_methods(folder.experiment).values()
 
-    assert Run(folder, folder.plans[0], method, population, SamePool(population)).chain is not None
+    assert Run(folder, folder.plans[0], method, population, InProcessPool(population)).chain is not None
 
 
 def test_settings_that_the_chain_cant_say_are_refused_for_methods_of_the_chain() -> None:

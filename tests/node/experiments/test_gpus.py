@@ -40,7 +40,7 @@ def test_workers_take_a_gpu_each_after_a_child_has_encoded_on_one(machine, monke
 def test_a_process_that_has_used_the_gpu_does_not_fork(machine, monkeypatch, caplog):
     monkeypatch.setattr(pool, "_player_for", lambda _: None)
     use_gpu()
-    assert isinstance(pool.make_pool(None, 2, None), pool.SamePool)
+    assert isinstance(pool.make_pool(None, 2, None), pool.InProcessPool)
     assert "continuing with --jobs 1" in caplog.text
 
 

@@ -160,7 +160,7 @@ def test_without_shared_memory_clients_train_in_this_process(monkeypatch, caplog
     monkeypatch.setattr("multiprocessing.synchronize.SemLock.__init__", semaphore)
     monkeypatch.setattr(pool, "_player_for", lambda _: None)
 
-    assert isinstance(make_pool(None, 2, None), pool.SamePool)
+    assert isinstance(make_pool(None, 2, None), pool.InProcessPool)
     assert "writable /dev/shm" in caplog.text
 
 

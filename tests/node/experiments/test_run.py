@@ -18,7 +18,7 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.data.samples import save_shard
 from bflnode.fl.methods import registry
-from bflnode.fl.methods.method import FedAvg, Local, Update
+from bflnode.fl.methods.method import ClientContext, FedAvg, Update
 from bflnode.fl.methods.registry import make_method
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.simulation import client_round
@@ -27,7 +27,7 @@ from bflnode.fl.train.interpolation import INTERPOLATION, MEMORY, share_of_train
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import ExperimentError, parse_experiment
-from bflnode.node.experiments.pool import SamePool
+from bflnode.node.experiments.pool import InProcessPool
 from bflnode.node.experiments.round import drawn_seed, model_id
 from bflnode.node.experiments.run import Progress, Workers, population_options, run_experiment
 from bflnode.node.experiments.store import ExperimentFolder, describe, make_folder, open_folder
@@ -413,7 +413,7 @@ def _settled(folder: ExperimentFolder, population: Population) -> list[SettledRo
     """The learning rounds on the ledger that a run has left on disk."""
     plan = folder.plans[0]
     method = make_method(plan.entry.name, plan.entry.settings)
-    chain = Run(folder, plan, method, population, SamePool(population)).chain
+    chain = Run(folder, plan, method, population, InProcessPool(population)).chain
     assert chain is not None
     found = [chain.settled(number) for number in (1, 2, 3)]
     return [settled for settled in found if settled is not None]
@@ -508,7 +508,7 @@ class Broken(FedAvg):
 
     name = "broken"
 
-    def train(self, local: Local) -> Update:
+    def train(self, local: ClientContext) -> Update:
         raise KeyError(local.round)
 
 

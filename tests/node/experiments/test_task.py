@@ -20,7 +20,7 @@ from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.simulation.population import make_population
 from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import ExperimentError, parse_experiment
-from bflnode.node.experiments.pool import SamePool
+from bflnode.node.experiments.pool import InProcessPool
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.results import read_table
 from bflnode.node.experiments.run import Workers, make_configured_method, population_options, read_data, run_experiment
@@ -58,7 +58,7 @@ def make(tmp_path: Path) -> Make:
 def play(folder: ExperimentFolder, until: int = 2) -> SettledRound:
     (plan,) = folder.plans
     population = make_population(read_data(folder), population_options(folder.experiment, plan.alpha, plan.seed))
-    run = Run(folder, plan, make_configured_method(plan.entry), population, SamePool(population))
+    run = Run(folder, plan, make_configured_method(plan.entry), population, InProcessPool(population))
     next(record for record in run.rounds() if record.number == until)
     run.save()
     assert run.chain is not None

@@ -521,7 +521,7 @@ def test_clustering_with_absent_clients_has_a_caution(make, sample, cautioned):
 
 @pytest.mark.slow
 def test_a_client_that_is_only_scored_chooses_its_group_as_if_it_were_drawn(make):
-    from bflnode.fl.simulation.population import Cohort
+    from bflnode.fl.simulation.population import SimulatedClients
 
     settings = {"rounds": 6, "clients": 20, "sample": 12, "alphas": [0], "data": {"samples": 1000}}
     settings |= {"shift": {"name": "rotation", "groups": 2}, "training": {"learning_rate": 0.01}}
@@ -531,7 +531,7 @@ def test_a_client_that_is_only_scored_chooses_its_group_as_if_it_were_drawn(make
             return tuple(range(last if number == 6 else 12))
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(Cohort, "sampled", lambda *given: sampled(*given) if given[1] else tuple(range(20)))
+            patch.setattr(SimulatedClients, "sampled", lambda *given: sampled(*given) if given[1] else tuple(range(20)))
             return run(make(None, [{"name": "prior-rows", "clusters": 2}], into, **settings))
 
     scored, drawn = played("scored", 12), played("drawn", 20)

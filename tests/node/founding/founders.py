@@ -9,7 +9,7 @@ import numpy as np
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
-from bflnode.node.data.ingest import Source
+from bflnode.node.data.ingest import DataSource
 from bflnode.node.founding.introducing import Introduced, NewFounder, introduce
 from bflnode.node.founding.member import Member, SignedMember
 from bflnode.node.founding.network_file import Agreement, read_agreement
@@ -78,6 +78,6 @@ def introduced(folder: Path, name: str, port: int, text: str = NETWORK, *, time_
     shard = folder / f"{name}.npz"
     save_shard(shard, Shard(data, data))
     wanted = NewFounder(
-        root=folder / name, network=folder / "network.toml", name=name, source=Source(shard=shard), port=port
+        root=folder / name, network=folder / "network.toml", name=name, source=DataSource(shard=shard), port=port
     )
     return introduce(wanted, time_ms)

@@ -7,7 +7,7 @@ import pytest
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.support.progress import silent
-from bflnode.node.founding.sites import Wish, data_of_all
+from bflnode.node.founding.sites import SiteNetworkOptions, data_of_all
 from tests.fl.tables.checks.test_parsing import schema_of
 from tests.fl.tables.tables import csv_of
 
@@ -15,7 +15,7 @@ SITES = ["a"] * 20 + ["b"] * 20
 
 
 def test_site_with_other_codes_is_stopped_under_a_given_schema(tmp_path: Path) -> None:
-    wish = Wish(settings={"schema": replace(schema_of(x={"levels": [0, 1]}), version=2).to_document()})
+    wish = SiteNetworkOptions(settings={"schema": replace(schema_of(x={"levels": [0, 1]}), version=2).to_document()})
     assert list(data_of_all(csv_of(tmp_path / "t.csv", site=SITES, x=[0, 1] * 20), "site", wish, silent)) == ["a", "b"]
     with pytest.raises(DatasetError, match="site b: x is coded 1/2"):
         data_of_all(csv_of(tmp_path / "t.csv", site=SITES, x=[0, 1] * 10 + [1, 2] * 10), "site", wish, silent)
@@ -23,5 +23,5 @@ def test_site_with_other_codes_is_stopped_under_a_given_schema(tmp_path: Path) -
 
 def test_pooled_synonyms_are_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path = csv_of(tmp_path / "t.csv", site=SITES, x=[0, 1] * 20, y=["alive", "dead"] * 10 + ["alive", "died"] * 10)
-    data_of_all(path, "site", Wish(target="y"), silent)
+    data_of_all(path, "site", SiteNetworkOptions(target="y"), silent)
     assert "y has ['died'], where the largest site has ['dead']" in caplog.text

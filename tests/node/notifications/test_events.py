@@ -8,7 +8,7 @@ from bflnode.node.notifications.delivery import DeliveryError
 from bflnode.node.notifications.events import EndedTask, EventDetector
 from bflnode.node.notifications.messages import new_notification
 from bflnode.node.notifications.outbox import MAX_AGE_MS, MAX_QUEUED, Outbox, outbox_file, read_outbox
-from bflnode.node.notifications.service import Courier
+from bflnode.node.notifications.service import OutboxSender
 from bflnode.node.stewardship.waiting import Waiting
 
 TASK = Waiting("task", "aa", "name", "/steward/tasks/aa")
@@ -77,7 +77,7 @@ async def test_refused_message_is_retried_ever_later_and_lets_others_pass(tmp_pa
             raise DeliveryError("cause", "advice")
 
     outbox = Outbox(queues={"mail": [new_notification("test", title, "/") for title in ("refused", "fine")]})
-    courier = Courier(outbox, SimpleNamespace(send=send))
+    courier = OutboxSender(outbox, SimpleNamespace(send=send))
     monkeypatch.setattr(courier, "store", trio.lowlevel.checkpoint)
     with trio.move_on_after(50):
         await courier.run("mail")

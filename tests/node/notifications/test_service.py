@@ -95,7 +95,7 @@ async def test_deferred_recipient_is_retried_alone_after_a_restart_and_delays_no
         outbox = read_outbox(mailer.home)
         outbox.keep_receivers(["mail"])
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(service.Courier(outbox, mailer).run, "mail")
+            nursery.start_soon(service.OutboxSender(outbox, mailer).run, "mail")
             yield outbox
             nursery.cancel_scope.cancel()
 

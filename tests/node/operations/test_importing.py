@@ -7,7 +7,7 @@ from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.home import Home
-from bflnode.node.data.ingest import Source
+from bflnode.node.data.ingest import DataSource
 from bflnode.node.operations.errors import ArgumentError, OperationError
 from bflnode.node.operations.importing import NewDataset, import_dataset
 from tests.node.command_line import complaint, read, run
@@ -77,7 +77,7 @@ def test_an_import_returns_its_warnings_and_prints_nothing(export, tmp_path, cap
     capfd.readouterr()
 
     def imported(exclude=(), **more):
-        source = Source(data=("table", export), table=table, exclude=exclude)
+        source = DataSource(data=("table", export), table=table, exclude=exclude)
         return import_dataset(home, NewDataset(name="south", source=source, **more))
 
     imported(exclude=("pulse",))
@@ -99,7 +99,9 @@ def test_a_new_table_withholds_what_all_other_tables_withhold(export, tmp_path, 
     table = TableOptions(schema=read_schema(dictionary), unit="patient")
 
     def imported(name, **offer):
-        return import_dataset(home, NewDataset(name=name, source=Source(data=("table", export), table=table, **offer)))
+        return import_dataset(
+            home, NewDataset(name=name, source=DataSource(data=("table", export), table=table, **offer))
+        )
 
     imported("first", exclude=("pulse",))
     if not is_networks:

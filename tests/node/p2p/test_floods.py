@@ -16,7 +16,7 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.node.p2p.adapters.libp2p_repairs import MAX_STREAMS_PER_PROTOCOL
 from bflnode.node.p2p.messages import CHUNKS, STATUS, TRANSACTIONS, Batch, FinalBlock, blocks_topic
 from bflnode.node.p2p.network import RemoteRefusal, TransportError, open_network
-from bflnode.node.p2p.transport.gate import ACCEPTS_BURST, MAX_HANDSHAKES_PER_ADDRESS, Gate
+from bflnode.node.p2p.transport.gate import ACCEPTS_BURST, MAX_HANDSHAKES_PER_ADDRESS, ConnectionGater
 from bflnode.node.p2p.transport.rate_limits import GOSSIP, Rate
 from tests.node.bft.test_transaction_relay import transfer
 from tests.node.networks import ASK, PUSH, TOPIC, Recorder, config, echo_works, eventually, networks, pair, raw_stream
@@ -104,7 +104,7 @@ async def test_a_gossip_rpc_without_end_is_refused() -> None:
 
 def test_an_address_has_a_bounded_number_of_connections_and_handshakes_at_a_bounded_pace() -> None:
     now = [0.0]
-    gate = Gate(lambda address: address == "192.0.2.66", 40, lambda: now[0])
+    gate = ConnectionGater(lambda address: address == "192.0.2.66", 40, lambda: now[0])
     assert [gate.enter("192.0.2.7") for _ in range(MAX_HANDSHAKES_PER_ADDRESS + 1)].count(True) == 32
     for _ in range(20):
         gate.end_handshake("192.0.2.7")

@@ -13,14 +13,14 @@ from bflnode.consensus.chain.transaction import Transfer
 from bflnode.consensus.codec.blob import CHUNK_BYTES, manifest_of
 from bflnode.consensus.store.tables import current_validators
 from bflnode.consensus.tendermint.messages import ROUNDS_AHEAD
-from bflnode.node.bft.status_exchange import Statuses
+from bflnode.node.bft.status_exchange import StatusExchange
 from bflnode.node.bft.transaction_relay import TransactionRelay
 from bflnode.node.p2p import relays
 from bflnode.node.p2p.messages import LOCATE, RELAY, AccountList, LocateRequest
 from bflnode.node.p2p.network import RemoteRefusal
 from bflnode.node.runtime.node import Node
 from bflnode.node.sync.announcements import FinalBlocks
-from bflnode.node.sync.synchroniser import Synchroniser
+from bflnode.node.sync.synchroniser import BlockSync
 from tests.node.drivers import PARAMETERS, genesis_of, key_of
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, send
@@ -49,8 +49,8 @@ async def test_a_star_decides_without_pulling_gossip_or_timeouts(
 ) -> None:
     for name in ("REVIEW_S", "RETRY_S"):
         monkeypatch.setattr(relays, name, 0.01)
-    monkeypatch.setattr(Statuses, "answer", lambda *_, **__: None)
-    for fallback in (TransactionRelay, FinalBlocks, Synchroniser):
+    monkeypatch.setattr(StatusExchange, "answer", lambda *_, **__: None)
+    for fallback in (TransactionRelay, FinalBlocks, BlockSync):
         monkeypatch.setattr(fallback, "run", staticmethod(trio.sleep_forever))
     async with star(tmp_path, 4) as nodes, going(nodes):
         hub, *spokes = nodes

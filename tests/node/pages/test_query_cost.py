@@ -7,7 +7,7 @@ import pytest
 from bflnode.fl.scoring.comparison import BestAlone, CalibrationBin, Comparison, Score
 from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.node.queries import rounds
-from bflnode.node.queries.inspector import Inspector
+from bflnode.node.queries.inspector import ChainQueries
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state import journal as journal_module
 from bflnode.node.state.journal import Journal, RoundEntry
@@ -32,7 +32,7 @@ def test_the_task_list_shows_the_last_round_and_reads_no_more_for_a_longer_task(
     harness = ordered(TERMS)
     home, task = home_of(tmp_path, harness), harness.slot.task.hex()
     journal, work = Journal(home.rounds), []
-    converted, checked = counted(monkeypatch, rounds, "entry_json"), counted(monkeypatch, Inspector, "_is_complete")
+    converted, checked = counted(monkeypatch, rounds, "entry_json"), counted(monkeypatch, ChainQueries, "_is_complete")
     for last in (20, 300):
         for number in range(1, last + 1):
             accuracy = 0.75 if number == last else 0.25

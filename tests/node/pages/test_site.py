@@ -19,7 +19,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import Hash
 from bflnode.node.config.home import Home
 from bflnode.node.pages.chart import chart
-from bflnode.node.pages.shown import ranked, tokens, worth
+from bflnode.node.pages.shown import gain_text, ranked, tokens
 from bflnode.node.pages.site import Pages
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.journal import Journal
@@ -224,8 +224,8 @@ def test_accounts_have_their_names_and_files_no_folders(browser: TestClient) -> 
 
 
 def test_without_a_verdict_a_page_names_the_round_of_its_figures() -> None:
-    assert worth([entry(1, None, None)]) == ""
-    assert worth([entry(2, 0.9, 0.8), entry(3, 0.95, None)]) == "After round 2: accuracy 90.0 %, local-only 80.0 %."
+    assert gain_text([entry(1, None, None)]) == ""
+    assert gain_text([entry(2, 0.9, 0.8), entry(3, 0.95, None)]) == "After round 2: accuracy 90.0 %, local-only 80.0 %."
 
 
 def test_accuracies_are_drawn_with_lines_that_fit_them() -> None:

@@ -13,7 +13,7 @@ from starlette.testclient import TestClient
 
 from bflnode.fl.sums.analyses.results import Findings
 from bflnode.node.api.learning_types import CalibrationBin
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.pages import _curves, shown, site
 from bflnode.node.reports import analysis_plots
 
@@ -78,7 +78,7 @@ class ReadingAll(Environment):
 
 def test_what_templates_read_is_in_the_types_of_answers(monkeypatch: pytest.MonkeyPatch) -> None:
     async def answer(method: str, _: dict[str, Any]) -> Any:
-        found = made(get_type_hints(getattr(Questions, method))["return"])
+        found = made(get_type_hints(getattr(NodeApi, method))["return"])
         if method == "task":
             found["participants"][0]["account"] = "in no round"
         return found

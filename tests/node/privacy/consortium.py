@@ -20,7 +20,7 @@ from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.loading import TableOptions, read_site
 from bflnode.node.config.home import Home, write_seed
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.differencing import with_overlaps
 from bflnode.node.privacy.gate import Gate
@@ -67,7 +67,7 @@ class Site:
         read = read_site(path, TableOptions(schema=schema, unit=unit))
         data = encoded(read.table, schema, read.answers)
         about = {"schema": schema.to_bytes(), "unit": read.table.unit, "dropped": read.table.rows - len(data)}
-        store_dataset(self.gate.store, Context(), name, replace(split_off_tests(data), **about))
+        store_dataset(self.gate.store, GateContext(), name, replace(split_off_tests(data), **about))
 
     def lose_privacy_records(self):
         shutil.rmtree(self.home.privacy_ledger.parent)
@@ -79,7 +79,7 @@ class Site:
         return replace(task.view, participant=participant, members=members, cohort=task.view.pinned * bool(participant))
 
     def context(self):
-        return Context(tasks=tuple(map(self.view, self.chain.tasks)))
+        return GateContext(tasks=tuple(map(self.view, self.chain.tasks)))
 
     def join(self, task, name="trial", consent=Consent.EXACT, named=()):
         approve(self.gate, self.context(), self.view(task), name, consent, named=named)

@@ -22,7 +22,7 @@ from bflnode.node.config.settings import change_settings
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.operations import sending
 from bflnode.node.operations._local_dataset import approved_dataset
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.owner import enrolment
 from bflnode.node.privacy.owner._binding import choose_dataset
@@ -296,7 +296,7 @@ def test_all_sites_of_a_notebooks_testnet_use_the_named_dataset(short_path):
     ) as net:
         stores = [DatasetStore.of(node.home) for node in net.nodes.values()]
         for store in stores:
-            store_dataset(store, Context(), "current", load_shard(store.path("shard")))
+            store_dataset(store, GateContext(), "current", load_shard(store.path("shard")))
         task = net.train("linear", data="current", rounds=1)
         task.wait(300)
     for store in stores:
@@ -319,7 +319,7 @@ def test_a_notebooks_own_model_is_approved_for_and_trained_on_the_named_dataset(
         for store in stores:
             old = load_shard(store.path("shard"))
             train, test = (replace(one, labels=1 - one.labels) for one in (old.train, old.test))
-            store_dataset(store, Context(), "current", replace(old, train=train, test=test))
+            store_dataset(store, GateContext(), "current", replace(old, train=train, test=test))
         task = net.train(build, data="current", rounds=1, epochs=20, learning_rate=0.1)
         model = task.wait(300).model()
         assert np.mean(np.asarray(model.predict(inputs)) == 1 - labels) > 0.7
@@ -413,7 +413,7 @@ def test_a_testnet_approves_code_for_the_namesake_only_if_it_fits(tmp_path, is_f
         site.add()
     else:
         other = LabelledData(np.eye(40, dtype="f4").reshape(40, 1, 5, 8), np.arange(40) % 2, ("a", "b"))
-        store_dataset(site.gate.store, Context(), "study", Shard(other, other))
+        store_dataset(site.gate.store, GateContext(), "study", Shard(other, other))
     task = site.task(site.number)
     assert recipe_dataset(site.home, TaskPublish(task.specification, task.terms), named) == chosen
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.chain.task import Phase
-from bflnode.node.privacy.context import Context, ContextReader
+from bflnode.node.privacy.context import ContextReader, GateContext
 from bflnode.node.privacy.guarantee import exposure
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, ordered
 
@@ -14,7 +14,7 @@ PRIVATE = replace(TERMS, epsilon_milli=2000)
 
 def revealed(chain, actor):
     context = ContextReader(chain.genesis, chain.account(actor)).read(chain.tree)
-    assert Context.from_json(context.to_json()) == context
+    assert GateContext.from_json(context.to_json()) == context
     return context.task(chain.task_id.hex()).revealed
 
 

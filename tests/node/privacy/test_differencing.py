@@ -10,7 +10,7 @@ from bflnode.fl.sums.analyses.differencing import overlaps
 from bflnode.fl.sums.plans.building import build_plan
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.owner.enrolment import Consent, approve
 from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.owner.query import task_query
@@ -195,7 +195,7 @@ async def test_a_nodes_duties_apply_the_rule_with_its_earlier_tasks(tmp_path):
     values = shard.train.exact.copy()
     values[np.argsort(values[:, 0])[np.arange(-5, 1)], 1] = 50  # the pulse of the youngest and of the five oldest
     store_dataset(
-        world.sites[0].gate.store, Context(), "shard", replace(shard, train=replace(shard.train, exact=values))
+        world.sites[0].gate.store, GateContext(), "shard", replace(shard, train=replace(shard.train, exact=values))
     )
     rounds = []
     for subsets in ((None, "age >= 55"), ("age < 55 and pulse > 60",)):

@@ -13,7 +13,7 @@ from bflnode.fl.data.samples import LabelledData, joined, load_shard, save_shard
 from bflnode.fl.dp.accounting import COUNT_COST, cost_at, delta_of, noisy_count, task_cost
 from bflnode.fl.loaders.options import split_off_tests
 from bflnode.node.founding.member import read_members
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner.enrolment import Consent, approve, register, reject
@@ -105,7 +105,7 @@ def test_an_owner_without_a_limit_trains_without_noise_until_the_policy_says_oth
 @pytest.mark.parametrize("is_private_first", [True, False])
 def test_data_that_is_no_table_keeps_the_protection_of_its_first_task(site, is_private_first):
     data = LabelledData(np.random.default_rng(0).random((60, 1, 1, 2), "f4"), np.arange(60) % 2, ("healthy", "ill"))
-    store_dataset(site.gate.store, Context(), "scans", split_off_tests(data))
+    store_dataset(site.gate.store, GateContext(), "scans", split_off_tests(data))
     site.register(site.publish(schema=NO_BLOB) if is_private_first else site.publish(**PLAIN), "scans")
     site.register(site.publish(schema=NO_BLOB), "scans")
     assert site.gate.requires_privacy(site.context, "scans") == is_private_first
@@ -311,7 +311,7 @@ def test_images_stay_protected_as_a_copy_and_without_the_ledger(site):
         inputs = np.random.default_rng(seed).random((60, 1, 1, 2), "f4")
         store_dataset(
             site.gate.store,
-            Context(),
+            GateContext(),
             name,
             split_off_tests(LabelledData(inputs, np.arange(60) % 2, ("healthy", "ill"))),
         )

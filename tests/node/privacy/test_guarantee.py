@@ -13,7 +13,7 @@ from bflnode.fl.dp.accounting import COUNT_COST, cost_at, delta_of
 from bflnode.node.api.chain_types import PrivacyBudget
 from bflnode.node.privacy.budget_text import budget_text
 from bflnode.node.privacy.guarantee import (
-    Exposure,
+    PrivacyLoss,
     epsilons_told,
     exposure,
     limit_agreed,
@@ -66,7 +66,7 @@ class Chain:
             PARTICIPANTS.put(self.view, participant_key(identifier, self.account), client)
         return identifier
 
-    def exposure(self) -> Exposure:
+    def exposure(self) -> PrivacyLoss:
         """What the account has spent and reserved, in tasks of epsilon 2."""
         found = exposure(self.view, self.account)
         return replace(found, told=found.told / WHOLE, agreed=found.agreed / WHOLE)
@@ -117,12 +117,12 @@ def test_what_is_not_private_or_not_ones_own_costs_nothing() -> None:
     chain.add(1, terms=BFLN_TERMS, included=3)
     chain.add(2, included=None)
 
-    assert chain.exposure() == Exposure()
+    assert chain.exposure() == PrivacyLoss()
     assert public_json(chain.exposure()) is None
 
 
 def test_people_see_what_is_told_and_what_is_left() -> None:
-    spent = public_json(Exposure(told=WHOLE / ROUNDS, agreed=WHOLE, samples=SAMPLES))
+    spent = public_json(PrivacyLoss(told=WHOLE / ROUNDS, agreed=WHOLE, samples=SAMPLES))
     assert spent is not None
     shown: PrivacyBudget = {**spent, "limit": 4, "left_epsilon": 3.06, "tasks_without_noise": []}
 

@@ -25,12 +25,12 @@ from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import schema_blob
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.diagnosis.debug_dump import write_dump
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.owner.inheritance import RULES
 from bflnode.node.privacy.policy import Policy, PolicyError
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 from tests.fl.encoders.tiny import install_tiny
 from tests.node.command_line import complaint, read, run
 
@@ -341,7 +341,7 @@ def test_a_used_dataset_without_the_privacy_unit_is_reported_to_bound_only_rows(
     owner.add("first", path, encoding, *unit, *owner.strict)
     owner.store.save("second", load("table", path, LoadOptions(table=TableOptions(schema=encoding))), Policy())
     with owner.store.ledger.locked():
-        owner.store.ledger.append(Entry(event=Event.MODEL, task="ab" * 32, dataset="second", cost=0.1))
+        owner.store.ledger.append(LedgerEntry(event=Event.MODEL, task="ab" * 32, dataset="second", cost=0.1))
 
     [finding] = owner.command("data", "report")["report"]["findings"]
 
@@ -368,7 +368,7 @@ def test_stored_tables_without_a_common_column_are_reported_if_they_have_equally
     owner.add("first", owner.file(people()), schema("age", "pulse"), "--unit", "code")
     store_dataset(
         owner.store,
-        Context(),
+        GateContext(),
         "second",
         load("table", owner.file(people()), LoadOptions(table=TableOptions(schema=schema("weight")))),
     )

@@ -13,7 +13,7 @@ from bflnode.node.privacy.accounting.budget import EVERY_BUDGET, balance, unacco
 from bflnode.node.privacy.accounting.recovery import recover
 from bflnode.node.privacy.context import ContextReader
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 from tests.consensus import old_tasks
 from tests.consensus.economy.contract_harness import network
 from tests.consensus.harness import Harness
@@ -68,7 +68,7 @@ def test_running_totals_equal_a_new_sum_and_an_ended_task_counts_until_the_ledge
 
     def record(**fields):
         with store.ledger.locked():
-            store.ledger.append(Entry(**fields))
+            store.ledger.append(LedgerEntry(**fields))
 
     def check():
         context = reader.read(chain.tree)

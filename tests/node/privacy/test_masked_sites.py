@@ -14,7 +14,7 @@ from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.privacy.owner.risk_list import task_risks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.tasks import status_reason
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 from bflnode.node.stewardship.approvals import Choices, prepare_approval
 from tests.simulation.masking_world import World
 
@@ -51,7 +51,7 @@ def finish_masked(site, sums=MASKED, *, takes_part=True, dataset="shard"):
     task, cohort = publish(site, sums), (site.home.load_account(),) * takes_part + OTHERS
     site.change(-1, is_open=False, status=TaskStatus.DONE, pinned=cohort)
     entry = replace(site.gate.store.describe(Event.REGISTRATION, dataset), task=task.key, cost=None)
-    released = Entry(event=Event.MASKED, task=task.key, cost=None, cohort=tuple(map(account_text, cohort)))
+    released = LedgerEntry(event=Event.MASKED, task=task.key, cost=None, cohort=tuple(map(account_text, cohort)))
     with site.gate.ledger.locked():
         for one in (entry, released) * takes_part:
             site.gate.ledger.append(one)

@@ -21,7 +21,7 @@ from bflnode.node.privacy.owner.enrolment import Consent
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.stewardship.approvals import Choices, prepare_approval
 from bflnode.node.tasks.assembly import resolve_settings
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.task_file import TaskSettings, parse_settings
 from bflnode.node.tasks.venues import PUBLISHED
 from tests.node.privacy.sites import Site
@@ -135,7 +135,7 @@ def test_masks_cancel_and_need_a_cohort_that_hides_the_report(tmp_path):
     ],
 )
 def test_unsupported_settings_are_refused_with_the_reason(settings, reason):
-    with pytest.raises(OrderError, match=reason):
+    with pytest.raises(TaskSettingsError, match=reason):
         resolve_settings(
             parse_settings({"name": "t", "reward": 1, "architecture": "mlp/1x8x8/10", **settings}), PUBLISHED
         )

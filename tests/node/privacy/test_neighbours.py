@@ -32,7 +32,7 @@ from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.data.datasets import summary
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.output_classes import OUTPUT_CLASSES, OutputClass
 from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.policy import PolicyError
@@ -282,10 +282,10 @@ def test_dp_sgd_gives_a_finite_model_with_any_settings(tables, tmp_path, name):
 def test_a_private_task_gets_no_label_report(tmp_path):
     """The report has no noise, so the gate refuses it whatever the data is."""
     gate = Site(None, 0, tmp_path, []).gate
-    store_dataset(gate.store, Context(), "trial", equal_rows(20, 2))
+    store_dataset(gate.store, GateContext(), "trial", equal_rows(20, 2))
     task = TaskView(bytes([1]) * 32, ORDER, replace(TERMS, epsilon_milli=1000))
     with pytest.raises(PolicyError, match="no report of the label check"):
-        gate.release(Context(tasks=(task,)), task, gate.store.describe(Event.LABEL_CHECK, "trial"))
+        gate.release(GateContext(tasks=(task,)), task, gate.store.describe(Event.LABEL_CHECK, "trial"))
 
 
 CASES = {

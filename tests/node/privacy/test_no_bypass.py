@@ -15,7 +15,7 @@ from bflnode.consensus.chain.transaction import Kind
 from bflnode.node.duties import runner as participant
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Event, Ledger
+from bflnode.node.state.privacy_ledger import Event, PrivacyLedger
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, settled_rounds, small_network, until_done
 
@@ -106,7 +106,7 @@ async def test_each_output_waits_for_its_durable_release(tmp_path, monkeypatch, 
         release(self, context, task, entry)
 
     def on_disk():
-        return Ledger(homes[0].privacy_ledger).entries()
+        return PrivacyLedger(homes[0].privacy_ledger).entries()
 
     monkeypatch.setattr(Gate, "release", gate)
     monkeypatch.setattr(participant, "RECONSIDER_S", 0.1)

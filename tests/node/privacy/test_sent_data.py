@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.chain.sum_terms import Method
-from bflnode.node.privacy.context import NO_TASK, Context
+from bflnode.node.privacy.context import NO_TASK, GateContext
 from bflnode.node.privacy.datasets.returned_member import former_use
 from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.disclosure.exact import noiseless_tasks
@@ -13,7 +13,7 @@ from bflnode.node.privacy.owner.enrolment import Consent, approve
 from bflnode.node.privacy.owner.importing import exact_sums_warnings, store_dataset
 from bflnode.node.privacy.owner.overview import budget_json
 from bflnode.node.privacy.owner.report import signed_report
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 from bflnode.node.stewardship.descriptions import action_text, loss_text
 from tests.simulation.masking_world import ROWS
 
@@ -68,7 +68,7 @@ async def test_all_answers_agree_also_without_the_ledger(tmp_path, task, steps, 
     if not has_ledger:
         dataset = site.gate.store.load("shard")
         site.lose_disk()
-        store_dataset(site.gate.store, Context(), "shard", dataset)
+        store_dataset(site.gate.store, GateContext(), "shard", dataset)
     context = ended(site)
     assert former_use(replace(context, former_keys=(site.account,))).tasks_without_noise == expected[1]
     assert answers(site, context) == expected
@@ -88,7 +88,7 @@ async def test_a_registration_hides_neither_the_member_file_nor_published_files_
     assert listed(replace(site.context(), tasks=())) == [site.task.key]
     for event, key in ((Event.COUNT, NO_TASK.hex()), (Event.PUBLISHED, site.task.key)):
         with site.gate.ledger.locked():
-            site.gate.ledger.append(Entry(event=event, task=key, dataset="shard", cost=None))
+            site.gate.ledger.append(LedgerEntry(event=event, task=key, dataset="shard", cost=None))
         assert listed(site.context()) == [key]
 
 

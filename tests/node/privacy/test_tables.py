@@ -15,7 +15,7 @@ from bflnode.fl.tables.views.roles import Roles, with_roles
 from bflnode.node.privacy.datasets import views
 from bflnode.node.privacy.owner.enrolment import candidates, usable_datasets
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import read_order
 from bflnode.storage.blob_store import BlobStore
@@ -182,5 +182,5 @@ def test_drafted_dictionary_gives_each_task_its_schema(tmp_path):
         ('outcome = "ill"\nevent = 2', "ill has no level 2"),
         ('outcome = "ill"\ntime = "age"', "a prediction model cannot use time"),
     ):
-        with pytest.raises(OrderError, match=reason):
+        with pytest.raises(TaskSettingsError, match=reason):
             task_schema(tmp_path, settings)

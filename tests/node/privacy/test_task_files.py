@@ -18,7 +18,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.data.model_files import content_id, with_description
 from bflnode.node.data.model_identity import origin_text
 from bflnode.node.privacy.datasets.rebuilt_home import record_origin
-from bflnode.node.state.privacy_ledger import Event, Ledger
+from bflnode.node.state.privacy_ledger import Event, PrivacyLedger
 from tests.fl.recipes.tiny import tiny_recipe
 from tests.node.command_line import complaint, read, run
 from tests.node.duties.test_final_scoring import scored
@@ -65,7 +65,7 @@ def dry_run(home, *settings):
 
 
 def published(home):
-    return [entry for entry in Ledger(home.privacy_ledger).entries() if entry.event is Event.PUBLISHED]
+    return [entry for entry in PrivacyLedger(home.privacy_ledger).entries() if entry.event is Event.PUBLISHED]
 
 
 def set_privacy(home, privacy):

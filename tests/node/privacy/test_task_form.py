@@ -15,7 +15,7 @@ from bflnode.fl.data.splitting import all_records
 from bflnode.fl.images.folder import load_images
 from bflnode.fl.tensors.weights import DType, TensorSpec
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner._binding import choose_dataset
@@ -118,5 +118,5 @@ def test_a_recipe_gets_its_class_order_and_unless_it_loads_its_data_its_size(sto
 def test_a_dataset_that_was_imported_for_the_task_is_preferred(store):
     options = ("--classes", ",".join(CLASSES), "--input-shape", "3x20x20", "--home", "a")
     read("data", "add", "exact", "photos", *options)
-    choice = choose_dataset(Gate(store), Context(), view(store, built_in()), found={"shard": "", "exact": ""})
+    choice = choose_dataset(Gate(store), GateContext(), view(store, built_in()), found={"shard": "", "exact": ""})
     assert (choice.dataset, choice.options, store.fitting(*built_in())) == ("exact", (), "exact")

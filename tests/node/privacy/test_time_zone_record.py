@@ -9,7 +9,7 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import make_home
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.owner.importing import store_dataset
 from tests.fl.tables.tables import csv_of
@@ -22,7 +22,7 @@ def test_a_pinned_version_without_the_record_survives_another_import(tmp_path, m
     path = csv_of(tmp_path / "a.csv", mapping, seen=[f"2024-07-03 12:{minute:02}+02:00" for minute in range(60)])
     shard = load("table", path, LoadOptions(table=TableOptions(schema=schema)))
     store = DatasetStore(make_home(tmp_path / "home"))
-    store_dataset(store, Context(), "old", replace(shard, answers=mapping.encode()))
+    store_dataset(store, GateContext(), "old", replace(shard, answers=mapping.encode()))
     version = store.version("old")
 
     for pinned in ("another version", version):

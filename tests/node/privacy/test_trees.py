@@ -15,7 +15,7 @@ from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.tables.views.roles import Roles, with_roles
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.owner.enrolment import Consent, approve, candidates, register
 from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.owner.query import task_query
@@ -149,7 +149,7 @@ def test_trees_on_another_training_split_are_refused(trial):
     shard = load_shard(site.gate.store.path("trial"))
     whole, cut = all_records(shard), len(shard.train) - 1
     moved = replace(shard, train=whole.take(np.arange(cut)), test=whole.take(np.arange(cut, len(whole))))
-    store_dataset(site.gate.store, Context(), "trial", replace(moved, split=b"explicit"))
+    store_dataset(site.gate.store, GateContext(), "trial", replace(moved, split=b"explicit"))
     with pytest.raises(PolicyError, match="1 have moved between the training and the test split"):
         consent(site, publish(trial))
 

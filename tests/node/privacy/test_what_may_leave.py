@@ -21,7 +21,7 @@ from bflnode.fl.data.splitting import all_records
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.privacy import output_classes
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.datasets.withdrawing import withdraw
 from bflnode.node.privacy.disclosure.consent import needed_consents
@@ -108,7 +108,7 @@ class Hospital:
         return replace(view, terms=terms, specification=replace(view.specification, **shape), members=members)
 
     def context(self, *tasks):
-        return Context(tasks=(*self.earlier, *tasks), limit=100.0)
+        return GateContext(tasks=(*self.earlier, *tasks), limit=100.0)
 
     def least_consent(self, task, *, is_kept=False):
         """The cell of the table: the first step of the owner after which anything leaves."""

@@ -26,7 +26,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.commands.datasets import data_withdraw
 from bflnode.node.config.home import Home, HomeError, write_seed
 from bflnode.node.privacy.accounting.recovery import recover
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
@@ -132,7 +132,7 @@ def test_an_old_export_in_any_spelling_and_by_any_path_leaves_the_person_out(own
         assert (answer["withdrawn_rows"], "left 1 row of 1 person who" in str(answer["warnings"])) == (1, True)
     for name in ("first", "other"):
         with pytest.raises(PolicyError, match="give --unit"):
-            store_dataset(owner.store, Context(), name, shard_of(path, encoding))
+            store_dataset(owner.store, GateContext(), name, shard_of(path, encoding))
     assert set(sizes(owner.store).values()) == {79}
 
 
@@ -292,13 +292,13 @@ def test_a_restored_home_releases_from_a_table_only_after_the_owner_confirms_the
     owner.home.data_key_file.unlink()
     write_seed(owner.home.data_key_file, bytes(32))
     with pytest.raises(HomeError, match="another data key"):
-        store_dataset(owner.store, Context(), "table", shard_of(path, DICTIONARY, "code"))
+        store_dataset(owner.store, GateContext(), "table", shard_of(path, DICTIONARY, "code"))
 
 
 def test_a_dataset_from_python_inherits_restrictions(owner):
     path = owner.file(people())
     owner.add("strict", path, schema("age", "pulse"), *owner.strict, *UNIT)
-    store_dataset(owner.store, Context(), "python", shard_of(path, schema("age", "weight"), "code"))
+    store_dataset(owner.store, GateContext(), "python", shard_of(path, schema("age", "weight"), "code"))
     assert owner.restrictions("python") == owner.restrictions("strict")
 
 
@@ -308,7 +308,10 @@ def world_of(folder, rows, is_table=False, sites=4, **policy):
     columns = {name: {} for name in ("age", "pulse", "ill")}
     encoding = Schema.from_document({"version": SCHEMA.version, "columns": columns}) if is_table else SCHEMA
     store_dataset(
-        world.sites[0].gate.store, Context(), "shard", shard_of(patients(folder, "site0", rows), encoding, "patient")
+        world.sites[0].gate.store,
+        GateContext(),
+        "shard",
+        shard_of(patients(folder, "site0", rows), encoding, "patient"),
     )
     return world
 
@@ -406,7 +409,7 @@ def test_an_older_datasets_mapping_is_named_and_its_pinned_version_survives_anot
     rows[7]["ward"] = "moved to Lyon"
     (owner.folder / "table.toml").write_text('value.ward."moved to Lyon" = "a"')
     shard = shard_of(owner.file(rows), schema("age", "ward"), "code")
-    store_dataset(store, Context(), "old", without_counts(shard))
+    store_dataset(store, GateContext(), "old", without_counts(shard))
     version = store.version("old")
     for pinned in ("another version", version):
         store.save("old", shard, store.policy("old"), pinned=[pinned])
@@ -414,7 +417,7 @@ def test_an_older_datasets_mapping_is_named_and_its_pinned_version_survives_anot
 
     said = attempt(owner, "north7", "--yes").stdout
     assert "NOT REACHED: the stored column mapping of dataset old may quote them in value.ward" in said
-    store_dataset(store, Context(), "old", shard)
+    store_dataset(store, GateContext(), "old", shard)
     assert b"Lyon" not in store.load("old").answers
 
 
@@ -423,7 +426,7 @@ def test_an_older_dataset_is_restored_with_the_version_that_a_pending_personalis
     rows[7]["ward"] = "moved to Lyon"
     (owner.folder / "table.toml").write_text('value.ward."moved to Lyon" = "a"')
     file, encoding = owner.file(rows), schema("age", "ward")
-    store_dataset(store, Context(), "old", without_counts(shard_of(file, encoding, "code")))
+    store_dataset(store, GateContext(), "old", without_counts(shard_of(file, encoding, "code")))
     attempt(owner, "north7", "--yes")
     version = store.version("old")
     pending = PendingPersonalisation(1, 0, "old", version, True, 0, None, "", 0, False, "")
@@ -441,10 +444,10 @@ def test_an_older_dataset_is_restored_with_the_version_that_a_pending_personalis
 
 def test_an_older_text_dataset_keeps_its_pinned_version(owner, monkeypatch):
     store, shard = owner.store, shard_of(owner.file(people()), schema("age"), "code")
-    store_dataset(store, Context(), "old", shard)
+    store_dataset(store, GateContext(), "old", shard)
     version = store.version("old")
     for pinned in ("another version", version):
         monkeypatch.setattr(importing, "_pinned_versions", lambda *_, pinned=pinned: {pinned})
-        stored = importing.store_dataset(store, Context(), "old", replace(shard, text_column="note"))
+        stored = importing.store_dataset(store, GateContext(), "old", replace(shard, text_column="note"))
         assert ("Predict with --text note" in str(stored.warnings)) == (pinned == version)
         assert (store.version("old") == version) == (pinned == version)

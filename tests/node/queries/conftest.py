@@ -7,7 +7,7 @@ from typing import Any, get_type_hints
 import pytest
 
 from bflnode.node.queries.dispatch import INSPECTIONS
-from bflnode.node.queries.inspector import Inspector
+from bflnode.node.queries.inspector import ChainQueries
 from tests.answer_types import faults
 
 
@@ -16,8 +16,8 @@ def held_to_types(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, function in INSPECTIONS.items():
         checked = _checked(function)
         monkeypatch.setitem(INSPECTIONS, name, checked)
-        if vars(Inspector).get(function.__name__) is function:
-            monkeypatch.setattr(Inspector, function.__name__, checked)
+        if vars(ChainQueries).get(function.__name__) is function:
+            monkeypatch.setattr(ChainQueries, function.__name__, checked)
 
 
 def _checked(function: Callable[..., Any]) -> Callable[..., Any]:

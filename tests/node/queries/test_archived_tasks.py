@@ -20,7 +20,7 @@ from bflnode.node.audit.payouts import audit_payouts
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.privacy.context import ContextReader
 from bflnode.node.queries.dispatch import INSPECTIONS
-from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.pruning import Pruner
 from bflnode.storage.blob_store import BlobStore
@@ -60,7 +60,7 @@ def chain(tmp_path_factory):
         stores = (before, after, synced)
         yield (
             harness,
-            *(Inspector(Sources(one, one.load_state(), blobs, journal, harness.account(0))) for one in stores),
+            *(ChainQueries(Sources(one, one.load_state(), blobs, journal, harness.account(0))) for one in stores),
         )
 
 

@@ -14,7 +14,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.ledger import next_deadline_ms
 from bflnode.consensus.store.tables import current_round
 from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
-from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.queries.rewards import rewards_json
 from bflnode.node.queries.tasks import task_line
 from bflnode.node.state.journal import Journal
@@ -26,10 +26,10 @@ from tests.node.stored_homes import home_of
 
 
 @contextmanager
-def inspector(root: Path, harness: Harness) -> Iterator[Inspector]:
+def inspector(root: Path, harness: Harness) -> Iterator[ChainQueries]:
     home = home_of(root / "home", harness)
     with ChainStore.open(home.chain) as store:
-        yield Inspector(
+        yield ChainQueries(
             Sources(store, store.load_state(), BlobStore(home.blobs), Journal(home.rounds), harness.account(0))
         )
 

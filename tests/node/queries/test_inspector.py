@@ -13,7 +13,7 @@ from bflnode.consensus.codec.types import TOKEN, AccountId
 from bflnode.consensus.economy.rewards import bfln_payout
 from bflnode.consensus.store.tables import SETTLED
 from bflnode.node.api.errors import InspectionError
-from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.queries.rounds import why_void
 from bflnode.node.state.journal import Journal
 from bflnode.storage.blob_store import BlobStore
@@ -37,7 +37,7 @@ FAULTY_ROUND, REWARD = 2, 20 * TOKEN
 class Case:
     """An inspector beside the harness whose chain it reads."""
 
-    def __init__(self, inspector: Inspector, harness: Harness) -> None:
+    def __init__(self, inspector: ChainQueries, harness: Harness) -> None:
         self.inspector = inspector
         self.harness = harness
 
@@ -55,17 +55,17 @@ def faulty(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Case]:
         journal = Journal(home.rounds)
         journal.update(Slot(harness.task_id, 1, 0), post_accuracy=0.5)
         sources = Sources(store, store.load_state(), BlobStore(home.blobs), journal, harness.account(0))
-        yield Case(Inspector(sources), harness)
+        yield Case(ChainQueries(sources), harness)
 
 
 @pytest.fixture(scope="module")
-def learned(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inspector]:
+def learned(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChainQueries]:
     home = learning_home(tmp_path_factory.mktemp("learned"))
     with ChainStore.open(home.chain) as store:
         sources = Sources(
             store, store.load_state(), BlobStore(home.blobs), Journal(home.rounds), learning_keys()[0].account
         )
-        yield Inspector(sources)
+        yield ChainQueries(sources)
 
 
 def test_status_names_chain_account_and_learning_round(faulty: Case) -> None:
@@ -87,7 +87,7 @@ def test_status_names_chain_account_and_learning_round(faulty: Case) -> None:
     assert status["accuracy"]["post_accuracy"] == 0.5
 
 
-def test_every_answer_turns_into_json(faulty: Case, learned: Inspector) -> None:
+def test_every_answer_turns_into_json(faulty: Case, learned: ChainQueries) -> None:
     for inspector in (faulty.inspector, learned):
         answers = [
             inspector.status(),
@@ -319,7 +319,7 @@ def test_running_round_explains_how_far_a_client_is(faulty: Case) -> None:
     assert "has not committed yet" in " ".join(found["explanation"])
 
 
-def test_models_name_their_origin_and_whether_they_are_here(learned: Inspector) -> None:
+def test_models_name_their_origin_and_whether_they_are_here(learned: ChainQueries) -> None:
     rows = learned.models()
     kinds = [row["kind"] for row in rows]
     assert kinds[:2] == ["initial", "probe-set"]
@@ -332,7 +332,7 @@ def test_models_that_are_not_here_have_no_path(faulty: Case) -> None:
     assert (found["is_stored"], found["path"]) == (False, None)
 
 
-def test_model_is_chosen_by_client_by_cluster_and_by_id(learned: Inspector) -> None:
+def test_model_is_chosen_by_client_by_cluster_and_by_id(learned: ChainQueries) -> None:
     own = learned.model(client=account_text(learned.account_id), number="1")
     assert own["id"] == learned.round("1")["clients"][0]["model"]
     assert Path(own["path"]).stat().st_size == ARCHITECTURE.size_bytes
@@ -341,13 +341,13 @@ def test_model_is_chosen_by_client_by_cluster_and_by_id(learned: Inspector) -> N
     assert learned.model(identifier=cluster["id"][:10])["id"] == cluster["id"]
 
 
-def test_without_a_choice_the_model_is_what_the_node_trains_from_next(learned: Inspector) -> None:
+def test_without_a_choice_the_model_is_what_the_node_trains_from_next(learned: ChainQueries) -> None:
     label = learned.clusters("2")["labels"][0]
     assert learned.model()["id"] == learned.clusters("2")["clusters"][label]["output"]
 
 
-def test_who_takes_no_part_has_what_was_learnt_last(learned: Inspector) -> None:
-    stranger = Inspector(replace(learned.sources, account=AccountId(bytes(32))))
+def test_who_takes_no_part_has_what_was_learnt_last(learned: ChainQueries) -> None:
+    stranger = ChainQueries(replace(learned.sources, account=AccountId(bytes(32))))
     clusters = learned.clusters("2")["clusters"]
     assert stranger.model()["id"] == max(clusters, key=lambda cluster: len(cluster["members"]))["output"]
 
@@ -360,12 +360,12 @@ def test_who_takes_no_part_has_what_was_learnt_last(learned: Inspector) -> None:
         ({"identifier": "00000000"}, "there is no model"),
     ],
 )
-def test_unknown_model_is_refused(learned: Inspector, choice: dict[str, Any], message: str) -> None:
+def test_unknown_model_is_refused(learned: ChainQueries, choice: dict[str, Any], message: str) -> None:
     with pytest.raises(InspectionError, match=message):
         learned.model(**choice)
 
 
-def test_the_last_rounds_are_listed_from_where_somebody_was(learned: Inspector) -> None:
+def test_the_last_rounds_are_listed_from_where_somebody_was(learned: ChainQueries) -> None:
     def numbers(**chosen: int) -> list[int]:
         return [line["number"] for line in learned.rounds(**chosen)]
 

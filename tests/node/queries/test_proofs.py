@@ -28,7 +28,7 @@ from bflnode.consensus.lightclient.verifier import ANY_AGE_MS, Clock, Trust
 from bflnode.consensus.store.tables import current_validators
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.config.home import Home
-from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.queries.proofs import proof
 from bflnode.node.rpc import server as rpc
 from bflnode.node.rpc.methods import RpcMethods
@@ -344,7 +344,7 @@ def test_node_that_began_from_a_snapshot_proves_from_there_on(changing: tuple[Ho
         later = ChainStore.create_from_snapshot(tmp_path / "later", *arguments)
     with later:
         sources = Sources(later, later.load_state(), BlobStore(home.blobs), Journal(home.rounds), harness.account(0))
-        inspector = Inspector(sources)
+        inspector = ChainQueries(sources)
         with pytest.raises(MissingError, match="Ask a node that keeps the whole chain"):
             proof(inspector, kind="balance")
         answer = proof(inspector, kind="balance", start=base.height)
@@ -428,7 +428,7 @@ def test_question_for_another_kind_of_proof_is_answered_with_the_kinds(tmp_path:
     home = home_of(tmp_path / "home", harness)
     with ChainStore.open(home.chain) as store:
         sources = Sources(store, store.load_state(), BlobStore(home.blobs), Journal(home.rounds), harness.account(0))
-        inspector = Inspector(sources)
+        inspector = ChainQueries(sources)
         with pytest.raises(ParameterError, match="kinds are balance, model, result, tx"):
             proof(inspector, kind="stake")
         with pytest.raises(InspectionError, match="blocks 0 to 1"):

@@ -17,7 +17,7 @@ from bflnode.node.api.round_view import RoundView
 from bflnode.node.commands.console.members import Labels
 from bflnode.node.commands.ledger.round_text import render_round
 from bflnode.node.config.account_names import add_names
-from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.queries.rounds import round_view
 from bflnode.node.queries.task_remarks import lone_cluster_sentence, lone_positions
 from bflnode.node.queries.tasks import status_reason
@@ -163,7 +163,7 @@ def test_a_tampered_record_shows_a_mismatch(queued, part, tmp_path, capsys):
         state = store.load_state()
         state.apply({SETTLED.prefix + settled_key(harness.task_id, 1): forged.to_bytes()})
         sources = Sources(store, state, BlobStore(tmp_path), Journal(tmp_path / "rounds"), harness.account(0))
-        answer = Inspector(sources).round("1")
+        answer = ChainQueries(sources).round("1")
     render_round(answer, Labels({"mallory": account_text(harness.account(0))}), is_full=False)
     text = capsys.readouterr().out
 

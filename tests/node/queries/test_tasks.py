@@ -11,7 +11,7 @@ from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.rounds.publication import DOUBLES_EVERY, PUBLISHING_PRICE
 from bflnode.node.api.errors import InspectionError
-from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.state.journal import Journal
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
@@ -23,10 +23,10 @@ CATS = "cnn/3x8x8/2"
 
 
 @contextmanager
-def inspector(root: Path, harness: Harness, actor: int = 0) -> Iterator[Inspector]:
+def inspector(root: Path, harness: Harness, actor: int = 0) -> Iterator[ChainQueries]:
     home = home_of(root / "home", harness, actor)
     with ChainStore.open(home.chain) as store:
-        yield Inspector(
+        yield ChainQueries(
             Sources(store, store.load_state(), BlobStore(home.blobs), Journal(home.rounds), harness.account(actor))
         )
 

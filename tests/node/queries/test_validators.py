@@ -11,7 +11,7 @@ from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.chain.transaction import Fault
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.cli import bflnode
-from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.queries.validators import AWAY_MS, validators_away
 from bflnode.node.state.journal import Journal
 from bflnode.storage.blob_store import BlobStore
@@ -161,7 +161,7 @@ def test_a_slashed_aggregator_is_listed_without_a_proof_and_nobody_where_nobody_
             sources = Sources(
                 store, store.load_state(), BlobStore(home.blobs), Journal(home.rounds), harness.account(0)
             )
-            found = Inspector(sources).evidence()
+            found = ChainQueries(sources).evidence()
         if name == "before":
             assert found == []
             words = CliRunner().invoke(bflnode, ["evidence", "list", "--home", str(home.root)])

@@ -140,7 +140,7 @@ def test_a_job_is_described_in_words(job, note, text):
 
 def hold_jobs(monkeypatch, held, kind, node):
     """Keep one node's jobs of a kind at step 12 of 80 until `held` is set."""
-    converse = trainer.Trainer._converse
+    converse = trainer.WorkerHandle._converse
 
     async def slow(self, worker, job, on_progress):
         if isinstance(job, kind) and self._log_path.is_relative_to(node.home.root):
@@ -148,7 +148,7 @@ def hold_jobs(monkeypatch, held, kind, node):
             await held.wait()
         return await converse(self, worker, job, on_progress)
 
-    monkeypatch.setattr(trainer.Trainer, "_converse", slow)
+    monkeypatch.setattr(trainer.WorkerHandle, "_converse", slow)
 
 
 class SeenError(Exception):

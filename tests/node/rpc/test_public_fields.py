@@ -8,7 +8,7 @@ from inspect import isfunction
 from pathlib import Path
 from typing import get_args, get_type_hints, is_typeddict
 
-from bflnode.node.api.methods import Questions
+from bflnode.node.api.methods import NodeApi
 from bflnode.node.rpc.public import PUBLIC_METHODS
 
 LISTED = Path(__file__).with_name("public_fields.txt")
@@ -20,7 +20,7 @@ OWNER_ONLY |= {("Model", "private_cautions"), ("Result", "private_cautions")}
 
 ANSWERS = {
     name: get_type_hints(method)["return"]
-    for name, method in vars(Questions).items()
+    for name, method in vars(NodeApi).items()
     if isfunction(method) and name in PUBLIC_METHODS
 }
 

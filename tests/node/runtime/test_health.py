@@ -4,19 +4,21 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.node.runtime.health import Cause, Facts, Finding, Voter, diagnose, missing_stake
+from bflnode.node.runtime.health import Cause, Finding, HealthSnapshot, Voter, diagnose, missing_stake
 
 HOUR_MS = 3_600_000
 
 OTHERS = tuple(Voter(name=name, stake=5) for name in ("aaaaaaaaaaaa", "bbbbbbbbbbbb", "cccccccccccc"))
 
-WELL = Facts(height=47, now_ms=1_700_000_000_000, tolerance_ms=5_000, patience_s=15, stake=5, others=OTHERS, peers=3)
+WELL = HealthSnapshot(
+    height=47, now_ms=1_700_000_000_000, tolerance_ms=5_000, patience_s=15, stake=5, others=OTHERS, peers=3
+)
 """One of four validators with equal stake, in a chain that goes on."""
 
 LATE = replace(WELL, late_s=24.0, round=3)
 
 
-def with_others(facts: Facts, *changes: dict[str, object]) -> Facts:
+def with_others(facts: HealthSnapshot, *changes: dict[str, object]) -> HealthSnapshot:
     """The facts with something else about the first of the others."""
     changed = [replace(voter, **change) for voter, change in zip(OTHERS, changes, strict=False)]  # type: ignore[arg-type]  # tests name fields of the dataclass
     return replace(facts, others=(*changed, *OTHERS[len(changes) :]))
@@ -26,7 +28,7 @@ def away(unheard_s: float | None) -> dict[str, object]:
     return {"is_connected": False, "has_voted": False, "has_left": True, "unheard_s": unheard_s}
 
 
-def only(facts: Facts) -> Finding:
+def only(facts: HealthSnapshot) -> Finding:
     (finding,) = diagnose(facts)
     return finding
 

@@ -127,7 +127,7 @@ async def test_a_wrong_clock_is_told_to_whose_it_is_until_it_is_right_again(tmp_
 async def test_clocks_are_asked_for_ever_more_seldom_while_something_is_odd(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: object
 ) -> None:
-    looks = watch.Watch(None)
+    looks = watch.HealthMonitor(None)
     monkeypatch.setattr(looks, "_may_clocks_differ", lambda _: True)
     asked = []
     for second in range(280):

@@ -16,9 +16,9 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, BlockId
 from bflnode.consensus.ledger import assert_supply
 from bflnode.consensus.store.tables import ACCOUNTS, current_validators, stake_of
-from bflnode.consensus.validators.staking import Standing, standing
+from bflnode.consensus.validators.staking import ValidatorStatus, validator_status
 from bflnode.node.p2p.messages import VOTES
-from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.runtime import unjailing
 from bflnode.node.runtime.node import Node
 from bflnode.node.testnets import homes as testnet_homes
@@ -41,12 +41,12 @@ def network(
     return small_network(tmp_path, validators=4) if edition == LATEST_EDITION else old_network(tmp_path, edition, 4)
 
 
-def standing_at(node: Node, account: AccountId) -> Standing:
-    return standing(node.chain.tree, account)
+def standing_at(node: Node, account: AccountId) -> ValidatorStatus:
+    return validator_status(node.chain.tree, account)
 
 
-def inspector(node: Node) -> Inspector:
-    return Inspector(Sources(node.chain.store, node.chain.tree, node.blobs, node.journal, node.key.account))
+def inspector(node: Node) -> ChainQueries:
+    return ChainQueries(Sources(node.chain.store, node.chain.tree, node.blobs, node.journal, node.key.account))
 
 
 @pytest.mark.slow
@@ -65,7 +65,7 @@ async def test_an_equivocator_is_caught_by_one_node_and_slashed_by_all(
                 vote = sign_vote(key, chain_id, VoteKind.PREVOTE, height, 0, block_id)
                 liar.push(VOTES, vote.to_bytes())
             for node in nodes:
-                await until(node, lambda node=node: standing_at(node, key.account) is Standing.TOMBSTONED)  # type: ignore[misc]  # a default binds the loop's value
+                await until(node, lambda node=node: standing_at(node, key.account) is ValidatorStatus.TOMBSTONED)  # type: ignore[misc]  # a default binds the loop's value
         for node in nodes:
             assert stake_of(node.chain.tree, key.account).bonded == STAKE // 2
             assert len(current_validators(node.chain.tree)) == 3
@@ -77,7 +77,7 @@ async def test_an_equivocator_is_caught_by_one_node_and_slashed_by_all(
         await send(nodes[1], Transfer(nodes[1].key.account, 1))
         await eventually(lambda: not len(nodes[0].accusations) and not list(honest[0].evidence.iterdir()))
         async with opened([last], training=IDLE) as [late], going([late]):
-            await until(late, lambda: standing_at(late, key.account) is Standing.TOMBSTONED)
+            await until(late, lambda: standing_at(late, key.account) is ValidatorStatus.TOMBSTONED)
             assert "tombstoned: this account signed two different messages" in caplog.text
             assert inspector(late).status()["standing"] == "tombstoned"
 
@@ -93,9 +93,9 @@ async def test_a_newcomer_bonds_and_then_signs_blocks(tmp_path: Path, monkeypatc
     ):
         own = late.key.account
         await until(late, lambda: ACCOUNTS.get(late.chain.tree, own) is not None)
-        assert standing_at(late, own) is Standing.NONE
+        assert standing_at(late, own) is ValidatorStatus.NONE
         await send(late, Bond(STAKE))
-        assert standing_at(late, own) is Standing.ACTIVE
+        assert standing_at(late, own) is ValidatorStatus.ACTIVE
         await until(nodes[0], lambda: current_validators(nodes[0].chain.tree).stake_of(own) == STAKE)
         index = current_validators(late.chain.tree).index_of(own)
         with trio.fail_after(DEADLINE_S):
@@ -120,24 +120,24 @@ async def test_a_stopped_validator_is_jailed_comes_back_and_unjails(
         nodes = await stack.enter_async_context(opened(staying, training=IDLE))
         await stack.enter_async_context(going(nodes))
         for node in nodes:
-            await until(node, lambda node=node: standing_at(node, account) is Standing.JAILED)  # type: ignore[misc]  # a default binds the loop's value
+            await until(node, lambda node=node: standing_at(node, account) is ValidatorStatus.JAILED)  # type: ignore[misc]  # a default binds the loop's value
         assert len(current_validators(nodes[0].chain.tree)) == 3
         assert stake_of(nodes[0].chain.tree, account).bonded == STAKE
         [late] = await stack.enter_async_context(opened([sleeper], training=IDLE))
         await stack.enter_async_context(going([late]))
-        await until(late, lambda: standing_at(late, account) is Standing.JAILED)
+        await until(late, lambda: standing_at(late, account) is ValidatorStatus.JAILED)
         assert "jailed for missing 5 of 6 commits" in caplog.text
         assert "unjail" in inspector(late).validator()["advice"]
         until_ms = stake_of(late.chain.tree, account).jailed_until_ms
         assert until_ms is not None
         await until(late, lambda: late.chain.tip_time_ms >= until_ms)
         if is_automatic:
-            await until(late, lambda: standing_at(late, account) is Standing.ACTIVE)
+            await until(late, lambda: standing_at(late, account) is ValidatorStatus.ACTIVE)
             assert "is in block" in (await by_command(late, "validator", "unjail")).stdout
         else:
             await eventually(lambda: [finding.cause for finding in late.watch.look()] == ["jailed"])
             assert [finding.cause for finding in nodes[0].watch.warnings()] == ["peer-jailed", "task-outdated"]
             await send(late, Unjail())
-        assert standing_at(late, account) is Standing.ACTIVE
+        assert standing_at(late, account) is ValidatorStatus.ACTIVE
         signed = current_validators(late.chain.tree).index_of(account)
         await until(nodes[0], lambda: signed in {entry.index for entry in nodes[0].chain.tip_commit.signatures})

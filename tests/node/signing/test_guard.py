@@ -25,7 +25,7 @@ from bflnode.consensus.governance.upgrade import upgrade_payload
 from bflnode.node.keys.signer_messages import VERSION, Answer, Outcome, Question, Request
 from bflnode.node.p2p.messages import hello_payload
 from bflnode.node.p2p.transport.network_key import sealed_network_key
-from bflnode.node.signing.guard import COMPACT_EVERY, PURPOSES, Guard
+from bflnode.node.signing.guard import COMPACT_EVERY, PURPOSES, SigningPolicy
 from bflnode.node.signing.permissions import Act
 from bflnode.storage.signer_wal import SignerWal
 from tests.compat.formats import describe_formats
@@ -44,7 +44,7 @@ class Case:
         self.allowed: set[Act] = set()
 
     def ask(self, question: Question, name: str, *parts: bytes, chain_id: ChainId = CHAIN) -> Answer:
-        guard = Guard(KEY, CHAIN, self.wal, self.allowed.__contains__)
+        guard = SigningPolicy(KEY, CHAIN, self.wal, self.allowed.__contains__)
         return guard.answer(Request(VERSION, question, chain_id, name, parts).to_bytes())
 
     def sign(self, kind: str, payload: bytes) -> str:
@@ -82,7 +82,7 @@ def test_what_was_signed_is_signed_again_and_nothing_else_in_its_place(case: Cas
 
 
 def test_the_log_stays_small(case: Case) -> None:
-    guard = Guard(KEY, CHAIN, case.wal, case.allowed.__contains__)
+    guard = SigningPolicy(KEY, CHAIN, case.wal, case.allowed.__contains__)
     sizes = []
     for height in range(1, 4 * COMPACT_EVERY):
         payload = vote_payload(VoteKind.PRECOMMIT, height, 0, SOME)
@@ -186,6 +186,6 @@ def test_only_a_network_s_key_is_opened(case: Case) -> None:
     ],
 )
 def test_a_request_that_is_none_is_refused_in_words(case: Case, data: bytes) -> None:
-    answer = Guard(KEY, CHAIN, case.wal, case.allowed.__contains__).answer(data)
+    answer = SigningPolicy(KEY, CHAIN, case.wal, case.allowed.__contains__).answer(data)
     assert answer.outcome is Outcome.REFUSED
     assert answer.content

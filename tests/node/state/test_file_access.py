@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.chain.specification import Combination
+from bflnode.consensus.chain.specification import AggregationFunctionId
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB
@@ -83,7 +83,7 @@ def test_a_cluster_of_one_keeps_all_cluster_models_from_other_members():
 
 
 def test_krum_has_no_public_result_because_it_selects_one_update():
-    harness = trained(clusters=1, combination=Combination.KRUM, clients_min=4)
+    harness = trained(clusters=1, combination=AggregationFunctionId.KRUM, clients_min=4)
     assert public_files(harness.tree, harness.task) == {ORDER.initial_model}
 
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.chain.specification import Rule, Similarity
+from bflnode.consensus.chain.specification import Similarity, StrategyId
 from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.store.archive import archived_tasks
@@ -32,7 +32,9 @@ def trained(labels, terms=GROUPED, rounds=3):
     harness, sites = network(actors=7), len(labels)
     harness.registers, harness.labels = False, labels
     sizes = {"rounds": rounds, "clusters": len(set(labels)), "clients_start": sites, "clients_min": 3}
-    publish(harness, terms, REQUESTER, rule=Rule.PRIOR_ROWS, similarity=Similarity.UPDATES, shared_permille=0, **sizes)
+    publish(
+        harness, terms, REQUESTER, rule=StrategyId.PRIOR_ROWS, similarity=Similarity.UPDATES, shared_permille=0, **sizes
+    )
     accept(harness)
     harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(sites)))
     for _ in range(3):

@@ -13,7 +13,7 @@ from bflnode.node.api.errors import InspectionError
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.references import find_task
-from bflnode.node.state.privacy_ledger import Approval, Entry, Event, Ledger
+from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry, PrivacyLedger
 from bflnode.node.state.served_task import last_successful_round, served_task, write_choice
 from tests.consensus.economy.contract_harness import REQUESTER, accept, cancel, network, ordered, publish
 from tests.consensus.harness import Harness, make_keys
@@ -40,8 +40,8 @@ def ids(harness: Harness) -> list[str]:
     return [task.id.hex() for task in all_tasks(harness.tree)]
 
 
-def record(home: Home, entry: Entry) -> None:
-    ledger = Ledger(home.privacy_ledger)
+def record(home: Home, entry: LedgerEntry) -> None:
+    ledger = PrivacyLedger(home.privacy_ledger)
     with ledger.locked():
         ledger.append(entry)
 
@@ -49,7 +49,7 @@ def record(home: Home, entry: Entry) -> None:
 def automatic_home(folder: Path, harness: Harness) -> Home:
     home = home_of(folder, harness, 1)
     for task in ids(harness)[1:]:
-        record(home, Entry(event=Event.REGISTRATION, task=task, approval=Approval.AUTOMATIC))
+        record(home, LedgerEntry(event=Event.REGISTRATION, task=task, approval=Approval.AUTOMATIC))
     return home
 
 
@@ -60,11 +60,11 @@ def test_the_default_is_the_newest_trained_task_that_the_owner_stands_behind(har
         def served() -> set[tuple[str, int]]:
             return {(one["task"], one["round"]) for one in (reader.model(), reader.model(cluster=0), reader.result())}
 
-        record(home, Entry(event=Event.REGISTRATION, task=other, approval=Approval.AUTOMATIC))
+        record(home, LedgerEntry(event=Event.REGISTRATION, task=other, approval=Approval.AUTOMATIC))
         assert served() == {(own, 1)}
         assert reader.models() == reader.models(task=own)
         assert reader.model(identifier=reader.models(task=other, number=1)[0]["id"][:12])["task"] == other
-        record(home, Entry(event=Event.APPROVED, task=other, approval=Approval.MANUAL))
+        record(home, LedgerEntry(event=Event.APPROVED, task=other, approval=Approval.MANUAL))
         assert served() == {(own, 1)}, "the site has not trained in the other task"
         write_choice(home, other)
         assert served() == {(other, 1)}
@@ -80,7 +80,7 @@ def test_a_later_task_without_the_site_does_not_replace_the_one_that_it_trained_
     harness.play_round(actors=(1, 2, 3))
     home = home_of(tmp_path, harness, actor)
     for task in ids(harness)[1:]:
-        record(home, Entry(event=Event.APPROVED, task=task, approval=Approval.MANUAL))
+        record(home, LedgerEntry(event=Event.APPROVED, task=task, approval=Approval.MANUAL))
     with open_reader(home) as reader:
         assert reader.model()["task_number"] == number
 

@@ -21,7 +21,7 @@ from bflnode.fl.train.loop_data import stored_split
 from bflnode.fl.train.loop_trial import try_round
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.datasets.withdrawing import withdraw
@@ -106,7 +106,7 @@ def test_a_withdrawal_leaves_no_copy_of_the_persons_rows_in_the_home(tmp_path):
     before = received()
     assert files_with(tmp_path, "<n7:") == [store.path(FIRST).name]
 
-    withdraw(store, plan_withdrawal(store, Context(), ["n7"]), is_node_running=False)
+    withdraw(store, plan_withdrawal(store, GateContext(), ["n7"]), is_node_running=False)
 
     assert received() == [one for one in before if not one.startswith("<n7:")] != before
     assert files_with(tmp_path, "<n7:") == []

@@ -8,7 +8,7 @@ import pytest
 from bflnode.consensus.codec.types import BlobId
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.state.privacy_ledger import Ledger
+from bflnode.node.state.privacy_ledger import PrivacyLedger
 from bflnode.node.testnets.processes import poll
 from bflnode.storage.blob_store import BlobStore
 from bflnode.studies import SettingsError, start_testnet
@@ -63,7 +63,7 @@ def test_three_named_sites_train_and_retrain_while_the_fourth_spends_nothing(net
     assert (later["specification"], later["terms"]) == (earlier["specification"], earlier["terms"])
     assert (second.id != first.id, net.retrain("patients").id) == (True, second.id)
     assert (later["clients"], len(later["attendance"]["left_out"]), later["attendance"]["absent"]) == (3, 1, [])
-    assert [one for one in Ledger(west.privacy_ledger).entries() if one.task in (first.id, second.id)] == []
+    assert [one for one in PrivacyLedger(west.privacy_ledger).entries() if one.task in (first.id, second.id)] == []
     read("model", "use", first.number, *at(net, "west"))
     summary = " ".join(run("model", *at(net, "west")).output.split())
     assert re.search(r"did not take part.*`bflnode model eval", summary), summary

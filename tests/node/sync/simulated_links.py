@@ -1,4 +1,4 @@
-"""Real `Exchange` objects on simulated links, for the virtual clock. Blobs have sizes but no content.
+"""Real `BlobExchange` objects on simulated links, for the virtual clock. Blobs have sizes but no content.
 
 Each host has an uplink and a downlink. A connection sends its answers in order, and busy connections share a link
 equally, as TCP connections do.
@@ -13,7 +13,7 @@ import trio
 from bflnode.consensus.codec.blob import CHUNK_BYTES, BlobManifest, chunk_count
 from bflnode.node.p2p.messages import MANIFESTS, ManifestRequest, RangeRequest
 from bflnode.node.p2p.network import RemoteRefusal, TransportError
-from bflnode.node.sync.exchange import Exchange
+from bflnode.node.sync.exchange import BlobExchange
 from bflnode.node.sync.scheduling import DOWNLOAD_TASK
 
 RANGES = {count: bytes(count * CHUNK_BYTES) for count in range(1, 5)}
@@ -52,12 +52,12 @@ class SimulatedLinks:
 
 
 class Host:
-    """The network and the blob store of one `Exchange`."""
+    """The network and the blob store of one `BlobExchange`."""
 
     def __init__(self, links, name):
         self.links, self.name, self.stored = links, name, set()
         self.in_flight = self.most_in_flight = 0
-        self.exchange = Exchange(self, self, lambda: [other for other in links.hosts if other != name])
+        self.exchange = BlobExchange(self, self, lambda: [other for other in links.hosts if other != name])
 
     async def fetch(self, blob, holder, task=None):
         """The seconds that a download takes."""

@@ -11,7 +11,7 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.lightclient.verifier import Trust
 from bflnode.node.p2p.messages import FinalBlock
 from bflnode.node.state.chain import Chain
-from bflnode.node.sync.absence import DAY_MS, LISTEN_S, Absence
+from bflnode.node.sync.absence import DAY_MS, LISTEN_S, WeakSubjectivityCheck
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.harness import Harness
 from tests.node.networks import eventually
@@ -39,9 +39,9 @@ class Returning:
     real: Harness
     forged: Harness
 
-    def absence(self, days: float, trusted: Trust | None = None) -> Absence:
+    def absence(self, days: float, trusted: Trust | None = None) -> WeakSubjectivityCheck:
         """What the node makes of it after so many days."""
-        return Absence(self.chain, trusted, lambda: self.chain.tip_time_ms + int(days * DAY_MS))
+        return WeakSubjectivityCheck(self.chain, trusted, lambda: self.chain.tip_time_ms + int(days * DAY_MS))
 
 
 def final(harness: Harness, height: int) -> FinalBlock:
@@ -127,7 +127,7 @@ async def test_a_network_that_rested_as_a_whole_goes_on_by_itself(node: Returnin
 async def test_who_begins_a_chain_follows_it_from_its_genesis_on(node: Returning, tmp_path: Path) -> None:
     with ChainStore.create(tmp_path / "new", node.real.genesis) as store:
         chain = Chain(store)
-        absence = Absence(chain, None, lambda: node.real.now_ms + 400 * DAY_MS)
+        absence = WeakSubjectivityCheck(chain, None, lambda: node.real.now_ms + 400 * DAY_MS)
         for height in range(1, SHARED + 1):
             found = final(node.real, height)
             assert absence.may_follow(found)

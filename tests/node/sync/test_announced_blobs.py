@@ -12,7 +12,7 @@ from tests.waiting import DEADLINE_S
 async def test_a_waiting_fetch_ends_when_the_node_stores_the_blob_itself(tmp_path, monkeypatch):
     monkeypatch.setattr(exchange, "RETRY_DELAY_S", float("inf"))
     blobs = BlobStore(tmp_path)
-    own = exchange.Exchange(None, blobs, tuple)
+    own = exchange.BlobExchange(None, blobs, tuple)
     with trio.fail_after(DEADLINE_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(lambda: own.fetch(manifest_of([b"masked"]).id, max_bytes=6))

@@ -173,7 +173,7 @@ async def test_a_validator_confirms_another_tasks_update_only_if_its_author_has_
     async with star(tmp_path, harness, VALIDATOR, OUTSIDER) as [node, outsider]:
         work, duty = node.participant._work, replace(duty, deadline_ms=now_ms() + 60_000)
         for name in ("_gather", "_fetch_model"):
-            monkeypatch.setattr(validator.ValidatorWork, name, is_fine)
+            monkeypatch.setattr(validator.ValidatorDuties, name, is_fine)
         assert (await work.fetch_and_vote(duty)).bitmap == bytes([0b011])
         outsider.blobs.put(contents[update])
         assert (await work.fetch_and_vote(duty)).bitmap == bytes([0b111])

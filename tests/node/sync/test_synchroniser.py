@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.tendermint.messages import AgreementStatus, Step
+from bflnode.consensus.tendermint.messages import ConsensusStatus, Step
 from bflnode.node.config.home import Home
 from bflnode.node.p2p.messages import (
     BLOCKS,
@@ -269,7 +269,7 @@ async def test_a_node_catches_up_from_an_honest_peer_that_comes_after_the_liars(
 
 async def claim_for_ever(stranger: Stranger) -> None:
     """Say a hundred times a second that there are more blocks."""
-    status = AgreementStatus(2**50, 0, Step.PROPOSE, ()).to_bytes()
+    status = ConsensusStatus(2**50, 0, Step.PROPOSE, ()).to_bytes()
     while True:
         stranger.network.push(stranger.node, STATUS, status)
         await trio.sleep(0.01)

@@ -9,7 +9,7 @@ import trio
 
 from bflnode.consensus.codec.blob import CHUNK_BYTES, manifest_of
 from bflnode.node.p2p.network import PeerId, TransportError
-from bflnode.node.sync.transfer import CHUNKS_IN_FLIGHT, MAX_SOURCES, STEAL_AFTER_S, Outlets, Transfer
+from bflnode.node.sync.transfer import CHUNKS_IN_FLIGHT, MAX_SOURCES, STEAL_AFTER_S, Transfer, TransferCallbacks
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import StorageError
 
@@ -48,7 +48,7 @@ class Peers:
 
     async def fetch(self, **settings: float) -> bool:
         download = self.blobs.begin_download(MANIFEST.id, MANIFEST)
-        outlets = Outlets(self.request, lambda peer, _reason: self.punished.append(peer), **settings)
+        outlets = TransferCallbacks(self.request, lambda peer, _reason: self.punished.append(peer), **settings)
         with trio.fail_after(1000):
             is_complete = await Transfer(download, self.answers, outlets).run()
         if is_complete:

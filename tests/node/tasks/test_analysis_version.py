@@ -9,7 +9,7 @@ from bflnode.consensus.chain.sum_terms import LATEST_VERSION
 from bflnode.consensus.chain.terms import unsupported_term
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.sums.methods import stages_of, update_bytes
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.node.workers.sum_jobs import sum_task
@@ -34,7 +34,7 @@ def test_report_times_reach_the_sites_in_ascending_order(tmp_path, key):
 
 
 def test_report_times_are_refused_where_they_would_have_no_effect(tmp_path):
-    with pytest.raises(OrderError, match="only for analysis describe"):
+    with pytest.raises(TaskSettingsError, match="only for analysis describe"):
         drafted(tmp_path, analysis="logistic", times=[12])
 
 
@@ -60,5 +60,5 @@ def test_random_intercepts_on_few_sites_are_refused_at_publication(tmp_path):
     model = {"analysis": "logistic", "formula": "age", "site_effects": "random"}
 
     assert drafted(tmp_path, participants=10, **model).plan
-    with pytest.raises(OrderError, match="need 10 sites, but the task starts with 4"):
+    with pytest.raises(TaskSettingsError, match="need 10 sites, but the task starts with 4"):
         drafted(tmp_path, participants=4, **model)

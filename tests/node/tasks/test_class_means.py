@@ -22,13 +22,13 @@ from bflnode.fl.scoring.evaluation import log_probabilities
 from bflnode.fl.sums.heads.blend import blended
 from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.duties.context import Tools
+from bflnode.node.duties.context import DutyContext
 from bflnode.node.duties.scoring import Scorer
 from bflnode.node.founding.network_file import NetworkFile, draft_for_model, founding_task
 from bflnode.node.privacy.guarantee import privacy_text, rounds_share
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.served_task import write_choice
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.inputs import load_options
 from bflnode.node.tasks.notes import task_notes
 from bflnode.node.tasks.publish import build_draft
@@ -87,7 +87,7 @@ def test_a_setting_for_gradient_steps_keeps_dp_sgd_and_conflicts_with_class_mean
     task = drafted(settings)
 
     assert (task.body.terms.sums, "trained with DP-SGD" in notes(task)) == (None, True)
-    with pytest.raises(OrderError, match=next(iter(settings))):
+    with pytest.raises(TaskSettingsError, match=next(iter(settings))):
         drafted({"shared_noise": True, **settings})
 
 
@@ -96,7 +96,7 @@ def test_a_setting_for_gradient_steps_keeps_dp_sgd_and_conflicts_with_class_mean
     [({"initial": "start"}, "initial"), ({"pay": "shapley"}, "shapley"), ({"epsilon": 0}, "needs epsilon")],
 )
 def test_class_means_refuse_a_warm_start_shapley_pay_and_exact_sums(settings, named):
-    with pytest.raises(OrderError, match=f'solver = "class-means" .*{named}'):
+    with pytest.raises(TaskSettingsError, match=f'solver = "class-means" .*{named}'):
         drafted({"solver": "class-means", **settings})
 
 
@@ -160,7 +160,7 @@ def test_reports_predictions_and_exports_all_use_the_blend(tmp_path, monkeypatch
         return run_job(job, print, 1)
 
     trainer, exchange, blobs = SimpleNamespace(run=work), SimpleNamespace(attempt=attempt), BlobStore(home.blobs)
-    tools = Tools(
+    tools = DutyContext(
         b"", harness.keys[0], blobs, exchange, None, trainer, Journal(home.rounds), home.shard, home.scratch, "cpu"
     )
     trio.run(Scorer(harness, tools, trainer).catch_up)

@@ -14,7 +14,7 @@ from bflnode.fl.simulation.population import load_data
 from bflnode.fl.support.progress import silent
 from bflnode.node.commands.operations.founding import found
 from bflnode.node.config.home import Home
-from bflnode.node.founding.sites import Wish, data_of_all
+from bflnode.node.founding.sites import SiteNetworkOptions, data_of_all
 from bflnode.node.testnets import folder, homes
 from bflnode.node.testnets.models import founding_model
 from tests.fl.images.test_folder import write_tree
@@ -64,7 +64,7 @@ def test_testnet_scales_dark_and_bright_images_alike(tmp_path: Path, has_sites: 
 def test_experiments_scale_dark_and_bright_images_alike(tmp_path: Path) -> None:
     for site in ("north", "south"):
         images = scans(tmp_path / site, [scan(RAMP * 64)] * 10 + [scan(RAMP * 1024)] * 10)
-    for shard in (load_data("imagefolder", images), *data_of_all(tmp_path, "", Wish(), silent).values()):
+    for shard in (load_data("imagefolder", images), *data_of_all(tmp_path, "", SiteNetworkOptions(), silent).values()):
         assert set(shard.train.inputs[:, 0, -1, -1]) == {15, 252}
 
 

@@ -12,7 +12,7 @@ import pytest
 import tomli_w
 
 from bflnode.consensus.chain.optimiser_terms import Optimiser
-from bflnode.consensus.chain.specification import Combination, ProbeMode, Rule, Similarity, Weighting
+from bflnode.consensus.chain.specification import AggregationFunctionId, ProbeMode, Similarity, StrategyId, Weighting
 from bflnode.consensus.chain.terms import Compression, Election, ImageShifts, LocalTraining, Pay, Screen
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.aggregate.prototypes import serialize_samples
@@ -26,7 +26,7 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import parse_experiment
-from bflnode.node.experiments.pool import SamePool
+from bflnode.node.experiments.pool import InProcessPool
 from bflnode.node.experiments.results import read_table
 from bflnode.node.experiments.round import model_id
 from bflnode.node.experiments.run import (
@@ -76,17 +76,17 @@ CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
         "rho": (3, "specification.rho", 3),
     },
     "clipping": {
-        "combination": ("norm-clipping", "specification.combination", Combination.NORM_CLIPPING),
+        "combination": ("norm-clipping", "specification.combination", AggregationFunctionId.NORM_CLIPPING),
         "clip": (1.5, "specification.clip_permille", 1500),
         "initial": ("start.safetensors", "specification.initial_model", model_id(MODEL.initial_weights(77))),
         "min_participants": (2, "specification.clients_min", 2),
-        "rule": ("paa", "specification.rule", Rule.PAA),
+        "rule": ("paa", "specification.rule", StrategyId.PAA),
         "similarity": ("updates", "specification.similarity", Similarity.UPDATES),
     },
     "probe": {
         "probe": ("probe.npz", "specification.probe_set", model_id(serialize_samples(PROBE.inputs, PROBE.labels))),
         "psi": (2, "specification.psi", 2),
-        "combination": ("trimmed-mean", "specification.combination", Combination.TRIMMED_MEAN),
+        "combination": ("trimmed-mean", "specification.combination", AggregationFunctionId.TRIMMED_MEAN),
         "hostile": (0.34, "specification.hostile_permille", 340),
     },
     "compression": {"compression": ("int8", "terms.compression", Compression.INT8)},
@@ -114,7 +114,7 @@ CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
     },
     "linear": {
         "architecture": ("linear/1x2x2/2", "specification.similarity", Similarity.UPDATES),
-        "rule": ("paa", "specification.rule", Rule.PAA),
+        "rule": ("paa", "specification.rule", StrategyId.PAA),
     },
     "times": {
         "times.registration": (30, "specification.deadlines.registration_ms", 30_000),
@@ -222,7 +222,7 @@ def experiment_run(folder: Path, settings: Mapping[str, Any]) -> Run:
     made = experiment_folder(folder, settings)
     (plan,) = made.plans
     population = make_population(read_data(made), population_options(made.experiment, plan.alpha, plan.seed))
-    return Run(made, plan, make_configured_method(plan.entry), population, SamePool(population))
+    return Run(made, plan, make_configured_method(plan.entry), population, InProcessPool(population))
 
 
 def experiment(folder: Path, settings: Mapping[str, Any]) -> Any:

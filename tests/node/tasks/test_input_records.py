@@ -29,10 +29,10 @@ from bflnode.node.operations.review import has_settings_of
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.studies.training_request import training_settings
 from bflnode.node.tasks._input_records import record_notes
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.recipe_task import RecipeSite, described_model, start_recipe
-from bflnode.node.tasks.task_file import Order
+from bflnode.node.tasks.task_file import TaskFile
 from tests.node.command_line import read
 
 Image = pytest.importorskip("PIL.Image")
@@ -94,7 +94,7 @@ def images(tmp_path, monkeypatch):
 def recipe_order(source, **settings):
     Path("own").mkdir(exist_ok=True)
     Path("own/recipe.py").write_text(source)
-    return Order.model_validate({"name": "own", "recipe": "own", "reward": 1, **settings})
+    return TaskFile.model_validate({"name": "own", "recipe": "own", "reward": 1, **settings})
 
 
 def recipe_draft(order, images):
@@ -140,7 +140,7 @@ def test_continued_recipe_keeps_its_record_and_equals_its_task_from_before_the_u
 @pytest.mark.release
 def test_own_loop_for_three_channels_on_grey_images_names_a_remedy_that_works(images, caplog):
     source = MODEL.replace("T.Resize(8)", "T.Grayscale(), T.Resize(8)") + LOOP.format(call="model(inputs)")
-    with pytest.raises(OrderError):
+    with pytest.raises(TaskSettingsError):
         recipe_draft(recipe_order(source), images)
     assert "these are grey: convert them in the model's forward, with x.expand(-1, 3, -1, -1)" in caplog.text
     remedy = "class Colour(nn.Module):\n    def forward(self, x):\n        return x.expand(-1, 3, -1, -1)\n"
@@ -160,7 +160,7 @@ def found_home(images, count=24):
 
 
 def built_in_draft(home):
-    order = Order.model_validate({"name": "t", "architecture": "mlp/3x8x8/2", "classes": ["a", "b"], "reward": 1})
+    order = TaskFile.model_validate({"name": "t", "architecture": "mlp/3x8x8/2", "classes": ["a", "b"], "reward": 1})
     return draft_task(home, order, Path())
 
 

@@ -4,7 +4,7 @@ import pytest
 from PIL import Image
 
 from bflnode.fl.recipes.installation import RecipeError
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.recipe_task import RecipeSite, described_model, start_recipe
 from bflnode.node.tasks.task_file import parse_settings
 
@@ -50,7 +50,7 @@ def publish(tmp_path):
 
 
 def test_grey_images_for_an_rgb_model_give_a_short_error_that_names_the_input_shape(publish):
-    with pytest.raises(OrderError) as raised:
+    with pytest.raises(TaskSettingsError) as raised:
         publish(RGB_MODEL)
 
     assert isinstance(failure := raised.value.__cause__, RecipeError)

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 import tomli_w
 
-from bflnode.consensus.chain.specification import Rule, Similarity, Weighting
+from bflnode.consensus.chain.specification import Similarity, StrategyId, Weighting
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.encoders import fetching
 from bflnode.fl.encoders.checkpoint import read_checkpoint
@@ -84,7 +84,7 @@ def test_an_encoder_task_with_1000_classes_is_drafted_without_the_encoder():
     task = drafted(**TEXT, classes=names)
 
     fields = attrgetter("architecture", "rule", "similarity", "learning_rate_micro")(task.body.specification)
-    assert fields == ("linear/1x1x384/1000", Rule.PRIOR_ROWS, Similarity.UPDATES, 2_000)
+    assert fields == ("linear/1x1x384/1000", StrategyId.PRIOR_ROWS, Similarity.UPDATES, 2_000)
     assert (task.model.manifest.class_names, task.body.terms.class_names) == (names, ())
     assert (task.body.terms.epsilon_milli, task.files[-1]) == (0, task.manifest)
 
@@ -126,7 +126,7 @@ def test_a_recipe_task_is_fedavg_with_deadlines_that_nodes_accept():
     specification = task.body.specification
 
     fields = attrgetter("rule", "clusters", "weighting", "similarity", "step_permille", "momentum_permille", "classes")
-    assert fields(specification) == (Rule.PAA, 1, Weighting.SAMPLES, Similarity.UPDATES, 1000, 0, 1)
+    assert fields(specification) == (StrategyId.PAA, 1, Weighting.SAMPLES, Similarity.UPDATES, 1000, 0, 1)
     assert (specification.deadlines.commit_ms, list(costs_against(Tasks(), specification))) == (2_400_000, [])
     assert specification.deadlines.grace_floor_ms == 60_000
     assert validation_arrays(open_sealed(task.files[1], task.key))["y_test"].tolist() == [0, 1, 2, 3]

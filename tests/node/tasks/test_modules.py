@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
-from bflnode.consensus.chain.specification import MAX_ADAPTIVE_CLUSTERS, Rule, Similarity
+from bflnode.consensus.chain.specification import MAX_ADAPTIVE_CLUSTERS, Similarity, StrategyId
 from bflnode.consensus.chain.terms import RecipeTraining, Screen, screen_of, terms_in_force
 from bflnode.fl.data.manifest import ManifestError, ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.recipes.module_samples import module_samples
@@ -121,7 +121,7 @@ def test_a_recipe_with_its_own_loop_keeps_unscreened_fedavg_and_its_released_man
     draft = published(**described(None))
 
     (rule, clusters, *_), screen, *_ = behaviour(draft)
-    assert (rule, clusters, screen) == (Rule.PAA, 1, Screen.OFF)
+    assert (rule, clusters, screen) == (StrategyId.PAA, 1, Screen.OFF)
     assert draft.manifest.decode() == (
         f'{{"recipe":{{"digest":"{LOOP.digest}","name":"own","statistics":[],'
         '"tensors":[["out.bias","F32",[3]],["out.weight","F32",[3,4]]]}}'

@@ -16,7 +16,7 @@ from bflnode.fl.simulation.population import make_population
 from bflnode.node.config.home import Home
 from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import parse_experiment
-from bflnode.node.experiments.pool import SamePool
+from bflnode.node.experiments.pool import InProcessPool
 from bflnode.node.experiments.run import make_configured_method, population_options, read_data
 from bflnode.node.experiments.store import make_folder
 from bflnode.node.founding.genesis import found
@@ -119,6 +119,6 @@ def test_experiment_head_before_training(tmp_path: Path, text: str, pinned: str)
     folder = make_folder(tmp_path / "out", file, parse_experiment(content, file), content)
     (plan,) = folder.plans
     population = make_population(read_data(folder), population_options(folder.experiment, plan.alpha, plan.seed))
-    chain = Run(folder, plan, make_configured_method(plan.entry), population, SamePool(population)).chain
+    chain = Run(folder, plan, make_configured_method(plan.entry), population, InProcessPool(population)).chain
     assert chain is not None
     assert digest(chain.head) == pinned

@@ -14,10 +14,10 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.rounds.duties import AcceptTask, Admit, Register
 from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
-from bflnode.consensus.store.task_tables import BOOK, BookEntry, book_key
+from bflnode.consensus.store.task_tables import REPUTATIONS, ReputationEntry, book_key
 from bflnode.consensus.store.tree import StateView
 from bflnode.node.config.settings import Tasks
-from bflnode.node.state.privacy_ledger import Approval, Entry, Event, Ledger
+from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry, PrivacyLedger
 from bflnode.node.tasks.policy import TaskPolicy, longest_round_ms
 from tests.consensus.harness import Harness
 
@@ -34,7 +34,7 @@ def reason(settings: dict[str, Any], *, terms: Terms | None = BFLN_TERMS, is_kno
     task = replace(task, specification=replace(task.specification, clients_start=4, rho=2))
     TASKS.put(view, task.id, task)
     if is_known:
-        BOOK.put(view, book_key(requester, account), BookEntry(good=0, bad=0, tasks=1, noted=0))
+        REPUTATIONS.put(view, book_key(requester, account), ReputationEntry(good=0, bad=0, tasks=1, noted=0))
     policy = TaskPolicy(Tasks(**{"automatic": True, **settings}), account)
     duty = Register(task.id, task.specification, task.terms)
     chosen = policy.chosen(view, (Admit(), duty))
@@ -107,7 +107,7 @@ def test_a_default_task_is_within_the_default_limits() -> None:
 
 
 def test_by_default_a_node_only_returns_to_a_task_that_has_dropped_it(tmp_path) -> None:
-    harness, ledger = Harness(), Ledger(tmp_path / "ledger")
+    harness, ledger = Harness(), PrivacyLedger(tmp_path / "ledger")
     state, account = StateView(harness.tree), AccountId(bytes(32))
     task = replace(harness.task, terms=terms_in_force(BFLN_TERMS, rules_of(LATEST_EDITION)))
     TASKS.put(state, task.id, task)
@@ -117,5 +117,7 @@ def test_by_default_a_node_only_returns_to_a_task_that_has_dropped_it(tmp_path) 
     dropped = Participant(account, 1, (), bytes(32), bytes(32), MISSES_BEFORE_LEAVING, True, 0)
     PARTICIPANTS.put(state, participant_key(task.id, account), dropped)
     with ledger.locked():
-        ledger.append(Entry(event=Event.REGISTRATION, task=task.id.hex(), dataset="shard", approval=Approval.AUTOMATIC))
+        ledger.append(
+            LedgerEntry(event=Event.REGISTRATION, task=task.id.hex(), dataset="shard", approval=Approval.AUTOMATIC)
+        )
     assert policy.chosen(state, [duty]) == (duty,)

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from PIL import Image
 
-from bflnode.consensus.chain.specification import Rule, Similarity
+from bflnode.consensus.chain.specification import Similarity, StrategyId
 from bflnode.consensus.chain.terms import Election, Pay, contract_faults, seal_of
 from bflnode.consensus.chain.transaction import MAX_TRANSACTION_BYTES, TaskPublish
 from bflnode.consensus.codec.keys import SecretKey, account_text
@@ -27,7 +27,7 @@ from bflnode.node.data.model_files import content_id, with_description
 from bflnode.node.duties.acceptance import NO_BLOB, check_files
 from bflnode.node.keys.sealing import open_sealed
 from bflnode.node.tasks.publish import Draft, build_draft, read_samples
-from bflnode.node.tasks.task_file import Order, read_order
+from bflnode.node.tasks.task_file import TaskFile, read_order
 from bflnode.storage.blob_store import BlobStore
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "orders"
@@ -84,7 +84,7 @@ def test_name_architecture_and_reward_are_enough(folder: Path) -> None:
     specification, terms = made.body.specification, made.body.terms
     assert (specification.reward, specification.rounds, specification.classes) == (TOKEN // 4, 10, 3)
     assert (specification.clients_min, specification.clients_start) == (4, 5)
-    assert (specification.rule, specification.similarity) == (Rule.PRIOR_ROWS, Similarity.UPDATES)
+    assert (specification.rule, specification.similarity) == (StrategyId.PRIOR_ROWS, Similarity.UPDATES)
     assert (terms.pay, terms.election, terms.class_names) == (Pay.BFLN, Election.CACC, ())
     assert made.files == (architecture("mlp/1x6x5/3").initial_weights(1),)
     require_acceptable(made, folder)
@@ -206,7 +206,7 @@ def test_whatever_is_written_makes_a_transaction_or_a_message(lines: dict[str, o
     """What is accepted here is read again by every node."""
     content = tomli_w.dumps({"name": "order", "reward": 1, **lines}).encode()
     try:
-        made = build_draft(parse_toml(Order, content, Path("order.toml")), Path())
+        made = build_draft(parse_toml(TaskFile, content, Path("order.toml")), Path())
     except HomeError:
         return
     assert TaskPublish.from_bytes(made.body.to_bytes(), max_bytes=MAX_TRANSACTION_BYTES) == made.body

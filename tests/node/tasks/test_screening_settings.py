@@ -5,7 +5,7 @@ import pytest
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.node.queries.sum_tasks import screen_text
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 
 from .test_modules import published
 from .test_sums import drafted
@@ -17,7 +17,7 @@ MLP = "mlp/1x8x8/3"
     "other", [{"epsilon": 1}, {"screen": "off"}, {"secure_aggregation": True}, {"combination": "median"}]
 )
 def test_a_label_check_that_cannot_run_is_refused(other):
-    with pytest.raises(OrderError, match="label_check"):
+    with pytest.raises(TaskSettingsError, match="label_check"):
         published(architecture=MLP, label_check=True, **other)
 
 
@@ -34,5 +34,5 @@ def test_sums_are_bounded_unless_screening_is_off(tmp_path, model, edition, scre
 @pytest.mark.parametrize("model", [{"solver": "newton"}, {"architecture": "gam"}])
 @pytest.mark.parametrize("screen", ["on", "strict"])
 def test_comparing_sums_is_refused_with_the_bound_as_remedy(tmp_path, model, screen):
-    with pytest.raises(OrderError, match="leave out screen, and validators bound sums"):
+    with pytest.raises(TaskSettingsError, match="leave out screen, and validators bound sums"):
         drafted(tmp_path, model | {"screen": screen})

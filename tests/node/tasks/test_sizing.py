@@ -18,7 +18,7 @@ from bflnode.node.config.settings import Tasks
 from bflnode.node.duties.acceptance import check_model
 from bflnode.node.founding.genesis import found
 from bflnode.node.tasks.assembly import assemble
-from bflnode.node.tasks.builder import OrderError, TaskInputs, build_specification
+from bflnode.node.tasks.builder import TaskInputs, TaskSettingsError, build_specification
 from bflnode.node.tasks.notes import publishing_notes
 from bflnode.node.tasks.policy import costs_against
 from bflnode.node.tasks.publish import build_draft
@@ -166,7 +166,7 @@ def test_disk_use_counts_the_rounds_that_pruning_keeps(terms, keep_rounds, round
     ],
 )
 def test_compression_is_refused_for_sums(tmp_path, given, reason):
-    with pytest.raises(OrderError, match=reason):
+    with pytest.raises(TaskSettingsError, match=reason):
         build_draft(settings(compression="int8", **given), tmp_path)
 
 

@@ -15,12 +15,12 @@ from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.economy.contribution import TOLERANCE, packed, unpacked
 from bflnode.consensus.rounds.duties import ValueModels
 from bflnode.consensus.store.tables import TASKS, all_tasks
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Valuation, Worth
-from bflnode.node.duties.valuation import Valuer
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, ShapleyEvaluation, ShapleyValue
+from bflnode.node.duties.valuation import ShapleyEvaluator
 from bflnode.node.keys.sealing import seal
 from bflnode.node.runtime.node import Node
 from bflnode.node.tasks.publish import build_draft
-from bflnode.node.tasks.task_file import Order
+from bflnode.node.tasks.task_file import TaskFile
 from tests.node.nodes import let_pass, running, send, small_network, until
 
 NODES = 4
@@ -50,7 +50,7 @@ async def order(
         is_withheld: the key is still there, as after a restore, but marked as a withdrawal advises.
     """
     requester = nodes[0]
-    wanted = Order(
+    wanted = TaskFile(
         name=f"order {len(all_tasks(requester.chain.tree))}",
         architecture="mlp",
         rounds=rounds,
@@ -87,7 +87,7 @@ async def order(
     return task
 
 
-def found(node: Node, task: Hash) -> tuple[Valuation, list[Worth]]:
+def found(node: Node, task: Hash) -> tuple[ShapleyEvaluation, list[ShapleyValue]]:
     """How a task was valued, and what its clients got."""
     valuation = VALUATIONS.get(node.chain.tree, task)
     assert valuation is not None
@@ -97,8 +97,8 @@ def found(node: Node, task: Hash) -> tuple[Valuation, list[Worth]]:
 def lie(node: Node) -> None:
     """Have a node hand in losses of which the first is just out of tolerance."""
 
-    async def value(self: Valuer, duty: ValueModels, rounds: tuple[SettledRound, ...]) -> TaskValue:
-        honest = await Valuer.value(self, duty, rounds)
+    async def value(self: ShapleyEvaluator, duty: ValueModels, rounds: tuple[SettledRound, ...]) -> TaskValue:
+        honest = await ShapleyEvaluator.value(self, duty, rounds)
         first, *others = unpacked(honest.losses)
         return replace(honest, losses=packed((first + 2 * TOLERANCE, *others)))
 
@@ -109,7 +109,7 @@ def lie(node: Node) -> None:
 def silence(node: Node, pass_time: Callable[[Callable[[], bool]], Awaitable[None]]) -> None:
     """Have a node hand in no losses at all; time passes until it isn't its turn any more."""
 
-    async def value(_self: Valuer, duty: ValueModels, _rounds: tuple[SettledRound, ...]) -> TaskValue:
+    async def value(_self: ShapleyEvaluator, duty: ValueModels, _rounds: tuple[SettledRound, ...]) -> TaskValue:
         def is_over() -> bool:
             valuation = VALUATIONS.get(node.chain.tree, duty.task)
             return valuation is not None and node.key.account not in valuation.centres

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.chain.terms import Election
 from bflnode.fl.data.planted_groups import group_of
 from bflnode.fl.data.samples import as_float, load_shard
@@ -150,7 +150,7 @@ def test_up_creates_a_testnet_with_its_options_and_refuses_others_later(short_pa
         assert "would start" in complaint(run("testnet", "up", "--rule", "paa", "--election", "race"), 1)
 
     (task,) = load_testnet(short_path / "testnet").homes[0].load_genesis().tasks
-    assert (task.specification.rule, task.terms.election, task.repeats) == (Rule.PAA, Election.RACE, True)
+    assert (task.specification.rule, task.terms.election, task.repeats) == (StrategyId.PAA, Election.RACE, True)
     assert "was created with --election race" in complaint(run("testnet", "up", "--election", "cacc"), 1)
     assert "would start" in complaint(run("testnet", "up"), 1)
 

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from bflnode.consensus.chain.specification import Combination, ProbeMode, Rule, Similarity, Weighting
+from bflnode.consensus.chain.specification import AggregationFunctionId, ProbeMode, Similarity, StrategyId, Weighting
 from bflnode.consensus.codec.keys import admission_payload, verify
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.fl.data.samples import DatasetError, load_shard
@@ -157,7 +157,7 @@ def test_the_task_is_what_was_asked_for(tmp_path: Path) -> None:
     assert (specification.rounds, specification.clusters, specification.psi) == (7, 3, 8)
     assert (specification.epochs, specification.batch_size, specification.learning_rate_micro) == (2, 16, 50_000)
     assert (specification.probe_mode, specification.weighting) == (ProbeMode.AGGREGATOR, Weighting.SAMPLES)
-    assert (specification.rule, specification.step_permille) == (Rule.PRIOR_ROWS, 1500)
+    assert (specification.rule, specification.step_permille) == (StrategyId.PRIOR_ROWS, 1500)
     assert (specification.momentum_permille, specification.shared_permille) == (0, 400)
     assert (specification.clients_min, specification.clients_start) == (2, NODES)
     assert specification.architecture == "cnn/1x8x8/10"
@@ -181,7 +181,7 @@ def test_a_combination_and_its_numbers_are_what_was_asked_for(tmp_path: Path) ->
     (task,) = make_testnet(tmp_path / "net", options).homes[0].load_genesis().tasks
 
     found = task.specification
-    assert (found.rule, found.combination) == (Rule.PRIOR_ROWS, Combination.TRIMMED_MEAN)
+    assert (found.rule, found.combination) == (StrategyId.PRIOR_ROWS, AggregationFunctionId.TRIMMED_MEAN)
     assert (found.hostile_permille, found.clip_permille) == (250, 1500)
     assert found.shared_permille == 1000, "a combination that bounds hostile clients works on all of them"
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.chain.specification import Combination, Rule, Similarity, Weighting
+from bflnode.consensus.chain.specification import AggregationFunctionId, Similarity, StrategyId, Weighting
 from bflnode.fl.aggregate import robust
 from bflnode.fl.aggregate import strategies as rules
 from bflnode.fl.methods.paa import SIMILARITIES
@@ -24,18 +24,18 @@ from tests.consensus.setups import SPECIFICATION
 
 
 def test_the_chain_names_what_the_arithmetic_has() -> None:
-    assert [choice_name(combination.name) for combination in Combination] == list(robust.RULES)
-    assert [choice_name(rule.name) for rule in Rule] == [rules.PAA, rules.PRIOR_ROWS]
+    assert [choice_name(combination.name) for combination in AggregationFunctionId] == list(robust.RULES)
+    assert [choice_name(rule.name) for rule in StrategyId] == [rules.PAA, rules.PRIOR_ROWS]
     assert [choice_name(similarity.name) for similarity in Similarity] == list(SIMILARITIES)
-    for choice in (*Combination, *Rule, *Similarity):
+    for choice in (*AggregationFunctionId, *StrategyId, *Similarity):
         assert choice_value(choice_name(choice.name)) == choice.name
 
 
 def test_thousandths_become_the_nearest_doubles() -> None:
     specification = replace(
         SPECIFICATION,
-        rule=Rule.PRIOR_ROWS,
-        combination=Combination.TRIMMED_MEAN,
+        rule=StrategyId.PRIOR_ROWS,
+        combination=AggregationFunctionId.TRIMMED_MEAN,
         hostile_permille=333,
         clip_permille=1_250,
         step_permille=1_700,
@@ -52,11 +52,11 @@ def test_thousandths_become_the_nearest_doubles() -> None:
     ("changes", "text", "takes_bases", "prior"),
     [
         ({}, "paa of mean", False, False),
-        ({"combination": Combination.NORM_CLIPPING}, "paa of norm-clipping", True, False),
+        ({"combination": AggregationFunctionId.NORM_CLIPPING}, "paa of norm-clipping", True, False),
         ({"step_permille": 1_500}, "paa of mean, step 1.5", True, False),
-        ({"rule": Rule.PRIOR_ROWS, "step_permille": 2_000}, "prior-rows of mean, step 2", True, True),
+        ({"rule": StrategyId.PRIOR_ROWS, "step_permille": 2_000}, "prior-rows of mean, step 2", True, True),
         ({"momentum_permille": 800}, "paa of mean, momentum 0.8", False, False),
-        ({"rule": Rule.PRIOR_ROWS, "shared_permille": 300}, "prior-rows of mean, 0.3 shared", True, True),
+        ({"rule": StrategyId.PRIOR_ROWS, "shared_permille": 300}, "prior-rows of mean, 0.3 shared", True, True),
         ({"similarity": Similarity.UPDATES}, "paa of mean, compared by updates", True, False),
     ],
 )

@@ -9,7 +9,7 @@ import pytest
 from bflnode.node.workers import code_stamp as stamps
 from bflnode.node.workers.code_stamp import code_stamp
 from bflnode.node.workers.launcher_client import LauncherClient
-from bflnode.node.workers.trainer import TrainerError
+from bflnode.node.workers.trainer import WorkerError
 from bflnode.node.workers.worker_start import worker_starter
 
 
@@ -38,7 +38,7 @@ def test_only_other_source_code_changes_the_stamp(module: Path) -> None:
 async def test_no_worker_starts_after_an_update_in_place(module: Path, tmp_path: Path) -> None:
     start = worker_starter()
     module.write_text("release = 10\n")
-    with pytest.raises(TrainerError, match="starts no trainer process: restart the node"):
+    with pytest.raises(WorkerError, match="starts no trainer process: restart the node"):
         await start(tmp_path / "socket", tmp_path / "log")
 
 

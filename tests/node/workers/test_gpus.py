@@ -17,7 +17,7 @@ from bflnode.node.workers import gpus as gpus_module
 from bflnode.node.workers import trainer as trainer_module
 from bflnode.node.workers.device_jobs import gpu_failure
 from bflnode.node.workers.gpus import Gpus
-from bflnode.node.workers.trainer import JobError, make_trainer
+from bflnode.node.workers.trainer import JobError, make_worker
 from bflnode.node.workers.worker_protocol import Noise, RefusalReason, TrainJob, WarmUpJob
 from tests.simulated_gpu import CONDITIONS, Machine
 from tests.strict_gpu import NAME
@@ -32,7 +32,7 @@ class Site:
     def __init__(self, folder, stack, setting, count):
         self.machine, self.gpus = Machine(folder, count), Gpus(setting)
         self.trainer, self.other = (
-            make_trainer(folder / name, self.machine.start_worker, stack, self.gpus) for name in "ab"
+            make_worker(folder / name, self.machine.start_worker, stack, self.gpus) for name in "ab"
         )
         save_shard(folder / "shard.npz", load_digits())
         (folder / "base").write_bytes(architecture(ARCHITECTURE).initial_weights(0))

@@ -18,7 +18,7 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.node.workers.launcher import LauncherError, StartProcess, listen, refuse_threads
 from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE, LauncherClient, start_launcher
 from bflnode.node.workers.launcher_messages import WORKER_ENTRY
-from bflnode.node.workers.trainer import make_trainer
+from bflnode.node.workers.trainer import make_worker
 from bflnode.node.workers.worker_protocol import TrainJob, WarmUpJob
 from bflnode.node.workers.worker_start import worker_starter
 from bflnode.storage.system_calls import pidfd_open
@@ -73,7 +73,7 @@ async def trained_bytes(directory: Path, output: str) -> bytes:
         ARCHITECTURE, str(directory / "base"), str(directory / "shard.npz"), str(directory / output), epochs=1
     )
     async with AsyncExitStack() as stack:
-        trainer = make_trainer(directory / "run", worker_starter(), stack)
+        trainer = make_worker(directory / "run", worker_starter(), stack)
         await trainer.run(job)
     return (directory / output).read_bytes()
 
@@ -90,7 +90,7 @@ async def test_forked_worker_trains_to_the_same_bytes_as_a_spawned_one(tmp_path:
 async def test_trainer_forks_when_a_launcher_is_alive(launcher: ForkServer, tmp_path: Path) -> None:
     with forking():
         async with AsyncExitStack() as stack:
-            trainer = make_trainer(tmp_path / "run", worker_starter(), stack)
+            trainer = make_worker(tmp_path / "run", worker_starter(), stack)
             await trainer.run(WarmUpJob())
             status = Path(f"/proc/{trainer.status().process_id}/status").read_text()
 
@@ -101,7 +101,7 @@ async def test_trainer_forks_when_a_launcher_is_alive(launcher: ForkServer, tmp_
 async def test_trainer_spawns_when_the_launcher_is_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(LAUNCHER_VARIABLE, str(tmp_path / "gone.sock"))
     async with AsyncExitStack() as stack:
-        trainer = make_trainer(tmp_path / "run", worker_starter(), stack)
+        trainer = make_worker(tmp_path / "run", worker_starter(), stack)
         await trainer.run(WarmUpJob())
         status = Path(f"/proc/{trainer.status().process_id}/status").read_text()
 

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from bflnode.node.workers import pool
-from bflnode.node.workers.trainer import TrainerStatus
+from bflnode.node.workers.trainer import WorkerStatus
 from bflnode.node.workers.worker_protocol import CoalitionsJob, SumJob, TrainJob, WarmUpJob
 
 
@@ -15,7 +15,7 @@ class SleepingTrainer:
     process_id = last_training = None
 
     def status(self):
-        return TrainerStatus(None, 0.0, "", 0, self.process_id)
+        return WorkerStatus(None, 0.0, "", 0, self.process_id)
 
     async def run(self, job, work):
         self.process_id = 1
@@ -37,8 +37,8 @@ class SleepingTrainer:
 )
 async def test_jobs_wait_only_briefly_or_for_their_own_lane(monkeypatch, autojump_clock, jobs, starts_s, processes):
     trainers, started = [], {}
-    monkeypatch.setattr(pool, "make_trainer", lambda *_: trainers.append(SleepingTrainer()) or trainers[-1])
-    workers = pool.TrainerPool(Path("run"), None, None, parallel_jobs=2)
+    monkeypatch.setattr(pool, "make_worker", lambda *_: trainers.append(SleepingTrainer()) or trainers[-1])
+    workers = pool.WorkerPool(Path("run"), None, None, parallel_jobs=2)
 
     async def run(index, kind, seconds):
         async def work():
@@ -59,8 +59,8 @@ async def test_jobs_wait_only_briefly_or_for_their_own_lane(monkeypatch, autojum
 
 
 async def test_a_recipe_returns_to_the_worker_in_which_it_has_trained(monkeypatch, autojump_clock):
-    monkeypatch.setattr(pool, "make_trainer", lambda *_: SleepingTrainer())
-    workers = pool.TrainerPool(Path("run"), None, None, parallel_jobs=2)
+    monkeypatch.setattr(pool, "make_worker", lambda *_: SleepingTrainer())
+    workers = pool.WorkerPool(Path("run"), None, None, parallel_jobs=2)
     first, second = workers._members[0], workers._add_member()
     first.trainer.process_id, second.trainer.process_id = 7, 8
     job = second.trainer.last_training = TrainJob("", "", "", "", recipe=SimpleNamespace(task=b"task"))

@@ -6,7 +6,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bflnode.consensus.chain.specification import Combination, Rule, Similarity
+from bflnode.consensus.chain.specification import AggregationFunctionId, Similarity, StrategyId
 from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, Compression
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.rounds.duties import OfferedModel
@@ -27,7 +27,7 @@ TASK = replace(
     architecture=MODEL.id,
     classes=2,
     model_bytes=file_table(MODEL, has_counts=True).layout.size_bytes,
-    rule=Rule.PRIOR_ROWS,
+    rule=StrategyId.PRIOR_ROWS,
     similarity=Similarity.UPDATES,
     shared_permille=0,
 )
@@ -94,7 +94,7 @@ def test_each_output_has_the_uncapped_counts_of_its_sites(blobs, tmp_path, terms
 
 
 def test_robust_aggregation_keeps_the_cap(blobs, tmp_path):
-    task = replace(TASK, combination=Combination.MEDIAN)
+    task = replace(TASK, combination=AggregationFunctionId.MEDIAN)
 
     assert stored_counts(outputs(blobs, tmp_path, honest(blobs), task=task, terms=BFLN_TERMS)[-1]) == (632, 68)
 
@@ -107,7 +107,7 @@ def test_counts_change_no_weight(blobs, tmp_path):
     assert serialize(parse(counted, MODEL.table)) == expected
 
 
-@pytest.mark.parametrize(("rule", "epsilon_milli"), [(Rule.PAA, 0), (Rule.PRIOR_ROWS, 1000)])
+@pytest.mark.parametrize(("rule", "epsilon_milli"), [(StrategyId.PAA, 0), (StrategyId.PRIOR_ROWS, 1000)])
 def test_a_task_that_learns_the_rates_has_no_counts_in_its_outputs(blobs, tmp_path, rule, epsilon_milli):
     task, terms = replace(TASK, rule=rule, shared_permille=1000), replace(BFLN_TERMS, epsilon_milli=epsilon_milli)
 

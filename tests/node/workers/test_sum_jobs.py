@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from bflnode.consensus.economy.contribution import coalitions, is_complete, packed, worth
+from bflnode.consensus.economy.contribution import approximate_shapley_values, coalitions, is_complete, packed
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.newton import newton_engine
@@ -37,5 +37,5 @@ def test_only_useful_gradients_earn_contribution_pay(tmp_path, classes):
         members = tuple(bytes([one.members]) for one in coalitions(players, losses))
         job = CoalitionsJob(architecture, clients, data, members, math.inf, sums=SumRound(task, 1, base, ""))
         losses = packed(run_job(job, print, 1).losses)
-    *honest, misleading, free_rider = worth(players, losses).values()
+    *honest, misleading, free_rider = approximate_shapley_values(players, losses).values()
     assert misleading < free_rider == 0 < min(honest)

@@ -25,7 +25,7 @@ from bflnode.fl.train.local import evaluate, trainable
 from bflnode.fl.train.momentum import looked_ahead
 from bflnode.node.workers import trainer as trainer_module
 from bflnode.node.workers.job_files import read_samples
-from bflnode.node.workers.trainer import JobError, Trainer, TrainerError, WorkerProcess, make_trainer
+from bflnode.node.workers.trainer import JobError, WorkerError, WorkerHandle, WorkerProcess, make_worker
 from bflnode.node.workers.worker_protocol import (
     AggregateJob,
     AggregateResult,
@@ -73,18 +73,18 @@ def files(tmp_path_factory: pytest.TempPathFactory, digits: Shard) -> Path:
 
 
 @pytest.fixture
-async def trainer(tmp_path: Path) -> AsyncIterator[Trainer]:
+async def trainer(tmp_path: Path) -> AsyncIterator[WorkerHandle]:
     """A trainer whose workers are forked with torch already imported, which saves seconds a test."""
     with forking():
         async with AsyncExitStack() as stack:
-            yield make_trainer(tmp_path / "run", worker_starter(), stack)
+            yield make_worker(tmp_path / "run", worker_starter(), stack)
 
 
 @pytest.fixture
-async def spawning_trainer(tmp_path: Path) -> AsyncIterator[Trainer]:
+async def spawning_trainer(tmp_path: Path) -> AsyncIterator[WorkerHandle]:
     """A trainer whose workers are programs of their own."""
     async with AsyncExitStack() as stack:
-        yield make_trainer(tmp_path / "run", worker_starter(), stack)
+        yield make_worker(tmp_path / "run", worker_starter(), stack)
 
 
 def train_job(files: Path, output: Path, epochs: int = 2) -> TrainJob:
@@ -107,17 +107,17 @@ async def wait_for_end(process_id: int) -> None:
 class TrainingInProgress:
     """A training that never ends by itself, run in the background; `pid` is known once it reported progress."""
 
-    def __init__(self, trainer: Trainer, job: TrainJob) -> None:
+    def __init__(self, trainer: WorkerHandle, job: TrainJob) -> None:
         self.trainer, self.job = trainer, job
         self.progressed = trio.Event()
         self.scope = trio.CancelScope()
-        self.error: TrainerError | None = None
+        self.error: WorkerError | None = None
 
     async def run(self) -> None:
         with self.scope:
             try:
                 await self.trainer.run(self.job, lambda _fraction, _note: self.progressed.set())
-            except TrainerError as error:
+            except WorkerError as error:
                 self.error = error
 
     async def process_id(self) -> int:
@@ -129,7 +129,7 @@ class TrainingInProgress:
 
 
 async def test_training_improves_the_model_and_reports_both_accuracies(
-    trainer: Trainer, files: Path, tmp_path: Path
+    trainer: WorkerHandle, files: Path, tmp_path: Path
 ) -> None:
     result = await trainer.run(train_job(files, tmp_path / "trained", epochs=5))
     measured = await trainer.run(EvaluateJob(ARCHITECTURE, str(tmp_path / "trained"), str(files / "shard.npz")))
@@ -141,7 +141,7 @@ async def test_training_improves_the_model_and_reports_both_accuracies(
     assert (tmp_path / "trained").stat().st_size == CHOSEN.size_bytes
 
 
-async def test_training_reports_its_progress(trainer: Trainer, files: Path, tmp_path: Path) -> None:
+async def test_training_reports_its_progress(trainer: WorkerHandle, files: Path, tmp_path: Path) -> None:
     seen: list[tuple[float, str]] = []
     await trainer.run(train_job(files, tmp_path / "trained", epochs=100), lambda *progress: seen.append(progress))
 
@@ -153,7 +153,7 @@ async def test_training_reports_its_progress(trainer: Trainer, files: Path, tmp_
 
 
 async def test_a_hostile_model_of_the_round_before_is_tamed_first(
-    trainer: Trainer, files: Path, tmp_path: Path
+    trainer: WorkerHandle, files: Path, tmp_path: Path
 ) -> None:
     """Training starts from what it can of such a model, and so does the difference to it."""
     largest = {
@@ -171,7 +171,7 @@ async def test_a_hostile_model_of_the_round_before_is_tamed_first(
 
 
 async def test_aggregation_writes_the_defined_bytes_for_each_cluster(
-    trainer: Trainer, files: Path, tmp_path: Path
+    trainer: WorkerHandle, files: Path, tmp_path: Path
 ) -> None:
     models = [parse((files / f"model-{seed}").read_bytes(), CHOSEN.table) for seed in range(3)]
     outputs = (tmp_path / "a", tmp_path / "b")
@@ -190,7 +190,7 @@ async def test_aggregation_writes_the_defined_bytes_for_each_cluster(
     assert outputs[1].read_bytes() == serialize(models[1])
 
 
-async def test_equal_models_have_similarity_one(trainer: Trainer, files: Path) -> None:
+async def test_equal_models_have_similarity_one(trainer: WorkerHandle, files: Path) -> None:
     paths = tuple(str(files / name) for name in ("model-0", "model-1", "model-0"))
     probe = PublicProbe(str(files / "probe-set"), seed=b"beacon", psi=16)
     result = await trainer.run(MatrixJob(ARCHITECTURE, paths, probe))
@@ -200,7 +200,7 @@ async def test_equal_models_have_similarity_one(trainer: Trainer, files: Path) -
     assert matrix[0, 1] == matrix[2, 1] < 10_000
 
 
-async def test_own_probe_can_be_used_for_the_matrix(trainer: Trainer, files: Path, tmp_path: Path) -> None:
+async def test_own_probe_can_be_used_for_the_matrix(trainer: WorkerHandle, files: Path, tmp_path: Path) -> None:
     probe = tmp_path / "probe"
     made = await trainer.run(OwnProbeJob(str(files / "shard.npz"), seed=b"secret", psi=8, output_path=str(probe)))
     result = await trainer.run(
@@ -212,7 +212,7 @@ async def test_own_probe_can_be_used_for_the_matrix(trainer: Trainer, files: Pat
 
 
 async def test_an_aggregators_probe_of_more_samples_than_the_task_says_is_bad_input(
-    trainer: Trainer, files: Path, tmp_path: Path
+    trainer: WorkerHandle, files: Path, tmp_path: Path
 ) -> None:
     probe = tmp_path / "probe"
     await trainer.run(OwnProbeJob(str(files / "shard.npz"), seed=b"secret", psi=8, output_path=str(probe)))
@@ -222,7 +222,7 @@ async def test_an_aggregators_probe_of_more_samples_than_the_task_says_is_bad_in
 
 
 async def test_a_result_that_cannot_be_written_is_the_disks_fault_and_says_what_to_do(
-    trainer: Trainer, files: Path
+    trainer: WorkerHandle, files: Path
 ) -> None:
     with pytest.raises(JobError, match=r"/nowhere/model: writing the result of a job failed: .* Check that") as refused:
         await trainer.run(OwnProbeJob(str(files / "shard.npz"), bytes(32), 4, "/nowhere/model"))
@@ -230,7 +230,7 @@ async def test_a_result_that_cannot_be_written_is_the_disks_fault_and_says_what_
 
 
 async def test_bad_inputs_are_refused_by_name_and_the_worker_lives_on(
-    trainer: Trainer, files: Path, tmp_path: Path
+    trainer: WorkerHandle, files: Path, tmp_path: Path
 ) -> None:
     hostile = tmp_path / "hostile"
     hostile.write_bytes(b"\xff" * CHOSEN.size_bytes)
@@ -274,7 +274,7 @@ async def test_bad_inputs_are_refused_by_name_and_the_worker_lives_on(
 
 
 async def test_losses_of_coalitions_count_steps_from_where_training_began(
-    trainer: Trainer, files: Path, tmp_path: Path
+    trainer: WorkerHandle, files: Path, tmp_path: Path
 ) -> None:
     """The second client sent back what it started from, ahead of what it had received."""
     received, before = (parse((files / name).read_bytes(), CHOSEN.table) for name in ("model-0", "model-2"))
@@ -299,7 +299,7 @@ async def test_losses_of_coalitions_count_steps_from_where_training_began(
     assert (await trainer.run(replace(job, time_s=0))).losses == (nobody,)
 
 
-async def test_defect_in_a_job_is_told_apart_from_bad_input(trainer: Trainer, files: Path, tmp_path: Path) -> None:
+async def test_defect_in_a_job_is_told_apart_from_bad_input(trainer: WorkerHandle, files: Path, tmp_path: Path) -> None:
     job = OwnProbeJob(str(files / "shard.npz"), seed="text", psi=4, output_path=str(tmp_path / "probe"))  # type: ignore[arg-type]  # the defect
     with pytest.raises(JobError) as refused:
         await trainer.run(job)
@@ -310,7 +310,7 @@ async def test_defect_in_a_job_is_told_apart_from_bad_input(trainer: Trainer, fi
 
 @pytest.mark.slow
 async def test_worker_killed_in_training_fails_that_job_and_the_next_gets_another(
-    spawning_trainer: Trainer, files: Path, tmp_path: Path
+    spawning_trainer: WorkerHandle, files: Path, tmp_path: Path
 ) -> None:
     async with trio.open_nursery() as nursery:
         training = TrainingInProgress(spawning_trainer, train_job(files, tmp_path / "trained", MANY_EPOCHS))
@@ -330,7 +330,7 @@ async def test_worker_killed_in_training_fails_that_job_and_the_next_gets_anothe
 
 
 async def test_cancelled_job_ends_the_process_and_the_next_gets_another(
-    trainer: Trainer, files: Path, tmp_path: Path
+    trainer: WorkerHandle, files: Path, tmp_path: Path
 ) -> None:
     async with trio.open_nursery() as nursery:
         training = TrainingInProgress(trainer, train_job(files, tmp_path / "trained", MANY_EPOCHS))
@@ -344,7 +344,7 @@ async def test_cancelled_job_ends_the_process_and_the_next_gets_another(
     assert (await trainer.run(train_job(files, tmp_path / "trained"))).samples == 1438
 
 
-async def test_worker_that_ended_while_idle_is_replaced_unnoticed(trainer: Trainer) -> None:
+async def test_worker_that_ended_while_idle_is_replaced_unnoticed(trainer: WorkerHandle) -> None:
     job = WarmUpJob()
     await trainer.run(job)
     killed = trainer.status().process_id
@@ -357,7 +357,7 @@ async def test_worker_that_ended_while_idle_is_replaced_unnoticed(trainer: Train
 
 
 async def test_jobs_run_in_the_order_in_which_they_were_asked_for(
-    trainer: Trainer, files: Path, tmp_path: Path
+    trainer: WorkerHandle, files: Path, tmp_path: Path
 ) -> None:
     finished: list[int] = []
 
@@ -380,7 +380,7 @@ async def test_jobs_run_in_the_order_in_which_they_were_asked_for(
     assert finished == [0, 1, 2, 3]
 
 
-async def test_no_process_is_started_before_the_first_job(trainer: Trainer) -> None:
+async def test_no_process_is_started_before_the_first_job(trainer: WorkerHandle) -> None:
     status = trainer.status()
 
     assert (status.job, status.process_id, status.waiting) == (None, None, 0)
@@ -389,7 +389,7 @@ async def test_no_process_is_started_before_the_first_job(trainer: Trainer) -> N
 async def test_worker_ends_with_its_trainer(tmp_path: Path) -> None:
     with forking():
         async with AsyncExitStack() as stack:
-            trainer = make_trainer(tmp_path / "run", worker_starter(), stack)
+            trainer = make_worker(tmp_path / "run", worker_starter(), stack)
             await trainer.run(WarmUpJob())
             process_id = trainer.status().process_id
 
@@ -440,8 +440,8 @@ async def test_worker_that_cannot_start_is_reported_with_its_log(tmp_path: Path)
         return await spawn([sys.executable, "-c", "raise SystemExit('this installation is broken')"], log_path)
 
     async with AsyncExitStack() as stack:
-        trainer = make_trainer(tmp_path / "run", start, stack)
-        with pytest.raises(TrainerError, match=r"didn't start \(exit status 1\)[^$]*this installation is broken"):
+        trainer = make_worker(tmp_path / "run", start, stack)
+        with pytest.raises(WorkerError, match=r"didn't start \(exit status 1\)[^$]*this installation is broken"):
             await trainer.run(WarmUpJob())
 
 
@@ -450,21 +450,21 @@ async def test_missing_program_is_reported(tmp_path: Path) -> None:
         return await spawn(["/nowhere/python"], log_path)
 
     async with AsyncExitStack() as stack:
-        trainer = make_trainer(tmp_path / "run", start, stack)
-        with pytest.raises(TrainerError, match=r"couldn't be started: .*/nowhere/python"):
+        trainer = make_worker(tmp_path / "run", start, stack)
+        with pytest.raises(WorkerError, match=r"couldn't be started: .*/nowhere/python"):
             await trainer.run(WarmUpJob())
 
 
 async def test_run_directory_with_a_long_name_works(tmp_path: Path) -> None:
     with forking():
         async with AsyncExitStack() as stack:
-            trainer = make_trainer(tmp_path / ("long" * 30), worker_starter(), stack)
+            trainer = make_worker(tmp_path / ("long" * 30), worker_starter(), stack)
             result = await trainer.run(WarmUpJob())
 
     assert result == WarmUpResult()
 
 
-async def test_only_this_user_can_reach_the_socket(trainer: Trainer, tmp_path: Path) -> None:
+async def test_only_this_user_can_reach_the_socket(trainer: WorkerHandle, tmp_path: Path) -> None:
     assert (tmp_path / "run").stat().st_mode & 0o077 == 0
 
 
@@ -474,7 +474,7 @@ async def test_large_log_is_moved_aside(tmp_path: Path) -> None:
     log.write_bytes(b"x" * (trainer_module.MAX_LOG_BYTES + 1))
     with forking():
         async with AsyncExitStack() as stack:
-            trainer = make_trainer(tmp_path / "run", worker_starter(), stack)
+            trainer = make_worker(tmp_path / "run", worker_starter(), stack)
             await trainer.run(WarmUpJob())
 
     assert log.with_suffix(".log.1").stat().st_size == trainer_module.MAX_LOG_BYTES + 1

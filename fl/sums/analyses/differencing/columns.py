@@ -14,7 +14,7 @@ from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, DatasetError, Shar
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass, comparable
-from bflnode.fl.tables.schemas.mapping import parse_answers
+from bflnode.fl.tables.schemas.mapping import parse_mapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import name_key
 
@@ -70,7 +70,7 @@ class Columns:
             raise DatasetError("the dataset holds only rounded, clipped values: add it again with `data add --force`")
         self._parts, self._salt = (train, test), blake2b(salt, digest_size=32).digest()
         self.keys, self.dropped, self.has_identifiers = keys, shard.dropped, bool(shard.unit)
-        self._sources = parse_answers(shard.answers, Path("the stored column mapping")).column
+        self._sources = parse_mapping(shard.answers, Path("the stored column mapping")).column
         schema = Schema.from_bytes(shard.schema)
         self._columns: dict[str, _Column] = {}
         self._by_name: dict[str, str] = {}

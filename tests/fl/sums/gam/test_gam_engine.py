@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from benchmarks.tabular_network import EPSILON, played_rounds, run_task
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
-from bflnode.consensus.economy.contribution import coalitions, is_complete, packed, worth
+from bflnode.consensus.economy.contribution import approximate_shapley_values, coalitions, is_complete, packed
 from bflnode.fl.data.samples import LabelledData, Shard, concatenated
 from bflnode.fl.models._gam import Gam, gam_outputs
 from bflnode.fl.models.architectures import architecture
@@ -275,7 +275,7 @@ def test_cheats_gain_little_or_nothing_in_contribution_pay(classes, cheat, facto
         wanted = coalitions(players, packed(losses))[len(losses) :]
         losses += [validation_loss(rounds[one.round].model(one.members), validation, "gam") for one in wanted]
 
-    *honest, cheating = worth(players, packed(losses)).values()
+    *honest, cheating = approximate_shapley_values(players, packed(losses)).values()
     assert min(honest) > 0
     assert cheating <= most * np.mean(honest)
 

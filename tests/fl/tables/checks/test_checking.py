@@ -11,7 +11,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.checks.checking import Checked, checked
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
-from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
+from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, ColumnMapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import Reading, Table
 from bflnode.node.data.mapping_file import add_answers
@@ -43,7 +43,7 @@ def site(**changed: object) -> Table:
     return table_of(**{name: values for name, values in columns.items() if values is not None})
 
 
-def check(answers: Answers = NOTHING_ANSWERED, **changed: object) -> Checked:
+def check(answers: ColumnMapping = NOTHING_ANSWERED, **changed: object) -> Checked:
     return checked(site(**changed), SCHEMA, answers)
 
 
@@ -173,7 +173,7 @@ def test_a_site_with_one_class_fits() -> None:
 def test_answers_about_nothing_are_refused() -> None:
     assert (
         "factor.cohl refers to a column that is not in the schema"
-        in check(Answers(factor={"cohl": 2.0})).findings[0].text
+        in check(ColumnMapping(factor={"cohl": 2.0})).findings[0].text
     )
     with pytest.raises(DatasetError, match="no column 'Choll'"):
-        check(Answers(column={"chol": "Choll"}))
+        check(ColumnMapping(column={"chol": "Choll"}))

@@ -12,7 +12,7 @@ from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.encoding import encoded_inputs
 from bflnode.fl.tables.loading import TableOptions, load_rows, load_table
 from bflnode.fl.tables.readers.reading import read_table
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.values.table import Reading
 from tests.fl.tables.checks.test_parsing import schema_of
 from tests.fl.tables.tables import csv_of
@@ -85,7 +85,7 @@ def test_prediction_does_not_ask_whether_a_known_category_is_one(tmp_path):
 @pytest.mark.parametrize(("column", "is_asked"), [({"levels": ["1", "2", "3", "K"]}, False), ({"centre": 1}, True)])
 def test_a_check_asks_whether_a_column_is_categorical_unless_the_schema_lists_its_levels(tmp_path, column, is_asked):
     table = read_table(csv_of(tmp_path / "a.csv", x=["1", "2", "3", "K"] * 5))
-    parsed = ensure_parsed(table, schema_of(x=column), Answers())
+    parsed = ensure_parsed(table, schema_of(x=column), ColumnMapping())
     assert ("categorical?" in str(open_questions(parsed))) == is_asked
 
 

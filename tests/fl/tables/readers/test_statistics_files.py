@@ -9,7 +9,7 @@ from bflnode.fl.tables.checks.parsing import parse_table
 from bflnode.fl.tables.native import variables
 from bflnode.fl.tables.readers import statistics_files
 from bflnode.fl.tables.readers.reading import read_table
-from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.translation import translated, translated_labels, without_left_out
 from bflnode.fl.tables.values.table import Reading
@@ -39,12 +39,12 @@ def test_schema_and_mapping_may_name_labels_or_codes() -> None:
     for levels, no, yes in ((["male", "female"], ["well"], ["sick"]), ([1, 2], [0], {"at_least": 1})):
         columns = {"sex": {"levels": levels}, "pain": {}}
         schema = Schema.from_document({"target": "y", "classes": {"no": no, "yes": yes}, "columns": columns})
-        parsed, _ = parse_table(table, schema, Answers())
+        parsed, _ = parse_table(table, schema, ColumnMapping())
 
-        found = [translated(parsed, column, Answers()).values.tolist() for column in schema.columns]
+        found = [translated(parsed, column, ColumnMapping()).values.tolist() for column in schema.columns]
         assert found == [[0, 1, 1, 0], [0, 4, 10, 7]]
-        assert translated_labels(parsed, schema, Answers())[0].tolist() == [0, 1, 1, 0]
-        assert without_left_out(table, Answers(leave_out={"sex": (str(levels[0]),)})).rows == 2
+        assert translated_labels(parsed, schema, ColumnMapping())[0].tolist() == [0, 1, 1, 0]
+        assert without_left_out(table, ColumnMapping(leave_out={"sex": (str(levels[0]),)})).rows == 2
 
 
 def test_undeclared_encoding_is_asked_for(tmp_path: Path) -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.tables.schemas.mapping import Answers, answers_beside, parse_answers
+from bflnode.fl.tables.schemas.mapping import ColumnMapping, answers_beside, parse_mapping
 from bflnode.fl.tables.values.table import Reading
 from bflnode.node.data.mapping_file import add_answers
 
@@ -26,7 +26,7 @@ leave_out.consent = ["no"]
 
 
 def test_answers_are_lines_of_toml() -> None:
-    assert parse_answers(LINES.encode(), FILE) == Answers(
+    assert parse_mapping(LINES.encode(), FILE) == ColumnMapping(
         reading=Reading(decimal=",", header=0, missing={"age": ("999", "99")}),
         column={"chol": "Cholesterin", "ca": ""},
         factor={"chol": 38.67},
@@ -45,8 +45,8 @@ def test_lines_are_added_to_what_a_person_wrote(tmp_path: Path) -> None:
     assert file.stat().st_mode & 0o777 == 0o600
     assert (
         answers
-        == parse_answers(file.read_bytes(), FILE)
-        == Answers(Reading(decimal=","), factor={"chol": 38.67}, value={"sex": {"m": "male"}})
+        == parse_mapping(file.read_bytes(), FILE)
+        == ColumnMapping(Reading(decimal=","), factor={"chol": 38.67}, value={"sex": {"m": "male"}})
     )
     assert "# asked the laboratory" in file.read_text()
 
@@ -83,14 +83,14 @@ def test_a_contradicting_line_is_refused_and_nothing_written(tmp_path: Path) -> 
 )
 def test_faults_are_named_with_their_key(line: str, message: str) -> None:
     with pytest.raises(DatasetError) as refusal:
-        parse_answers(line.encode(), FILE)
+        parse_mapping(line.encode(), FILE)
     assert str(refusal.value).startswith("site.toml: ")
     assert message in str(refusal.value)
 
 
 def test_a_table_without_a_mapping_does_not_import_pydantic() -> None:
     program = (
-        "import sys, bflnode.fl.tables.loading as loading; loading.parse_answers(b'# nothing', None); "
+        "import sys, bflnode.fl.tables.loading as loading; loading.parse_mapping(b'# nothing', None); "
         "sys.exit('pydantic' in sys.modules)"
     )
     subprocess.run([sys.executable, "-c", program], check=True)

@@ -9,7 +9,7 @@ from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.fl.tables.views.roles import Roles, with_roles
 from bflnode.node.commands.console.recipe_settings import parse_assignment
 from bflnode.node.config.toml_file import TomlFileError, read_bytes
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.plans import plan_of
 from bflnode.node.tasks.roles import with_task_schema
 from bflnode.node.tasks.task_file import TaskSettings
@@ -73,5 +73,5 @@ def test_an_event_selects_only_the_level_that_it_spells(tmp_path):
 def test_a_number_that_several_levels_spell_is_refused(tmp_path, settings):
     (file := tmp_path / "dictionary.toml").write_text(DICTIONARY)
     table = {"name": "a", "reward": 1, "schema": read_schema(file), "outcome": "code", "event": 250.10, **settings}
-    with pytest.raises(OrderError, match=r'can mean "250.1" or "250.10"'):
+    with pytest.raises(TaskSettingsError, match=r'can mean "250.1" or "250.10"'):
         plan_of(with_task_schema(TaskSettings.model_validate(table), lambda key, _: key))

@@ -13,7 +13,7 @@ from bflnode.fl.loaders.datasets import load, read_inputs
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import architecture
 from bflnode.node.data.datasets import data_commitment, kind_of
-from bflnode.node.data.ingest import Learnt, fitting_task
+from bflnode.node.data.ingest import DataRequirements, fitting_task
 from tests.fl.images.test_folder import picture, write_tree
 from tests.node.command_line import complaint, run
 from tests.node.privacy.sites import Site
@@ -43,7 +43,7 @@ def test_images_of_mixed_sizes_are_imported_before_their_task(tmp_path):
 
     assert site.command("data", "add", "photos", photos)["input_shape"] == [3, 64, 64]
     site.command("data", "add", "photos", photos, "--input-shape", "3x8x12", "--force")
-    task = Learnt("later", architecture("mlp/3x8x12/2"), ("a", "b"), preprocessing=Preprocessing(version=2))
+    task = DataRequirements("later", architecture("mlp/3x8x12/2"), ("a", "b"), preprocessing=Preprocessing(version=2))
     assert fitting_task(load_shard(site.gate.store.path("photos")), [task], "photos") == "later"
     again = site.command("data", "add", "photos", photos, "--input-shape", "1x4x4", "--force")
     assert again["input_shape"] == [1, 4, 4]

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.chain.edition import LATEST_EDITION, Rules
+from bflnode.consensus.chain.edition import LATEST_EDITION, EditionRules
 from bflnode.node.commands.ledger.upgrade import _weigh
 from bflnode.node.config.home import Home
 from bflnode.node.state.upgrades import corrections, put_together, read_approval
@@ -31,7 +31,7 @@ def approved(home: Home, file: Path, *options: object) -> Path:
 
 def test_every_correction_has_words_for_those_who_approve_it() -> None:
     found = corrections(1, LATEST_EDITION)
-    assert list(found) == [field.name for field in fields(Rules)]
+    assert list(found) == [field.name for field in fields(EditionRules)]
     assert all(text.endswith(".") and "\n" not in text for text in found.values())
     assert corrections(LATEST_EDITION, LATEST_EDITION) == {}
 

@@ -12,7 +12,7 @@ from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.node.config.home import Home
 from bflnode.node.data.model_files import checked_model, content_id
 from bflnode.node.data.model_identity import identity_headers, identity_text
-from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
 from bflnode.node.state.served_task import write_choice
 from tests.node.command_line import complaint, read, run
 from tests.node.learning_chain import ARCHITECTURE
@@ -72,7 +72,7 @@ def test_evaluation_uses_the_bound_dataset_and_no_other(home: Home) -> None:
     evaluate, consented = ("model", "eval", "--home", home.root), home.data_sets / "consented.npz"
     save_dataset(consented, 6)
     before = read(*evaluate)
-    record(home, Entry(event=Event.APPROVED, task=before["task"], dataset="consented", approval=Approval.MANUAL))
+    record(home, LedgerEntry(event=Event.APPROVED, task=before["task"], dataset="consented", approval=Approval.MANUAL))
     assert (before["samples"], read(*evaluate)["samples"]) == (4, 6)
     consented.unlink()
     assert "consented.npz is missing" in complaint(run(*evaluate), 1)

@@ -12,7 +12,7 @@ import torch
 from PIL import Image
 
 import bflnode
-from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.specification import StrategyId
 from bflnode.fl.data.manifest import Preprocessing, TaskManifest
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.loaders.datasets import load
@@ -86,7 +86,7 @@ def text_task(tmp_path, monkeypatch):
 
 @pytest.mark.slow
 def test_evaluation_prediction_and_export_use_one_predictor(tmp_path):
-    home = learning_home(tmp_path / "home", rule=Rule.PRIOR_ROWS)
+    home = learning_home(tmp_path / "home", rule=StrategyId.PRIOR_ROWS)
     images = np.random.default_rng(0).integers(0, 256, (8, *ARCHITECTURE.input_shape), np.uint8)
     data = LabelledData(images, np.arange(8) // 6, CLASSES)
     save_shard(home.shard, Shard(data, data))

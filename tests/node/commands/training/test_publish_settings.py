@@ -12,7 +12,7 @@ from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.node.commands.training.publish_settings import publish_settings
 from bflnode.node.config.home import Home
 from bflnode.node.operations.quote import plan_text
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import TaskSettingsError
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
 from tests.node.command_line import complaint, read, run
 from tests.node.networks import eventually
@@ -145,5 +145,5 @@ def test_a_network_with_a_fixed_outcome_is_the_default_schema_for_that_outcome_o
     )
 
     assert publish_settings(home, None, ["outcome=died"], "second").columns.target == "died"
-    with pytest.raises(OrderError, match="only to predict died: give the setting outcome=died"):
+    with pytest.raises(TaskSettingsError, match="only to predict died: give the setting outcome=died"):
         publish_settings(home, None, ["outcome=age"], "second")

@@ -38,7 +38,7 @@ from multiaddr import Multiaddr
 from bflnode.node.p2p.adapters.libp2p_repairs import GuardedHost, HostSettings, ServiceManager, build_host
 from bflnode.node.p2p.network import Network
 from bflnode.node.p2p.transport.failures import LIBRARY_FAILURES
-from bflnode.node.p2p.transport.gate import Gate
+from bflnode.node.p2p.transport.gate import ConnectionGater
 from bflnode.node.p2p.transport.libp2p_streams import read_exactly, write_fully
 from bflnode.node.p2p.transport.yamux import DATA, YamuxConnection, YamuxStream
 from tests.node.networks import TOPIC, eventually, pair
@@ -82,7 +82,7 @@ def repaired_host(max_connections: int = 16, network_key: str | None = None) -> 
     settings = HostSettings(
         identity_seed=generate_new_ed25519_identity().private_key.to_bytes(),
         max_connections=max_connections,
-        gate=Gate(lambda address: False, 64, trio.current_time),
+        gate=ConnectionGater(lambda address: False, 64, trio.current_time),
         network_key=network_key,
     )
     return build_host(settings, lambda peer, reason: None)

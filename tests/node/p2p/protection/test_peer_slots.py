@@ -13,8 +13,8 @@ from bflnode.node.p2p.messages import HELLO
 from bflnode.node.p2p.network import RESERVED_SOCKETS, PeerId, TransportError
 from bflnode.node.p2p.notices import MAX_NOTICES
 from bflnode.node.p2p.protection import peer_slots as limits
-from bflnode.node.p2p.protection.peer_slots import Placement, Places, Worth
-from bflnode.node.p2p.transport.gate import Gate
+from bflnode.node.p2p.protection.peer_slots import PeerPriority, PeerSlots, Placement
+from bflnode.node.p2p.transport.gate import ConnectionGater
 from bflnode.node.p2p.transport.streams import PeerSession, Traffic
 from bflnode.node.runtime.node import Node
 from tests.node.networks import address_and_id, echo_works, eventually, networks
@@ -31,7 +31,7 @@ class Room:
 
     def __init__(self) -> None:
         self.now_s = 100.0
-        self.places = Places(2, 1, lambda peer: Worth[peer.split()[0]], lambda: self.now_s)
+        self.places = PeerSlots(2, 1, lambda peer: PeerPriority[peer.split()[0]], lambda: self.now_s)
         self.sessions: dict[PeerId, PeerSession] = {}
         self.connections: Counter[PeerId] = Counter()
 
@@ -91,7 +91,7 @@ async def test_a_reserved_peer_takes_the_place_of_who_is_worth_least_and_came_la
 
 
 def test_hosts_for_which_sockets_are_kept_free_are_bounded() -> None:
-    places = Places(1, 1, lambda _: Worth.NEW, lambda: 0.0)
+    places = PeerSlots(1, 1, lambda _: PeerPriority.NEW, lambda: 0.0)
     for number in range(limits.MAX_RESERVED_PEERS + 1):
         places.reserve_host(f"host {number}", PeerId(f"peer {number}"))
         places.reserve_host("host 1", PeerId("peer 1"))
@@ -100,7 +100,9 @@ def test_hosts_for_which_sockets_are_kept_free_are_bounded() -> None:
 
 
 def test_the_last_sockets_are_for_reserved_hosts() -> None:
-    gate = Gate(lambda _: False, 64, lambda: 0.0, max_sockets=40, is_reserved=lambda address: address == "192.0.2.1")
+    gate = ConnectionGater(
+        lambda _: False, 64, lambda: 0.0, max_sockets=40, is_reserved=lambda address: address == "192.0.2.1"
+    )
     taken = [gate.enter(f"198.51.100.{number}") for number in range(50)].count(True)
     assert taken == 40
     assert gate.enter("192.0.2.1")
@@ -160,7 +162,7 @@ async def test_connections_without_hello_give_way_to_a_validator(
         silent_peer(node, 98) as silent,
         stranger_of(node, seed=97, key=harness.keys[0]) as validator,
     ):
-        assert node.peers.worth_of(validator.network.peer_id) is Worth.RESERVED
+        assert node.peers.worth_of(validator.network.peer_id) is PeerPriority.RESERVED
         await eventually(lambda: silent.network.peers() == ())
 
 
@@ -169,9 +171,9 @@ async def test_who_speaks_for_an_account_takes_the_place_of_a_stranger_once(tmp_
     home, harness = two_accounts(tmp_path / "home")
     member_key = harness.keys[1]
     async with opened([home], p2p={"max_peers": 1}) as [node], stranger_of(node) as stranger:
-        assert node.peers.worth_of(stranger.network.peer_id) is Worth.STRANGER
+        assert node.peers.worth_of(stranger.network.peer_id) is PeerPriority.STRANGER
         async with stranger_of(node, seed=97, key=member_key) as member:
-            assert node.peers.worth_of(member.network.peer_id) is Worth.MEMBER
+            assert node.peers.worth_of(member.network.peer_id) is PeerPriority.MEMBER
             assert [peer.id for peer in node.peers.all()] == [member.network.peer_id]
             await eventually(lambda: stranger.network.peers() == ())
             async with stranger_of(node, seed=96, key=member_key, greets=False) as again:

@@ -4,7 +4,7 @@ from collections import Counter
 
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.node.p2p.protection.bans import Bans
-from bflnode.node.p2p.protection.penalties import REFUSAL_COST, Misdeeds
+from bflnode.node.p2p.protection.penalties import REFUSAL_COST, PeerPenalties
 from bflnode.node.p2p.protection.scores import Scores
 
 
@@ -15,7 +15,7 @@ class Court:
         self.refused: Counter[str] = Counter()
         self.sent_away: list[tuple[str, str]] = []
         self.bans = Bans(lambda: 0)
-        self.misdeeds = Misdeeds(
+        self.misdeeds = PeerPenalties(
             "own", Scores(lambda: 0.0), self.bans, self.refused, lambda *told: self.sent_away.append(told)
         )
 

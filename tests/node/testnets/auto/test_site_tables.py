@@ -9,7 +9,7 @@ import pytest
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.support.progress import silent
-from bflnode.node.founding.sites import Wish, agreed_by, sites_in
+from bflnode.node.founding.sites import SiteNetworkOptions, agreed_by, sites_in
 from bflnode.node.testnets.auto.advice import trial_advice
 from bflnode.node.testnets.folder import TestnetOptions as Options
 from tests.node.testnets.auto.test_advice import report_of
@@ -30,7 +30,7 @@ def recode_largest_site():
 
 
 def drafted():
-    return agreed_by(Path("sites"), sites_in(Path("sites")), Wish(target="has failed"), silent)
+    return agreed_by(Path("sites"), sites_in(Path("sites")), SiteNetworkOptions(target="has failed"), silent)
 
 
 def test_the_site_with_other_labels_is_told_a_mapping_that_works(caplog):

@@ -100,6 +100,7 @@ nav:
   - Releases:
       - how-to/upgrading.md
       - changelog.md
+      - advisories.md
   - Internals:
       - internals/architecture.md
       - internals/protocol.md

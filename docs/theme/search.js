@@ -10,7 +10,7 @@
   const MAX_RESULTS = 30;
   const EXCERPT_CHARACTERS = 280;
   const STOP_WORDS = new Set("a an and can do does for how i in is my of the to what why".split(" "));
-  const BACKGROUND_PAGES = /^(internals\/|changelog|contributing)/;
+  const BACKGROUND_PAGES = /^(internals\/|advisories|changelog|contributing)/;
 
   const element = (tag, properties, ...children) => {
     const made = Object.assign(document.createElement(tag), properties);

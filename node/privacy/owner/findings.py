@@ -63,7 +63,7 @@ def seeded_division(store: DatasetStore) -> Iterator[Finding]:
             f"the epsilon of dataset {FIRST} does not hold against this testnet's guests: a seed divided your data, "
             "so they may be able to tell whether a person is in it",
             "invite nobody, stop the testnet, and create a new one with `bflnode testnet up NEW-FOLDER --data PATH "
-            "--address HOST`; see the security advisory for 0.10.0",
+            "--address HOST`; see docs/advisories.md#testnets-and-trials",
         )
 
 

@@ -214,6 +214,25 @@ def test_index_lists_every_page() -> None:
     assert set(DOCS.rglob("*.md")) - listed - set(RECORDS) == {index}
 
 
+def test_changelog_has_dated_releases_with_the_three_headings() -> None:
+    releases = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8").split("\n## ")[1:]
+
+    assert releases
+    for index, release in enumerate(releases):
+        date = r"\d{4}-\d\d-\d\d" + ("|unreleased" if index == 0 else "")
+        headings = re.findall(r"(?m)^### (.+)$", release)
+        assert re.match(rf"\d+\.\d+\.\d+ \(({date})\)\n", release)
+        assert headings == [heading for heading in ("Upgrade steps", "New", "Fixed") if heading in headings]
+
+
+def test_messages_name_existing_sections_of_the_advisories() -> None:
+    sources = (path.read_text(encoding="utf-8") for path in (ROOT / "node").rglob("*.py"))
+    named = {anchor for source in sources for anchor in re.findall(r"docs/advisories\.md#([\w-]+)", source)}
+
+    assert named
+    assert named - _anchors((DOCS / "advisories.md").read_text(encoding="utf-8")) == set()
+
+
 def _definitions(scope: ast.Module | ast.ClassDef, prefix: str = "") -> Iterator[str]:
     for node in scope.body:
         if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)):

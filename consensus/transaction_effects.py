@@ -98,7 +98,7 @@ def apply_transaction(work: Workspace, transaction: Transaction) -> None:
                 raise Rejection(Reason.UNKNOWN_ACCOUNT, account=transaction.sender)
             decide(work, body, transaction.id)
         case TaskPublish() | TaskAccept() | TaskCancel() | TaskUnseal() | TaskValue() | TaskJudge():
-            _change_contract(work, transaction, body)
+            _change_published_task(work, transaction, body)
         case _:
             apply(work, transaction, body)
 
@@ -145,7 +145,7 @@ def _change_stake(work: Workspace, transaction: Transaction, body: StakeBody) ->
             assert_never(body)
 
 
-def _change_contract(work: Workspace, transaction: Transaction, body: ContractBody) -> None:
+def _change_published_task(work: Workspace, transaction: Transaction, body: ContractBody) -> None:
     """Take what makes, changes or values a contract, on a chain that has contracts."""
     if not work.rules.has_contracts:
         advice = "see `bflnode chain upgrade`"

@@ -50,7 +50,7 @@ from .specification import (
     specification_faults,
     unsupported_choice,
 )
-from .terms import Pay, Terms, contract_faults, name_faults, unsupported_term
+from .terms import Pay, Terms, name_faults, terms_faults, unsupported_term
 
 MAX_GENESIS_BYTES = 1024 * 1024
 """Largest canonical genesis: thousands of accounts."""
@@ -500,7 +500,7 @@ def _validate_task(path: str, task: GenesisTask, rules: EditionRules) -> None:
     if terms is None:
         faults = specification_faults(specification)
     else:
-        faults = contract_faults(specification, terms, allows_own_probe=rules.has_own_probe_terms)
+        faults = terms_faults(specification, terms, allows_own_probe=rules.has_own_probe_terms)
     for name, fault, remedy in faults:
         _require(False, f"{path}.{name}", fault, remedy)
     _require(terms is None or not terms.sites, f"{path}.terms.sites", "need a published task", "omit them")

@@ -16,7 +16,7 @@ from bflnode.consensus.chain.terms import LOSS_BYTES, Terms
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, Amount
 from bflnode.consensus.store.tables import SETTLED
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, ShapleyEvaluation
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation
 from bflnode.consensus.store.tree import StateReader
 
 from .contribution import approximate_shapley_values, expected_losses, is_complete, unpacked
@@ -69,7 +69,7 @@ def stated_values(reader: StateReader, task: Task) -> Numbers:
     valuation = _valuation(reader, task)
     numbers = {"losses": len(valuation.losses) // LOSS_BYTES}
     numbers |= {f"loss {place}": loss for place, loss in enumerate(unpacked(valuation.losses), start=1)}
-    for key, found in WORTH.scan(reader, task.id):
+    for key, found in SHAPLEY_VALUES.scan(reader, task.id):
         name = account_text(AccountId(key[len(task.id) :]))
         numbers |= {f"worth of {name}": found.value, f"amount for {name}": found.amount}
     return numbers | {
@@ -84,8 +84,10 @@ def due_values(reader: StateReader, task: Task) -> Numbers:
     rounds = players(valued)
     if valuation.losses and not is_complete(rounds, valuation.losses):
         return {"losses": expected_losses(rounds, valuation.losses)}
-    worths = approximate_shapley_values(rounds, valuation.losses, unpaid_players(valued)) if valuation.losses else None
-    payment, shares = due_payment(reader, task, reserved(reader, task), worths)
+    shapley_values = (
+        approximate_shapley_values(rounds, valuation.losses, unpaid_players(valued)) if valuation.losses else None
+    )
+    payment, shares = due_payment(reader, task, reserved(reader, task), shapley_values)
     numbers: dict[str, int] = {}
     for account, share in shares.items():
         name = account_text(account)

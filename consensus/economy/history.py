@@ -10,7 +10,7 @@ from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.store.membership import current_key, lineage
 from bflnode.consensus.store.tables import all_tasks
-from bflnode.consensus.store.task_tables import OPEN_TASKS, VALUATIONS, WORTH, ReputationEntry
+from bflnode.consensus.store.task_tables import OPEN_TASKS, SHAPLEY_VALUES, VALUATIONS, ReputationEntry
 from bflnode.consensus.store.tree import StateReader
 
 from .reputation import NEW, TaskConduct, advanced, earned, entry_after, entry_at, shown_by
@@ -40,20 +40,20 @@ def noted_tasks(reader: StateReader, requester: AccountId) -> tuple[NotedTask, .
     index = OPEN_TASKS.get(reader)
     places = {} if index is None else {task: place for place, task in enumerate(index.ended)}
     keys = lineage(reader, current_key(reader, requester))
-    contracts = (task for task in all_tasks(reader) if task.terms is not None and task.requester in keys)
+    tasks = (task for task in all_tasks(reader) if task.terms is not None and task.requester in keys)
     ended = sorted(
-        (task for task in contracts if task.status in ENDED), key=lambda task: (places.get(task.id, -1), task.number)
+        (task for task in tasks if task.status in ENDED), key=lambda task: (places.get(task.id, -1), task.number)
     )
-    noted = (NotedTask(task, shown_by(reader, task, found_worths(reader, task.id))) for task in ended)
+    noted = (NotedTask(task, shown_by(reader, task, stored_shapley_values(reader, task.id))) for task in ended)
     return tuple(entry for entry in noted if entry.shown)
 
 
-def found_worths(reader: StateReader, task: Hash) -> dict[AccountId, int] | None:
+def stored_shapley_values(reader: StateReader, task: Hash) -> dict[AccountId, int] | None:
     """What the models of a task's clients were worth, in micro-nats; None where that isn't known."""
     valuation = VALUATIONS.get(reader, task)
     if valuation is None or not valuation.losses:
         return None
-    return {AccountId(key[len(task) :]): worth.value for key, worth in WORTH.scan(reader, task)}
+    return {AccountId(key[len(task) :]): worth.value for key, worth in SHAPLEY_VALUES.scan(reader, task)}
 
 
 def steps(noted: Sequence[NotedTask], account: AccountId) -> tuple[Step, ...]:

@@ -79,22 +79,24 @@ def fallback_pay(terms: Terms, reward: Amount, clients: int) -> Amount:
     return reward * parts // WHOLE // clients
 
 
-def final_payment(terms: Terms, reserved: Amount, worths: Sequence[int] | None, rounds: Sequence[int]) -> FinalPayment:
+def final_payment(
+    terms: Terms, reserved: Amount, shapley_values: Sequence[int] | None, rounds: Sequence[int]
+) -> FinalPayment:
     """Divide what all learning rounds of a task have reserved.
 
     Args:
         terms: with `Pay.SHAPLEY`.
         reserved: by all rounds.
-        worths: of each client; None if nobody knows them, and no computing centre is paid.
+        shapley_values: of each client; None if nobody knows them, and no computing centre is paid.
         rounds: in how many each client's model was included, in the same order. They decide where nobody was worth
             anything: the pot never returns to the requester, who could else have all models for a worthless key.
     """
     parts = terms.value + terms.centre
-    centre = 0 if worths is None or not parts else reserved * terms.centre // parts
-    has_value = worths is not None and max(worths, default=0) > 0
-    clients = in_proportion(reserved - centre, worths if worths is not None and has_value else rounds)
+    centre = 0 if shapley_values is None or not parts else reserved * terms.centre // parts
+    has_value = shapley_values is not None and max(shapley_values, default=0) > 0
+    clients = in_proportion(reserved - centre, shapley_values if shapley_values is not None and has_value else rounds)
     rest = reserved - centre - sum(clients)
-    return FinalPayment(clients, 0, rest) if worths is None else FinalPayment(clients, centre + rest, 0)
+    return FinalPayment(clients, 0, rest) if shapley_values is None else FinalPayment(clients, centre + rest, 0)
 
 
 def in_proportion(amount: Amount, weights: Sequence[int]) -> tuple[Amount, ...]:

@@ -23,7 +23,7 @@ from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import AccountId, AtMost, Hash, Unsigned
 
 from .tables import ABSTENTIONS, METRICS, MODELS, PARTICIPANTS, SETTLED
-from .task_tables import VALUATIONS, WORTH
+from .task_tables import SHAPLEY_VALUES, VALUATIONS
 from .tree import StateReader, Table, entry_hash
 
 TASK_ID_BYTES = 32
@@ -32,7 +32,7 @@ MAX_SUMMARY_BYTES = 512 * 1024
 """Largest summary: it has to fit into a state proof. A task whose summary could be larger stays in the state."""
 
 ARCHIVED_TABLES = tuple(
-    sorted(table.prefix for table in (ABSTENTIONS, METRICS, MODELS, PARTICIPANTS, SETTLED, VALUATIONS, WORTH))
+    sorted(table.prefix for table in (ABSTENTIONS, METRICS, MODELS, PARTICIPANTS, SETTLED, VALUATIONS, SHAPLEY_VALUES))
 )
 """The prefixes of all tables whose keys begin with a task's id, and whose entries outlast the task."""
 

@@ -347,7 +347,7 @@ def current_round(reader: StateReader) -> LearningRound | None:
     return next((record for _, record in ROUNDS.scan(reader)), None)
 
 
-def is_contract(reader: StateReader, task: Hash) -> bool:
+def has_terms(reader: StateReader, task: Hash) -> bool:
     """Whether a task has terms."""
     record = TASKS.get(reader, task)
     return record is not None and record.terms is not None

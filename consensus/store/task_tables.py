@@ -193,7 +193,7 @@ TASK_QUEUES = Table(b"queue/", Queue)
 CLUSTER_HISTORIES = Table(b"clusters/", ClusterHistory)
 VALUING = Cell(b"cell/valuing", EvaluationClock)
 VALUATIONS = Table(b"valuation/", ShapleyEvaluation)
-WORTH = Table(b"worth/", ShapleyValue)
+SHAPLEY_VALUES = Table(b"worth/", ShapleyValue)
 
 
 def book_key(requester: AccountId, account: AccountId) -> bytes:

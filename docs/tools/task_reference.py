@@ -8,7 +8,7 @@ from typing import Any
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.task_file import parse_settings, setting_schemas
-from bflnode.node.tasks.venues import PUBLISHED, VENUES
+from bflnode.node.tasks.venues import ENTRY_POINTS, PUBLISHED
 
 PAGE = Path(__file__).parents[1] / "reference" / "task-file.md"
 
@@ -56,7 +56,7 @@ def _table(head: list[str], *rows: list[str]) -> str:
 
 
 def _default_rows() -> Iterator[list[str]]:
-    venues = [venue for venue in VENUES if venue.defaults or venue.computed]
+    venues = [venue for venue in ENTRY_POINTS if venue.defaults or venue.computed]
     yield ["setting", *(venue.name for venue in venues)]
     for key in setting_schemas():
         cells = [

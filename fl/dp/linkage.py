@@ -85,7 +85,7 @@ def trace_shard(shard: Shard) -> Trace:
     if not shard.schema:
         return _trace_array(shard) if encoder is None and shard.input_shape[:2] == (1, 1) else ()
     data, schema = all_records(shard), Schema.from_bytes(shard.schema)
-    answers = parse_mapping(shard.answers, Path("the stored column mapping"))
+    mapping = parse_mapping(shard.answers, Path("the stored column mapping"))
     found: list[tuple[SchemaColumn, NDArray[np.float64]]] = []
     for index, (column, part) in enumerate(zip(schema.columns[:MAX_COMPARED_COLUMNS], schema.parts, strict=False)):
         found.append(
@@ -94,7 +94,7 @@ def trace_shard(shard: Shard) -> Trace:
     for index, outcome in ((EXACT_TARGET, schema.numeric_target), (EXACT_TIME, schema.time)):
         if outcome is not None and data.exact is not None:
             found.append((outcome, data.exact[:, index]))
-    return tuple(_stored_column(column, values, answers) for column, values in found)
+    return tuple(_stored_column(column, values, mapping) for column, values in found)
 
 
 def linked_rows(new: Trace, known: Trace) -> int:
@@ -190,15 +190,15 @@ def _file_forms(column: Column) -> tuple[Tokens, ...]:
     return np.where(column.texts.astype(bool), _text_tokens(texts)[codes], MISSING), digests[codes]
 
 
-def _stored_column(column: SchemaColumn, values: NDArray[np.float64], answers: ColumnMapping) -> TracedColumn:
+def _stored_column(column: SchemaColumn, values: NDArray[np.float64], mapping: ColumnMapping) -> TracedColumn:
     """A column in the schema's terms, and in those of the site's file if the column mapping translates it."""
-    names = frozenset(map(name_key, filter(None, (column.name, answers.column.get(column.name)))))
+    names = frozenset(map(name_key, filter(None, (column.name, mapping.column.get(column.name)))))
     if isinstance(column, NumberColumn):
-        factor, offset = answers.factor.get(column.name) or 1.0, answers.offset.get(column.name, 0.0)
+        factor, offset = mapping.factor.get(column.name) or 1.0, mapping.offset.get(column.name, 0.0)
         own = () if (factor, offset) == (1.0, 0.0) else (_number_tokens((values - offset) / factor),)
         return TracedColumn(names, (_number_tokens(values), *own))
     codes = np.where(np.isnan(values), len(column.levels), values).astype(np.int64)
-    spelt = {level: text for text, level in answers.value.get(column.name, {}).items()}
+    spelt = {level: text for text, level in mapping.value.get(column.name, {}).items()}
     spellings = dict.fromkeys((column.levels, tuple(spelt.get(level, level) for level in column.levels)))
     return TracedColumn(names, tuple(np.append(_text_tokens(levels), MISSING)[codes] for levels in spellings))
 

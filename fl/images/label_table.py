@@ -10,7 +10,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.support.anonymous_file import anonymous_file
 from bflnode.fl.tables.loading import load_mapping
 from bflnode.fl.tables.readers.reading import read_table
-from bflnode.fl.tables.schemas.mapping import ColumnMapping, answers_beside
+from bflnode.fl.tables.schemas.mapping import ColumnMapping, mapping_beside
 from bflnode.fl.tables.values.table import PreambleNote, Table
 
 from .file_tree import read_files
@@ -28,28 +28,28 @@ def read_label_table(path: Path, options: LabelOptions) -> tuple[Table, ColumnMa
     Raises:
         DatasetError: one of the files cannot be read.
     """
-    beside = answers_beside(path)
+    beside = mapping_beside(path)
     place = beside if beside.is_file() else options._stored_mapping or beside
-    text, answers = load_mapping(place, is_needed=False)
-    answers = replace(answers, _text=text)
-    reading = replace(answers.reading, keep_all_rows=True)
+    text, column_mapping = load_mapping(place, is_needed=False)
+    column_mapping = replace(column_mapping, _text=text)
+    reading = replace(column_mapping.reading, keep_all_rows=True)
 
     def read(header: int | None) -> Table:
         table = read_table(path, replace(reading, header=header))
         return replace(table, notes=tuple(note for note in table.notes if isinstance(note, PreambleNote)))
 
     if reading.header is not None or reading.names:
-        return read(reading.header), answers
+        return read(reading.header), column_mapping
     found: dict[int | None, Table] = {}
     for header in (1, *LATER_HEADERS):
         with suppress(DatasetError):
             table = found[header] = read(header)
             if all(_usual_columns(table, options)):
-                return table, answers
+                return table, column_mapping
     first, detected = found.get(1), found.get(None)
     if first is not None and (_usual_columns(first, options)[0] or detected is None or not detected.notes):
-        return first, answers
-    return detected or read(None), answers
+        return first, column_mapping
+    return detected or read(None), column_mapping
 
 
 def read_label_member(
@@ -61,7 +61,7 @@ def read_label_member(
     mapping = mapping_name(name)
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         copy = Path(folder, f"labels{full_suffix(name)}")
-        copies = {name: copy} | ({mapping: answers_beside(copy)} if mapping in others else {})
+        copies = {name: copy} | ({mapping: mapping_beside(copy)} if mapping in others else {})
         for file in read_files(path, set(copies)):
             if file.fault:
                 raise DatasetError(
@@ -69,16 +69,16 @@ def read_label_member(
                 )
             stack.enter_context(anonymous_file(copies[file.path])).write_bytes(file.content)
         try:
-            table, answers = read_label_table(copy, options)
+            table, column_mapping = read_label_table(copy, options)
         except DatasetError as error:
             text = str(error).replace(str(copy), str(path / name))
-            raise DatasetError(text.replace(str(answers_beside(copy)), str(path / mapping))) from error
-    return replace(table, path=path / name), answers
+            raise DatasetError(text.replace(str(mapping_beside(copy)), str(path / mapping))) from error
+    return replace(table, path=path / name), column_mapping
 
 
 def mapping_name(table: PurePosixPath) -> PurePosixPath:
     """The path of a table's column mapping file."""
-    return table.with_name(answers_beside(Path(table)).name)
+    return table.with_name(mapping_beside(Path(table)).name)
 
 
 def _usual_columns(table: Table, options: LabelOptions) -> tuple[bool, bool]:

@@ -88,16 +88,16 @@ def place_by_table(
     names: Sequence[PurePosixPath],
     options: LabelOptions,
     notes: list[str],
-    answers: ColumnMapping = NOTHING_ANSWERED,
+    mapping: ColumnMapping = NOTHING_ANSWERED,
 ) -> tuple[dict[PurePosixPath, Placement], str]:
     """Return the placement of each image that has a label, and the name of the patient column.
 
-    Images without a label and rows without an image are reported in `notes`. `answers` is the column mapping file.
+    Images without a label and rows without an image are reported in `notes`. `mapping` is the column mapping file.
 
     Raises:
         DatasetError: a column is missing, or rows are ambiguous or contradict each other.
     """
-    stated = options.unit or answers.unit
+    stated = options.unit or mapping.unit
     names_no_column = stated in (NO_UNIT, DICOM_UNIT)
     patient = _column(table, "" if names_no_column else stated, PATIENT_COLUMNS)
     key = _column(table, options.image_column, IMAGE_COLUMNS) or patient or _column(table, "", ("id", "name"))
@@ -113,9 +113,9 @@ def place_by_table(
         without_key = replace(table, columns=tuple(column for column in table.columns if column is not key))
         patient = _column(table, find_unit(without_key, [options.target]), ())
     used = {row for rows in rows_of.values() for row in rows}
-    excluded = _excluded_rows(table, answers, notes)
+    excluded = _excluded_rows(table, mapping, notes)
     left_out = {name for name, rows in rows_of.items() if not excluded.isdisjoint(rows)}
-    target, read = _labels(table, options, (key, patient), answers, used - excluded)
+    target, read = _labels(table, options, (key, patient), mapping, used - excluded)
     labels, patient = read.names, None if names_no_column else patient
     split = _column(table, "", SPLIT_COLUMNS)
     patients, parts = ([""] * table.rows if column is None else _texts(column) for column in (patient, split))
@@ -162,25 +162,25 @@ def _texts(column: Column) -> list[str]:
     return [texts[code] for code in codes.tolist()]
 
 
-def _excluded_rows(table: Table, answers: ColumnMapping, notes: list[str]) -> set[int]:
+def _excluded_rows(table: Table, mapping: ColumnMapping, notes: list[str]) -> set[int]:
     """The rows that `leave_out` matches. Raises `DatasetError` if a rule misses rows that it evidently means."""
-    for finding in check_row_rules(table, answers):
+    for finding in check_row_rules(table, mapping):
         (text,) = open_questions(replace(table, doubts=()), [finding])
         if finding.is_serious:
             raise DatasetError(f"{table.path}: {text}")
         notes.append(text)
-    return set(left_out_rows(table, answers).nonzero()[0].tolist())
+    return set(left_out_rows(table, mapping).nonzero()[0].tolist())
 
 
 def _labels(
-    table: Table, options: LabelOptions, taken: Iterable[Column | None], answers: ColumnMapping, used: set[int]
+    table: Table, options: LabelOptions, taken: Iterable[Column | None], mapping: ColumnMapping, used: set[int]
 ) -> tuple[str, ReadLabels]:
     """The name of the label column and each row's class; empty for rows that are not used."""
 
     def read(name: str, classes: tuple[str, ...]) -> ReadLabels:
-        column = table.column(answers.column.get(name) or name)
+        column = table.column(mapping.column.get(name) or name)
         cells = [text if row in used else "" for row, text in enumerate(_texts(column))]
-        rules = LabelRules(classes, setting_for(name, answers.value) or {}, answers.reading.missing_in(column.name))
+        rules = LabelRules(classes, setting_for(name, mapping.value) or {}, mapping.reading.missing_in(column.name))
         return read_labels(cells, rules)
 
     target = options.target

@@ -145,9 +145,9 @@ def list_images(
     elif not labels.finds_unit:
         listing.stated_unit = NO_UNIT
     label_of = _number_classes(listing, placed, "label" if from_table else "folder")
-    patient_of = _hash_patients(listing, placed, is_column=bool(from_table)) if listing.unit else {}
+    inspect_node = _hash_patients(listing, placed, is_column=bool(from_table)) if listing.unit else {}
     listing.entries = [
-        ImageEntry(name, label_of[one.class_name], one.part, patient_of.get(one.patient))
+        ImageEntry(name, label_of[one.class_name], one.part, inspect_node.get(one.patient))
         for name, one in placed.items()
     ]
     return listing
@@ -174,10 +174,10 @@ def _from_table(
     notes: list[str] = []
     try:
         if options.table:
-            table, answers = read_label_table(options.table, options)
+            table, mapping = read_label_table(options.table, options)
         else:
-            table, answers = read_label_member(listing.path, chosen[0], listing.others, options)
-        placed, unit = place_by_table(table, names, options, notes, answers)
+            table, mapping = read_label_member(listing.path, chosen[0], listing.others, options)
+        placed, unit = place_by_table(table, names, options, notes, mapping)
     except DatasetError as error:
         if is_asked or len(folders) < 2 or options._stored_mapping is not None:
             raise
@@ -185,10 +185,10 @@ def _from_table(
         return {}
     if not is_asked and _are_class_folders(placed, folder_of):
         return {}
-    listing.stated_unit = options.unit or answers.unit
+    listing.stated_unit = options.unit or mapping.unit
     if not (unit or listing.stated_unit) and layout.has_patients:
         notes.append("the table has no patient column, so each image is its own privacy unit: name one with --unit")
-    listing.unit, listing.notes, listing._mapping = unit, notes, without_cells(answers._text)
+    listing.unit, listing.notes, listing._mapping = unit, notes, without_cells(mapping._text)
     read = (table.path.name, mapping_name(PurePosixPath(table.path.name)).name)
     listing.others = [name for name in listing.others if name.name not in read]
     return placed if any(one.part for one in placed.values()) else _split_by_folders(listing.path, placed)

@@ -70,7 +70,7 @@ def read_unlabelled(
     path: Path,
     input_shape: tuple[int, int, int],
     schema: Schema | None = None,
-    answers: bytes = b"",
+    mapping: bytes = b"",
     progress: Progress = silent,
     *,
     preprocessing: Preprocessing = NO_PREPROCESSING,
@@ -86,7 +86,7 @@ def read_unlabelled(
         path: of a file or a folder.
         input_shape: that a model takes.
         schema: for a model of tables.
-        answers: what the site has said about a table before, where nothing is said about this one.
+        mapping: what the site has said about a table before, where nothing is said about this one.
         progress: of long reading.
         preprocessing: the task's encoder and intensity range. With an encoder, the inputs are embeddings.
         text: the column that a text encoder reads. Without it, a .txt file has one text per line.
@@ -124,7 +124,7 @@ def read_unlabelled(
             raise DatasetError(
                 f"{path} is not a table, but this model needs tabular data: give a file such as .csv or .xlsx"
             )
-        return Unlabelled.of_rows(load_rows(path, schema, answers, progress))
+        return Unlabelled.of_rows(load_rows(path, schema, mapping, progress))
     if is_tabular:
         raise DatasetError(f"{path} is a table, but this model has no schema: give images or an .npz file")
     if keep:

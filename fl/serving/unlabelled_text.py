@@ -57,12 +57,12 @@ def encode_text_column(
     trained: str = "",
 ) -> tuple[Rows, TextFlags]:
     """`read_flagged_rows`, also for a table in memory."""
-    answers = table_mapping(source)[0]
-    usual = answers.column.get(DEFAULT_COLUMN) or answers.column.get(trained) or trained
-    wanted = answers.column.get(column) or column or usual
+    mapping = table_mapping(source)[0]
+    usual = mapping.column.get(DEFAULT_COLUMN) or mapping.column.get(trained) or trained
+    wanted = mapping.column.get(column) or column or usual
     names = (wanted, *keep) if wanted else ()
-    table = read_source(source, replace(answers.reading, for_prediction=True, known_names=names), progress)
-    is_named = column or answers.column.get(DEFAULT_COLUMN)
+    table = read_source(source, replace(mapping.reading, for_prediction=True, known_names=names), progress)
+    is_named = column or mapping.column.get(DEFAULT_COLUMN)
     name, warnings = (wanted, ()) if is_named else _default_column(table, usual or DEFAULT_COLUMN)
     for kept in keep:
         table.column(kept)

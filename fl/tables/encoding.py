@@ -24,14 +24,14 @@ MAX_INPUT = float(np.finfo(np.float32).max)
 """Inputs saturate here whatever a schema's `clip` is. An overflow would let one row make a site refuse a task."""
 
 
-def encoded(table: Table, schema: Schema, answers: ColumnMapping = NOTHING_ANSWERED) -> LabelledData:
+def encoded(table: Table, schema: Schema, mapping: ColumnMapping = NOTHING_ANSWERED) -> LabelledData:
     """The rows that have a usable target, as samples to learn from. A data dictionary gives all rows and no inputs.
 
     Raises:
         DatasetError: a column of the schema isn't there, and no answer says so.
     """
-    table = ensure_parsed(table, schema, answers)
-    labels, _ = translated_labels(table, schema, answers)
+    table = ensure_parsed(table, schema, mapping)
+    labels, _ = translated_labels(table, schema, mapping)
     is_labelled = labels != NOTHING
     units = None if table.units is None else table.units[is_labelled]
     labels = labels[is_labelled]
@@ -43,10 +43,10 @@ def encoded(table: Table, schema: Schema, answers: ColumnMapping = NOTHING_ANSWE
         group = schema.columns[start : start + GROUP_COLUMNS]
         values = np.empty((len(group), len(labels)))
         for index, column in enumerate(group, start):
-            found = translated(table, column, answers)
+            found = translated(table, column, mapping)
             values[index - start] = found.values[kept]
             unlisted = UNLISTED if schema.is_dictionary and isinstance(column, CategoryColumn) else MADE_MISSING
-            if (changed := value_changes(table, found, answers, unlisted)).any():
+            if (changed := value_changes(table, found, mapping, unlisted)).any():
                 changes[:, index] = changed[kept]
             if not schema.is_dictionary:
                 fill_inputs(inputs[:, 0, 0, parts[index]], column, values[index - start], schema.clip)
@@ -55,24 +55,24 @@ def encoded(table: Table, schema: Schema, answers: ColumnMapping = NOTHING_ANSWE
     exact[:, EXACT_TARGET] = np.nan if schema.is_dictionary else labels
     for index, outcome in ((EXACT_TARGET, schema.numeric_target), (EXACT_TIME, schema.time)):
         if outcome is not None:
-            found = translated(table, outcome, answers)
+            found = translated(table, outcome, mapping)
             exact[:, index] = found.values[is_labelled]
-            changes[:, index - 1] = value_changes(table, found, answers)[is_labelled]
+            changes[:, index - 1] = value_changes(table, found, mapping)[is_labelled]
     changes[:, -1] = REPEATED * is_repeated(table, is_labelled)
     targets = None if schema.numeric_target is None else exact[:, EXACT_TARGET].astype(np.float32)
     return LabelledData(inputs, labels, schema.class_names, units=units, targets=targets, exact=exact, changes=changes)
 
 
-def encoded_inputs(table: Table, schema: Schema, answers: ColumnMapping = NOTHING_ANSWERED) -> NDArray[np.float32]:
+def encoded_inputs(table: Table, schema: Schema, mapping: ColumnMapping = NOTHING_ANSWERED) -> NDArray[np.float32]:
     """All rows, (rows, 1, 1, features), to predict from; the target isn't needed.
 
     Raises:
         DatasetError: a column of the schema isn't there, and no answer says so.
     """
-    table = ensure_parsed(table, schema, answers)
+    table = ensure_parsed(table, schema, mapping)
     inputs = np.zeros((table.rows, 1, 1, schema.features), dtype=np.float32)
     for column, part in zip(schema.columns, schema.parts, strict=True):
-        fill_inputs(inputs[:, 0, 0, part], column, translated(table, column, answers).values, schema.clip)
+        fill_inputs(inputs[:, 0, 0, part], column, translated(table, column, mapping).values, schema.clip)
     return inputs
 
 

@@ -36,7 +36,7 @@ from .schemas._stored_mapping import StoredMapping, with_lines, with_no_unit
 from .schemas.columns import DATE, CategoryColumn, NumberColumn
 from .schemas.derived import can_derive
 from .schemas.findings import Finding, UnitFinding, mapping_line
-from .schemas.mapping import MAX_BYTES, NO_UNIT, ColumnMapping, answers_beside, parse_mapping
+from .schemas.mapping import MAX_BYTES, NO_UNIT, ColumnMapping, mapping_beside, parse_mapping
 from .schemas.numeric_codes import unquoted_code_fault
 from .schemas.persons import BLANK, find_unit, found_unit_note, hash_identifiers
 from .schemas.python_values import texts_by_value
@@ -174,28 +174,28 @@ class Rows:
     notes: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
 
 
-def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progress = silent) -> Rows:
+def load_rows(path: Path, schema: Schema, stored: bytes = b"", progress: Progress = silent) -> Rows:
     """Read a table to predict from.
 
     Args:
         path: of the file.
         schema: of the model.
-        answers: what the site has said about an earlier table; a file of answers beside this one counts more.
+        stored: what the site has said about an earlier table; a file of answers beside this one counts more.
         progress: of long reading.
 
     Raises:
         MisfitError: something must be settled first.
         DatasetError: it can't be read.
     """
-    return read_rows(path, schema, answers, progress)
+    return read_rows(path, schema, stored, progress)
 
 
 def read_rows(
-    source: Path | MemoryTable, schema: Schema, answers: bytes = b"", progress: Progress = silent, *, mapping: str = ""
+    source: Path | MemoryTable, schema: Schema, stored: bytes = b"", progress: Progress = silent, *, mapping: str = ""
 ) -> Rows:
     """`load_rows`, also for a table in memory. The TOML text `mapping` replaces the mapping file beside a table."""
     own, place = table_mapping(source, mapping)
-    earlier = parse_mapping(answers, place)
+    earlier = parse_mapping(stored, place)
     # The mapping of a registered table also covers the columns that this model does not use.
     used = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
     unused = {*earlier.column, *earlier.factor, *earlier.offset, *earlier.value} - used
@@ -223,7 +223,7 @@ def read_rows(
     findings += tuple(finding for finding in questions if not finding.is_serious)
     findings += tuple(_time_zones.check_for_prediction(_time_columns(table, schema, site), site.reading))
     findings += tuple(_columns_to_restore(table, schema, site, own, place))
-    is_partial = answers.startswith(NOTE.encode()) and may_need_omitted_cells(table, earlier, own)
+    is_partial = stored.startswith(NOTE.encode()) and may_need_omitted_cells(table, earlier, own)
     omission = (omission_finding(place),) * is_partial
     faults = tuple(finding for finding in findings if finding.is_serious)
     if faults:
@@ -261,16 +261,16 @@ def _columns_to_restore(
 def table_mapping(source: Path | MemoryTable, mapping: str = "") -> tuple[ColumnMapping, Path]:
     """The column mapping in the TOML text `mapping`, or else beside the file, and its place for messages."""
     if isinstance(source, Path) and not mapping:
-        place = answers_beside(source)
+        place = mapping_beside(source)
         return parse_mapping(read_mapping_file(place, is_needed=False), place), place
     place = Path("`model.read(table, mapping='LINES')`")
     return parse_mapping(mapping.encode(), place), place
 
 
-def _time_columns(table: Table, schema: Schema, answers: ColumnMapping) -> list[_time_zones.TimeColumn]:
+def _time_columns(table: Table, schema: Schema, mapping: ColumnMapping) -> list[_time_zones.TimeColumn]:
     """The file's columns of dates that the schema uses, also in expressions."""
     dates = (one.name for one in schema.columns if isinstance(one, NumberColumn) and one.unit == DATE)
-    names = [answers.column.get(name, name) for name in dates]
+    names = [mapping.column.get(name, name) for name in dates]
     return list(_time_zones.time_columns(table, [*filter(None, names), *(one.name for one in table.parsed.values())]))
 
 
@@ -285,14 +285,14 @@ def _with_declared_dates(table: Table, schema: Schema) -> Table:
     return replace(table, parsed=parsed)
 
 
-def _spellings(schema: Schema, answers: ColumnMapping) -> dict[str, dict[object, str]]:
+def _spellings(schema: Schema, mapping: ColumnMapping) -> dict[str, dict[object, str]]:
     """`MemoryTable.spellings`: a number or boolean is the level that equals it, and among numbers True is 1."""
     found = {}
     for column in schema.columns:
         levels = column.levels if isinstance(column, CategoryColumn) else ("0", "1")
-        texts = texts_by_value(levels) | texts_by_value(answers.value.get(column.name, {}))
+        texts = texts_by_value(levels) | texts_by_value(mapping.value.get(column.name, {}))
         found[column.name] = texts
-    return found | {own: found[name] for name, own in answers.column.items() if name in found}
+    return found | {own: found[name] for name, own in mapping.column.items() if name in found}
 
 
 def read_site(path: Path, options: TableOptions = UNKNOWN, progress: Progress = silent) -> SiteTable:
@@ -363,23 +363,23 @@ def _draft(
 
 def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for_draft: bool = False) -> SiteTable:
     """Read the answers and all rows, with the hashes of the privacy unit."""
-    place = options.answers or answers_beside(path)
-    text, answers = load_mapping(place, is_needed=options.answers is not None)
+    place = options.answers or mapping_beside(path)
+    text, mapping = load_mapping(place, is_needed=options.answers is not None)
     if options.schema is not None:
-        answers = _without_columns(answers, options.unoffered)
+        mapping = _without_columns(mapping, options.unoffered)
     if options.schema is not None and options.target:
         if options.schema.is_dictionary:
             raise DatasetError("a data dictionary has no target, because each task names its own: omit --outcome")
-        answers = replace(answers, column={**answers.column, options.schema.target: options.target})
+        mapping = replace(mapping, column={**mapping.column, options.schema.target: options.target})
     if options.schema is None:
-        reading = replace(answers.reading, max_columns=MAX_DRAFT_COLUMNS, stored_units=False if is_for_draft else None)
+        reading = replace(mapping.reading, max_columns=MAX_DRAFT_COLUMNS, stored_units=False if is_for_draft else None)
     else:
-        reading = replace(answers.reading, stored_units=options.schema.version == 1)
-    reading = replace(reading, known_names=known_columns(options.schema, answers, options.unit, options.target))
+        reading = replace(mapping.reading, stored_units=options.schema.version == 1)
+    reading = replace(reading, known_names=known_columns(options.schema, mapping, options.unit, options.target))
     whole = (options.shared_read or SharedRead(progress)).second(path, reading)
     if options.schema is not None:
-        _check_excluded(whole, options.schema, answers, options.excluded)
-    stated = options.unit or answers.unit
+        _check_excluded(whole, options.schema, mapping, options.excluded)
+    stated = options.unit or mapping.unit
     drafted_inputs = (*options.draft.columns, *options.draft.numeric, *options.draft.categorical)
     unit = stated or (find_unit(whole, (*reading.known_names, *drafted_inputs)) if options.finds_unit else "")
     if unit == NO_UNIT:
@@ -389,17 +389,17 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
             column = whole.column(unit)
         except DatasetError as error:
             raise DatasetError(_with_doubts(f"{error}. Correct --unit, or `unit` in {place}", whole)) from error
-        units = hash_identifiers(column, answers.reading.missing_in(column.name) or ())
+        units = hash_identifiers(column, mapping.reading.missing_in(column.name) or ())
         whole = replace(whole, unit=column.name, units=units)
     return SiteTable(
-        whole, 0, answers, text, checks_hints=options.checks_hints, is_unit_found=bool(unit and not stated)
+        whole, 0, mapping, text, checks_hints=options.checks_hints, is_unit_found=bool(unit and not stated)
     )
 
 
-def _check_excluded(table: Table, schema: Schema, answers: ColumnMapping, excluded: Sequence[str]) -> None:
+def _check_excluded(table: Table, schema: Schema, mapping: ColumnMapping, excluded: Sequence[str]) -> None:
     """Refuse to exclude a column that the file lacks, or that is read under one of the schema's names."""
     names = filter(None, (schema.target, *(column.name for column in schema.columns)))
-    read_as = {table.column(own).name: name for name in names if table.has(own := answers.column.get(name, name))}
+    read_as = {table.column(own).name: name for name in names if table.has(own := mapping.column.get(name, name))}
     for name in excluded:
         if not table.has(name):
             raise DatasetError(f"neither the schema nor {table.path} has a column {name!r}: correct --exclude")
@@ -407,12 +407,12 @@ def _check_excluded(table: Table, schema: Schema, answers: ColumnMapping, exclud
             raise DatasetError(f"column {name!r} is imported as {other}: give that name to --exclude")
 
 
-def known_columns(schema: Schema | None, answers: ColumnMapping, *named: str) -> tuple[str, ...]:
+def known_columns(schema: Schema | None, mapping: ColumnMapping, *named: str) -> tuple[str, ...]:
     """The names that a file's header should have, by the schema, the column mapping and the command's options."""
     shared = (
         [] if schema is None else [schema.target, *(one.name for one in (*schema.columns, *schema.outcome_columns))]
     )
-    names = (*(answers.column.get(name, name) for name in shared), answers.unit, *named)
+    names = (*(mapping.column.get(name, name) for name in shared), mapping.unit, *named)
     return tuple(name for name in names if name not in ("", NO_UNIT))
 
 
@@ -422,33 +422,33 @@ def _with_doubts(message: str, table: Table) -> str:
     return ". ".join([message, *doubts])
 
 
-def _without_columns(answers: ColumnMapping, names: Container[str]) -> ColumnMapping:
+def _without_columns(mapping: ColumnMapping, names: Container[str]) -> ColumnMapping:
     kept: dict[str, Any] = {
-        key: {name: value for name, value in getattr(answers, key).items() if name not in names}
+        key: {name: value for name, value in getattr(mapping, key).items() if name not in names}
         for key in _BY_SCHEMA_COLUMN
     }
-    return replace(answers, **kept)
+    return replace(mapping, **kept)
 
 
 def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
     """Parse the whole table by the schema, if there is one, and apply `leave_out`."""
-    whole, answers = site.table, site.answers
-    findings = [*check_row_rules(whole, answers)]
+    whole, mapping = site.table, site.answers
+    findings = [*check_row_rules(whole, mapping)]
     if schema is not None:
-        whole, questions = parse_table(whole, schema, answers)
-        findings += [*questions, *check_column_rules(whole, schema, answers)]
-    used = without_left_out(whole, answers)
-    findings += check_privacy_unit(used, schema, answers, is_found=site.is_unit_found)
+        whole, questions = parse_table(whole, schema, mapping)
+        findings += [*questions, *check_column_rules(whole, schema, mapping)]
+    used = without_left_out(whole, mapping)
+    findings += check_privacy_unit(used, schema, mapping, is_found=site.is_unit_found)
     if schema is not None:
-        findings += _time_zones.check_for_training(_time_columns(used, schema, answers), answers.reading)
-    cells = None if schema is None else match_cells(whole, answers)
+        findings += _time_zones.check_for_training(_time_columns(used, schema, mapping), mapping.reading)
+    cells = None if schema is None else match_cells(whole, mapping)
     if cells is not None:
-        cells = cells[~left_out_rows(whole, answers)]
+        cells = cells[~left_out_rows(whole, mapping)]
     return replace(site, table=used, left_out=whole.rows - used.rows, findings=tuple(findings), mapped_cells=cells)
 
 
 def check_privacy_unit(
-    table: Table, schema: Schema | None, answers: ColumnMapping, *, is_found: bool
+    table: Table, schema: Schema | None, mapping: ColumnMapping, *, is_found: bool
 ) -> Iterator[Finding]:
     """Report a privacy unit from `find_unit`, missing identifiers, and a unit that is also an input or the target."""
     if table.units is None:
@@ -458,7 +458,7 @@ def check_privacy_unit(
     otherwise = f". If it does not identify the person, give --unit {NO_UNIT}" * is_found
     is_blank = table.units == BLANK
     if schema is not None and schema.target in table.parsed:
-        is_blank &= translated_labels(table, schema, answers)[0] != NOTHING
+        is_blank &= translated_labels(table, schema, mapping)[0] != NOTHING
     for name, column in table.parsed.items():
         if column.name != table.unit:
             continue
@@ -537,8 +537,8 @@ def _with_accepted_values(
     lines = [line for one in serious for line in one.answers]
     text = with_lines(whole.answers_text, lines)
     added = parse_mapping("\n".join(lines).encode(), Path("the accepted values"))
-    answers = replace(whole.answers, value=added.after(whole.answers).value)
-    site = _select_rows(replace(whole, answers=answers, answers_text=text), schema)
+    mapping = replace(whole.answers, value=added.after(whole.answers).value)
+    site = _select_rows(replace(whole, answers=mapping, answers_text=text), schema)
     return site, site.check(schema).findings
 
 
@@ -549,7 +549,7 @@ def _refusal(path: Path, options: TableOptions, serious: Sequence[Finding]) -> s
     if not isinstance(first, UnlistedFinding):
         check = _check_advice(path, options)
         if isinstance(first, UnmatchedFinding):
-            start += f" in {options.answers if isinstance(options.answers, Path) else answers_beside(path)}"
+            start += f" in {options.answers if isinstance(options.answers, Path) else mapping_beside(path)}"
             if options.accepts_unlisted is not None:
                 start += ". --accept-unlisted does not cover this, since it would hide another coding"
         elif not first.answers:

@@ -22,7 +22,7 @@ from .draft.drafting import MAX_CODES, drafted, drafted_column, drafted_outcome,
 from .draft.semantics import is_record_identifier, with_limits
 from .schemas.columns import NumberColumn, SchemaColumn, comparable
 from .schemas.findings import rows_text
-from .schemas.mapping import NOTHING_ANSWERED, ColumnMapping, answers_beside
+from .schemas.mapping import NOTHING_ANSWERED, ColumnMapping, mapping_beside
 from .schemas.persons import likely_persons
 from .schemas.schema import Schema
 from .schemas.schema_text import toml_key
@@ -118,7 +118,7 @@ def _warn_of_other_codes(table: Table, hinted: Schema, *, shares_file: bool) -> 
     columns = tuple(one for one in hinted.columns if table.has(one.name))
     if not columns or hinted == hinted.without_hints():
         return
-    schema, answers = (
+    schema, mapping = (
         replace(hinted, columns=columns),
         ColumnMapping(column={} if table.has(hinted.target) else {hinted.target: ""}),
     )
@@ -127,10 +127,10 @@ def _warn_of_other_codes(table: Table, hinted: Schema, *, shares_file: bool) -> 
         "the largest site, map them in %s and run this again: %s"
     )
     with suppress(DatasetError):  # an ambiguous column name, which the site's own check reports
-        for finding in check_hints(ensure_parsed(table, schema, answers), schema, answers):
+        for finding in check_hints(ensure_parsed(table, schema, mapping), schema, mapping):
             evidence = finding.text.partition(". ")[0]
             # A mapping file applies to all sites of one table, so it cannot swap the codes of one.
-            file = "its mapping file, with a table for each site," if shares_file else answers_beside(table.path)
+            file = "its mapping file, with a table for each site," if shares_file else mapping_beside(table.path)
             _log.warning(text, table.path, finding.column, evidence, file, "; ".join(finding.answers))
 
 
@@ -188,7 +188,7 @@ def other_values(tables: Sequence[Table], name: str, among: Collection[str] | No
             notes[index] = (
                 f"{name} has {own}, where {f'{count} sites have' if count > 1 else 'the largest site has'} {lacking}. "
                 f'If they mean the same, add a line like `value.{toml_key(name)}.{toml_key(own[0])} = "NAME"` for '
-                f"each to {answers_beside(tables[index].path)}, with the other name as NAME, and run this again."
+                f"each to {mapping_beside(tables[index].path)}, with the other name as NAME, and run this again."
             )
     return notes
 

@@ -12,7 +12,7 @@ from bflnode.consensus.codec.types import AccountId, Amount, Hash
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.store.membership import DECISIONS, AppliedDecision, lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, settled_key
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, ShapleyEvaluation, Stage
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, Stage
 from bflnode.consensus.store.tree import StateReader
 
 from .statement import task_statement
@@ -120,7 +120,7 @@ class TaskRecords:
     def shares(self) -> dict[AccountId, Amount]:
         """Each key's contribution pay."""
         start = len(self.task.id)
-        return {AccountId(key[start:]): share.amount for key, share in WORTH.scan(self._state, self.task.id)}
+        return {AccountId(key[start:]): share.amount for key, share in SHAPLEY_VALUES.scan(self._state, self.task.id)}
 
     @property
     def _is_cancelled(self) -> bool:

@@ -26,7 +26,7 @@ from bflnode.consensus.economy.audit import (
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.store.archive import archived_tasks, task_entries, task_of_key
 from bflnode.consensus.store.tables import SETTLED, TASKS, all_tasks
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
 from bflnode.consensus.store.tree import StateReader, StateTree, Table
 from bflnode.node.api import chain_types
 from bflnode.storage.chain_store import ChainStore
@@ -35,7 +35,7 @@ from .reexecution import Check, fault_at
 from .statement import round_totals, task_statement
 from .verify import Progress, Verification, verify_chain
 
-COMPARED: tuple[Table[Any], ...] = (SETTLED, VALUATIONS, WORTH, TASKS)
+COMPARED: tuple[Table[Any], ...] = (SETTLED, VALUATIONS, SHAPLEY_VALUES, TASKS)
 """Tables with the numbers of payouts."""
 
 NOTHING = "nothing"

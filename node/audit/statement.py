@@ -15,7 +15,7 @@ from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.registration import is_expelled
 from bflnode.consensus.store.membership import current_key, is_removed, lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules, participant_key, settled_key
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.reports.statement import SiteStatement, Statement, participant_status
 from bflnode.node.task_profile import profile_of
@@ -197,7 +197,7 @@ def _site(
         is_barred = task.terms is not None and is_expelled(entries[-1])
         status = participant_status(entries[-1].misses, is_leaving=entries[-1].is_leaving, is_expelled=is_barred)
     sums, valuation = [totals.keys[key] for key in keys if key in totals.keys], VALUATIONS.get(state, task.id)
-    shares = [share for key in keys if (share := WORTH.get(state, task.id + key))]
+    shares = [share for key in keys if (share := SHAPLEY_VALUES.get(state, task.id + key))]
     fee = valuation.centre_income if valuation and valuation.centres and valuation.centres[0] in keys else 0
     pay = sum(share.amount for share in shares)
     site = site_row(account_text(member), status, sums, totals.rounds, contribution_pay=pay, evaluation_fee=fee)

@@ -43,9 +43,9 @@ it takes from us: to say again and again that one has nothing costs nothing, and
 class StatusExchange:
     """Tells peers where this node is, and answers theirs."""
 
-    def __init__(self, outlets: DriverCallbacks, machine: Callable[[], Machine], vote_timeout_ms: int) -> None:
+    def __init__(self, callbacks: DriverCallbacks, machine: Callable[[], Machine], vote_timeout_ms: int) -> None:
         """For `machine`, that of the current height, whose votes wait for `vote_timeout_ms`."""
-        self._outlets = outlets
+        self._callbacks = callbacks
         self._machine = machine
         self._busy_s = vote_timeout_ms / 2000
         self._answered_s: dict[PeerId, float] = {}
@@ -62,16 +62,16 @@ class StatusExchange:
             return
         self._answered_s[sender] = now_s
         if status.height < machine.height:
-            self._outlets.push(sender, STATUS, machine.status().to_bytes())
+            self._callbacks.push(sender, STATUS, machine.status().to_bytes())
             return
         missing = machine.missing(status)
         if missing.votes and self._answers.delay_s(sender, ANSWERED_VOTES, len(missing.votes)) is not None:
             for start in range(0, len(missing.votes), MAX_VALIDATORS):
                 votes = Certificate(missing.votes[start : start + MAX_VALIDATORS])
-                self._outlets.push(sender, CERTIFICATES, votes.to_bytes())
+                self._callbacks.push(sender, CERTIFICATES, votes.to_bytes())
         for message in missing.proposals:
             if self._answers.delay_s(sender, ANSWERED_PROPOSALS, len(message.block.encoded)) is not None:
-                self._outlets.push(sender, PROPOSALS, message.to_bytes())
+                self._callbacks.push(sender, PROPOSALS, message.to_bytes())
 
     async def tell(self) -> None:
         """Tell peers where this node is: some, and often, while a decision is late; else more, but seldom."""
@@ -82,7 +82,7 @@ class StatusExchange:
             machine = self._machine()
             if before != (machine.height, machine.is_awake):
                 continue
-            peers, status = list(self._outlets.peers()), machine.status().to_bytes()
+            peers, status = list(self._callbacks.peers()), machine.status().to_bytes()
             count = BUSY_STATUS_PEERS if machine.is_awake else IDLE_STATUS_PEERS
             for peer in random.sample(peers, min(count, len(peers))):
-                self._outlets.push(peer, STATUS, status)
+                self._callbacks.push(peer, STATUS, status)

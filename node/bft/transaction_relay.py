@@ -80,7 +80,7 @@ class TransactionRelay:
         network: what sends.
         peers: whom it knows.
         mempool: where transactions wait.
-        agreement: knows who leads.
+        consensus: knows who leads.
         turn_s: how long a leader may take to propose.
         relays: reach the leaders that are not connected; by default there are none.
         routes: by default, neither this node nor a peer is a follower.
@@ -92,7 +92,7 @@ class TransactionRelay:
         network: Network,
         peers: Peers,
         mempool: Mempool,
-        agreement: ConsensusDriver,
+        consensus: ConsensusDriver,
         turn_s: float = 0.0,
         relays: Relays | None = None,
         *,
@@ -104,7 +104,7 @@ class TransactionRelay:
         self._peers = peers
         self._relays = relays or Relays(network, peers, tuple, lambda _account: False)
         self._mempool = mempool
-        self._agreement = agreement
+        self._consensus = consensus
         self._stale_s = max(STALE_S, STALE_TURNS * turn_s)
         self._refusals = RateLimits({REFUSED: REFUSED_RATE}, trio.current_time)
         self._sent_to: dict[TransactionId, set[AccountId]] = {}
@@ -118,7 +118,7 @@ class TransactionRelay:
         self.accept(transaction)
         if transaction.kind in OFFERED_KINDS:
             return
-        leaders = self._agreement.leader_accounts(LEADERS)
+        leaders = self._consensus.leader_accounts(LEADERS)
         if len(self._sent_to) > 2 * len(self._mempool):  # pruning then takes constant time per transaction
             self._sent_to = {sent: known for sent, known in self._sent_to.items() if sent in self._mempool}
         self._sent_to[transaction.id] = set(leaders)
@@ -141,7 +141,7 @@ class TransactionRelay:
     def introduce(self, peer: PeerId) -> None:
         """Send what waits here to a new peer that leads soon."""
         known = self._peers.get(peer)
-        if known is not None and known.account in self._agreement.leader_accounts(LEADERS):
+        if known is not None and known.account in self._consensus.leader_accounts(LEADERS):
             push_transactions(self._network, (peer,), _fitting(filter(_is_passed_on, self._mempool.candidates())))
 
     def accept(self, transaction: Transaction) -> None:
@@ -151,7 +151,7 @@ class TransactionRelay:
             Rejection: a bad signature, it can never be valid, or the mempool is full.
         """
         if self._mempool.add(transaction):
-            self._agreement.poke()
+            self._consensus.poke()
 
     def is_taken(self, account: AccountId, nonce: int) -> bool:
         """Whether a valid transaction with this nonce of an account waits here."""
@@ -186,7 +186,7 @@ class TransactionRelay:
                 if rejection.reason is Reason.BAD_SIGNATURE:
                     raise
                 if self._refusals.delay_s(sender, REFUSED) is None:
-                    if self._agreement.is_outdated:  # what is invalid here may be valid where the peer is
+                    if self._consensus.is_outdated:  # what is invalid here may be valid where the peer is
                         break
                     raise
         is_whole = bool(transactions) and all(map(self._mempool.holds, transactions))
@@ -222,7 +222,7 @@ class TransactionRelay:
             await trio.sleep(self._stale_s / 2)
             async with trio.open_nursery() as nursery:
                 for transaction in self._mempool.offered():
-                    for peer in self._relays.next_hops(self._agreement.leader_accounts(LEADERS)):
+                    for peer in self._relays.next_hops(self._consensus.leader_accounts(LEADERS)):
                         nursery.start_soon(self._offer_to, peer, transaction)
 
     async def _offer_to(self, peer: PeerId, transaction: Transaction) -> None:
@@ -236,7 +236,7 @@ class TransactionRelay:
     async def _pass_on(self) -> None:
         while True:
             await trio.sleep(self._stale_s / 2)
-            if not self._agreement.gathering.is_over:
+            if not self._consensus.quorum_wait.is_over:
                 continue  # no leader has missed anything yet, and who connects asks for what waits
             stale = tuple(filter(_is_passed_on, self._mempool.stale(self._stale_s)))
             large = tuple(transaction for transaction in stale if not _fitting((transaction,)))

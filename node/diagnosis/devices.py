@@ -25,9 +25,9 @@ ADVICE = (
 )
 
 
-def device_checks(patient: InspectedNode) -> list[Check]:
+def device_checks(node: InspectedNode) -> list[Check]:
     """Which device trains, and why."""
-    training, trainer = patient.configuration.training, patient.trainer
+    training, trainer = node.configuration.training, node.trainer
     if not training.enabled:
         return []
     gpus = visible_gpus()

@@ -72,7 +72,7 @@ PROXY_HINT = "; if this site must use an HTTP proxy, set p2p.proxy"
 STOP_COPY = "find the other machine that runs with a copy of this key and stop it: the two would double-sign"
 
 
-def patient_of(
+def inspect_node(
     home: Home, running: chain_types.Network | None, findings: Sequence[chain_types.Finding] | None = None
 ) -> InspectedNode:
     """What is known of a node.
@@ -113,56 +113,56 @@ def patient_of(
     )
 
 
-async def examine(patient: InspectedNode, addresses: Sequence[str]) -> list[Check]:
+async def examine(node: InspectedNode, addresses: Sequence[str]) -> list[Check]:
     """Make all checks.
 
     Args:
-        patient: the node.
+        node: the node.
         addresses: full multiaddrs of peers; the configured ones and the members' where none are given.
     """
-    p2p = patient.configuration.p2p
-    members = {} if addresses else read_member_nodes(patient.home.address_book_file)
+    p2p = node.configuration.p2p
+    members = {} if addresses else read_member_nodes(node.home.address_book_file)
     nodes = {
         address: members.get(PeerId(address.rpartition("/")[2]))
         for address in addresses or (*p2p.persistent_peers, *p2p.bootstrap)
     }
-    retired = [address for address, node in nodes.items() if node and node.status is not KeyStatus.CURRENT]
+    retired = [address for address, member in nodes.items() if member and member.status is not KeyStatus.CURRENT]
     targets = tuple(address for address in nodes if address not in retired)[:MAX_TARGETS]
-    checks = [*machine_checks(patient), *_listening_checks(patient, targets)]
+    checks = [*machine_checks(node), *_listening_checks(node, targets)]
     checks += [ok("address", address, "not dialled: its key was removed or replaced") for address in retired]
-    announced = _announced_members(patient, members, targets)
+    announced = _announced_members(node, members, targets)
     if skipped := len(announced[MAX_TARGETS:]):
         checks.append(ok("address", THIS_NODE, f"members not dialled: {skipped}; `bflnode doctor MULTIADDR` tests one"))
     announced = announced[:MAX_TARGETS]
-    identity = secrets.token_bytes(32) if patient.running is not None else patient.peer_seed
+    identity = secrets.token_bytes(32) if node.running is not None else node.peer_seed
     config = NetworkConfig(
         identity_seed=identity,
         listen=(),
         topics=(),
         pushes=(),
         requests=(ABOUT,),
-        network_key=patient.network_key,
-        proxy=patient.proxy,
+        network_key=node.network_key,
+        proxy=node.proxy,
     )
-    async with open_network(config, _Visitor(patient.about)) as network:
-        if patient.running is not None:
-            checks += await _own_port_checks(patient, network)
+    async with open_network(config, _Visitor(node.about)) as network:
+        if node.running is not None:
+            checks += await _own_port_checks(node, network)
         found: dict[str, list[Check]] = {}
 
         async def look(address: str) -> None:
-            found[address] = await _examine_configured(patient, network, address, nodes[address])
+            found[address] = await _examine_configured(node, network, address, nodes[address])
 
-        async def look_at_member(node: MemberNode) -> None:
-            found[node.address] = await _examine_announced(patient, network, node)
+        async def look_at_member(member: MemberNode) -> None:
+            found[member.address] = await _examine_announced(node, network, member)
 
         async with trio.open_nursery() as nursery:
-            for node in announced:
-                nursery.start_soon(look_at_member, node)
+            for member in announced:
+                nursery.start_soon(look_at_member, member)
             for address in targets:
                 nursery.start_soon(look, address)
-    for address in (*targets, *(node.address for node in announced)):
+    for address in (*targets, *(member.address for member in announced)):
         checks += found[address]
-    return [*checks, *_peer_checks(patient, targets), *_own_checks(patient)]
+    return [*checks, *_peer_checks(node, targets), *_own_checks(node)]
 
 
 class _Visitor:
@@ -192,13 +192,13 @@ class _Visitor:
 # This machine
 
 
-def _listening_checks(patient: InspectedNode, targets: Sequence[str]) -> list[Check]:
-    p2p = patient.configuration.p2p
+def _listening_checks(node: InspectedNode, targets: Sequence[str]) -> list[Check]:
+    p2p = node.configuration.p2p
     undialable = undialable_address_warnings(stated_address(p2p))
     checks = [warning("address", THIS_NODE, *text.rpartition(": ")[::2]) for text in undialable]
     remote = [address for address in targets if not _is_loopback_address(address)]
     is_outbound_only = is_loopback(p2p.host) and not p2p.external_host and remote
-    if is_outbound_only and (patient.proxy or (patient.running and patient.running["peers"])):
+    if is_outbound_only and (node.proxy or (node.running and node.running["peers"])):
         checks.append(ok("listening", THIS_NODE, f"on {p2p.host} only: it takes part through outbound connections"))
     elif is_outbound_only:
         text = f"it listens on {p2p.host} only, but has peers elsewhere ({remote[0]}): they cannot dial it"
@@ -210,9 +210,9 @@ def _listening_checks(patient: InspectedNode, targets: Sequence[str]) -> list[Ch
         checks.append(ok("listening", THIS_NODE, f"{text}; behind NAT set p2p.external_host"))
     else:
         # A running node may have been given another port; where it really is, its own-port check says.
-        where = f"on {p2p.host}" + (f", port {p2p.port}" if patient.running is None else "")
+        where = f"on {p2p.host}" + (f", port {p2p.port}" if node.running is None else "")
         checks.append(ok("listening", THIS_NODE, where))
-    if patient.running is None and p2p.port:
+    if node.running is None and p2p.port:
         try:
             check_port_is_free(p2p.host, p2p.port)
             checks.append(ok("port", THIS_NODE, f"port {p2p.port} is available"))
@@ -229,11 +229,11 @@ def _is_loopback_address(address: str) -> bool:
         return True
 
 
-async def _own_port_checks(patient: InspectedNode, network: Network) -> list[Check]:
+async def _own_port_checks(node: InspectedNode, network: Network) -> list[Check]:
     """Whether the running node can be dialled at the addresses that it tells its peers."""
-    assert patient.running is not None
+    assert node.running is not None
     checks = []
-    for address in patient.running["advertised"]:
+    for address in node.running["advertised"]:
         name = "own-port"
         try:
             await network.dial(address)
@@ -243,7 +243,7 @@ async def _own_port_checks(patient: InspectedNode, network: Network) -> list[Che
                 "a router without NAT loopback can cause a false alarm: try it from another machine; otherwise open "
                 "the port, or correct p2p.external_host and p2p.external_port"
             )
-            is_external = bool(patient.configuration.p2p.external_host or patient.configuration.p2p.external_port)
+            is_external = bool(node.configuration.p2p.external_host or node.configuration.p2p.external_port)
             make = warning if is_external else failed
             checks.append(make(name, THIS_NODE, f"it cannot be dialled at {address}: {error}", advice))
     return checks
@@ -253,43 +253,43 @@ async def _own_port_checks(patient: InspectedNode, network: Network) -> list[Che
 
 
 def _announced_members(
-    patient: InspectedNode, members: Mapping[PeerId, MemberNode], targets: Sequence[str]
+    node: InspectedNode, members: Mapping[PeerId, MemberNode], targets: Sequence[str]
 ) -> list[MemberNode]:
     """The members with an address that are not among the targets; the disconnected ones come first."""
-    covered = {patient.peer_id, *(address.rpartition("/")[2] for address in targets)}
-    connected = {peer["node_id"] for peer in patient.running["peers"]} if patient.running else set()
+    covered = {node.peer_id, *(address.rpartition("/")[2] for address in targets)}
+    connected = {peer["node_id"] for peer in node.running["peers"]} if node.running else set()
     nodes = (members[peer] for peer in sorted(members, key=lambda peer: peer in connected) if peer not in covered)
-    return [node for node in nodes if node.address and node.status is KeyStatus.CURRENT]
+    return [member for member in nodes if member.address and member.status is KeyStatus.CURRENT]
 
 
-async def _examine_announced(patient: InspectedNode, network: Network, node: MemberNode) -> list[Check]:
+async def _examine_announced(node: InspectedNode, network: Network, member: MemberNode) -> list[Check]:
     """A node can work without a peer that is not configured, so only a second user of its own key is a failure."""
     checks = []
-    if node.first_address not in ("", node.address):
-        checks.append(ok("address", node.address, f"its member has moved here from {node.first_address}"))
-    for check in await examine_peer(patient, network, node.address):
+    if member.first_address not in ("", member.address):
+        checks.append(ok("address", member.address, f"its member has moved here from {member.first_address}"))
+    for check in await examine_peer(node, network, member.address):
         is_tolerable = check.verdict is CheckResult.FAILED and check.name != "key"
         checks.append(replace(check, verdict=CheckResult.WARNING) if is_tolerable else check)
     return checks
 
 
 async def _examine_configured(
-    patient: InspectedNode, network: Network, address: str, node: MemberNode | None
+    node: InspectedNode, network: Network, address: str, member: MemberNode | None
 ) -> list[Check]:
     """Examine a configured address, or the one that its member has announced since."""
-    if node is None or node.address == address:
-        return await examine_peer(patient, network, address)
-    if address != node.first_address:
-        checks = await examine_peer(patient, network, address)
-        if not node.address or all(check.verdict is not CheckResult.FAILED for check in checks):
+    if member is None or member.address == address:
+        return await examine_peer(node, network, address)
+    if address != member.first_address:
+        checks = await examine_peer(node, network, address)
+        if not member.address or all(check.verdict is not CheckResult.FAILED for check in checks):
             return checks
-    if not node.address:
+    if not member.address:
         return [ok("address", address, "its member no longer accepts connections")]
-    moved = ok("address", address, f"its member now announces {node.address}")
-    return [moved, *await examine_peer(patient, network, node.address)]
+    moved = ok("address", address, f"its member now announces {member.address}")
+    return [moved, *await examine_peer(node, network, member.address)]
 
 
-async def examine_peer(patient: InspectedNode, network: Network, address: str) -> list[Check]:
+async def examine_peer(node: InspectedNode, network: Network, address: str) -> list[Check]:
     """Look at one peer, step by step until something is wrong."""
     try:
         _, peer = parse_address(address)
@@ -300,17 +300,17 @@ async def examine_peer(patient: InspectedNode, network: Network, address: str) -
                 "address", address, str(error), "ask its operator for the listening address in `bflnode status --full`"
             )
         ]
-    if peer == patient.peer_id:
-        return [await _own_address_check(patient, host, port, address)]
-    checks = _bans_here(patient, address, peer, source_of(host))
-    reached = await _reach(patient, host, port, address)
+    if peer == node.peer_id:
+        return [await _own_address_check(node, host, port, address)]
+    checks = _bans_here(node, address, peer, source_of(host))
+    reached = await _reach(node, host, port, address)
     checks += reached
     if any(check.verdict is CheckResult.FAILED for check in reached):
         return checks
-    return [*checks, *await _ask(patient, network, address, peer)]
+    return [*checks, *await _ask(node, network, address, peer)]
 
 
-def _bans_here(patient: InspectedNode, address: str, *targets: str) -> list[Check]:
+def _bans_here(node: InspectedNode, address: str, *targets: str) -> list[Check]:
     return [
         failed(
             "banned-here",
@@ -318,26 +318,26 @@ def _bans_here(patient: InspectedNode, address: str, *targets: str) -> list[Chec
             f"this node has banned it: {ban['reason'] or 'no reason given'}",
             f"`bflnode peers unban {ban['target']}`",
         )
-        for ban in (patient.running["bans"] if patient.running else ())
+        for ban in (node.running["bans"] if node.running else ())
         if ban["target"] in targets
     ]
 
 
-async def _own_address_check(patient: InspectedNode, host: str, port: int, address: str) -> Check:
+async def _own_address_check(node: InspectedNode, host: str, port: int, address: str) -> Check:
     """This node's own peer id: a slip, or a copy of this home that runs while this one is stopped."""
-    found = [] if patient.running is not None else await _reach(patient, host, port, address)
+    found = [] if node.running is not None else await _reach(node, host, port, address)
     if not any(check.name == "network-key" and check.verdict is CheckResult.OK for check in found):
         return failed("address", address, "that is this node itself", "name another node")
     text = "a node answers there under this node's own peer id, although this node is stopped"
     return failed("key", address, text, STOP_COPY)
 
 
-async def _reach(patient: InspectedNode, host: str, port: int, address: str) -> list[Check]:
+async def _reach(node: InspectedNode, host: str, port: int, address: str) -> list[Check]:
     """Connect as the node does: directly, through the proxy, or through the proxy after a direct attempt."""
-    proxy = patient.proxy
+    proxy = node.proxy
     if proxy is None or not proxy.applies_to(host, port):
-        return await _reach_directly(patient, host, port, address)
-    direct = await _reach_directly(patient, host, port, address) if proxy.is_fallback else []
+        return await _reach_directly(node, host, port, address)
+    direct = await _reach_directly(node, host, port, address) if proxy.is_fallback else []
     if any(check.name in ("network-key", "handshake", "banned-here") for check in direct):
         return direct
     try:
@@ -345,14 +345,14 @@ async def _reach(patient: InspectedNode, host: str, port: int, address: str) -> 
     except ProxyError as error:
         return [*direct, failed("proxy", address, error.text, error.advice)]
     async with stream:
-        greeting = await hear_greeting(stream, patient.network_key, GREETING_TIMEOUT_S)
-    check = _greeting_check(patient, address, greeting)
+        greeting = await hear_greeting(stream, node.network_key, GREETING_TIMEOUT_S)
+    check = _greeting_check(node, address, greeting)
     if check.name == "handshake":
         check = replace(check, advice=f"{check.advice}; or the proxy allows only TLS: have it exempt this peer")
     return [ok("proxy", address, f"the proxy {proxy} connects to port {port}"), check]
 
 
-async def _reach_directly(patient: InspectedNode, host: str, port: int, address: str) -> list[Check]:
+async def _reach_directly(node: InspectedNode, host: str, port: int, address: str) -> list[Check]:
     """DNS, TCP and the private network's key."""
     try:
         family = FAMILIES.get(address.split("/")[1], socket.AF_UNSPEC)
@@ -364,7 +364,7 @@ async def _reach_directly(patient: InspectedNode, host: str, port: int, address:
     resolved = str(found[0][4][0])
     checks = [] if resolved == host else [ok("dns", address, f"{host} is {resolved}")]
     if checks:
-        checks += _bans_here(patient, address, source_of(resolved))
+        checks += _bans_here(node, address, source_of(resolved))
     try:
         with trio.fail_after(CONNECT_TIMEOUT_S):
             stream = await trio.open_tcp_stream(host, port)
@@ -374,8 +374,8 @@ async def _reach_directly(patient: InspectedNode, host: str, port: int, address:
     except OSError as error:
         return [*checks, _unreachable(address, port, error)]
     async with stream:
-        greeting = await hear_greeting(stream, patient.network_key, GREETING_TIMEOUT_S)
-    return [*checks, ok("tcp", address, f"port {port} is open"), _greeting_check(patient, address, greeting)]
+        greeting = await hear_greeting(stream, node.network_key, GREETING_TIMEOUT_S)
+    return [*checks, ok("tcp", address, f"port {port} is open"), _greeting_check(node, address, greeting)]
 
 
 def _unreachable(address: str, port: int, error: OSError) -> Check:
@@ -392,10 +392,10 @@ def _unreachable(address: str, port: int, error: OSError) -> Check:
     return failed("tcp", address, f"no connection: {error}", "check the address, and this machine's network")
 
 
-def _greeting_check(patient: InspectedNode, address: str, greeting: Greeting) -> Check:
+def _greeting_check(node: InspectedNode, address: str, greeting: Greeting) -> Check:
     """Whether both nodes are in the same private network, or in none."""
     name = "network-key"
-    has_key = patient.network_key is not None
+    has_key = node.network_key is not None
     match greeting:
         case Greeting.OPEN if has_key:
             advice = "give it the pre-shared key (`bflnode init --network-key`), or unset p2p.private_key_file here"
@@ -419,12 +419,12 @@ def _greeting_check(patient: InspectedNode, address: str, greeting: Greeting) ->
             return failed(name, address, text, "ask its operator for the key, and set p2p.private_key_file")
 
 
-async def _ask(patient: InspectedNode, network: Network, address: str, peer: PeerId) -> list[Check]:
+async def _ask(node: InspectedNode, network: Network, address: str, peer: PeerId) -> list[Check]:
     """Shake hands, and compare versions, chains and clocks."""
     try:
         await network.dial(address)
         asked_ms = now_ms()
-        request = AboutRequest(patient.about, patient.account).to_bytes()
+        request = AboutRequest(node.about, node.account).to_bytes()
         answer = await network.request(
             peer, ABOUT, request, timeout_s=ASK_TIMEOUT_S, max_response_bytes=MAX_ABOUT_BYTES
         )
@@ -437,7 +437,7 @@ async def _ask(patient: InspectedNode, network: Network, address: str, peer: Pee
         return [await _handshake_failure(network, address, peer, error)]
     except Rejection as rejection:
         return [failed("version", address, f"it sent invalid node information: {rejection}", "it is not a bflnode")]
-    return _compare(patient, address, found, (asked_ms + received_ms) // 2)
+    return _compare(node, address, found, (asked_ms + received_ms) // 2)
 
 
 async def _handshake_failure(network: Network, address: str, peer: PeerId, error: TransportError) -> Check:
@@ -454,8 +454,8 @@ async def _handshake_failure(network: Network, address: str, peer: PeerId, error
     return failed("handshake", address, str(error), "look at its log")
 
 
-def _compare(patient: InspectedNode, address: str, found: AboutAnswer, clock_ms: int) -> list[Check]:
-    ours, theirs = patient.about, found.about
+def _compare(node: InspectedNode, address: str, found: AboutAnswer, clock_ms: int) -> list[Check]:
+    ours, theirs = node.about, found.about
     checks = []
     fault = version_fault(ours, theirs)
     if fault is None:
@@ -469,20 +469,20 @@ def _compare(patient: InspectedNode, address: str, found: AboutAnswer, clock_ms:
     else:
         text, _, advice = fault.rpartition(": ")
         checks.append(failed("chain", address, text, advice))
-    checks.append(_clock_check(patient, address, theirs.time_ms - clock_ms))
+    checks.append(_clock_check(node, address, theirs.time_ms - clock_ms))
     if theirs.peers >= theirs.max_peers:
         text = f"it is full: it has {theirs.peers} peers of at most {theirs.max_peers}"
         checks.append(
             warning("full", address, text, "its operator may raise p2p.max_peers, or keep this node as a peer")
         )
-    if found.is_account_online and patient.running is None:
+    if found.is_account_online and node.running is None:
         text = "this account is online there, although this node is stopped"
         checks.append(failed("key", address, text, STOP_COPY))
     return checks
 
 
-def _clock_check(patient: InspectedNode, address: str, offset_ms: int) -> Check:
-    tolerance_ms = patient.genesis.parameters.clock_tolerance_ms
+def _clock_check(node: InspectedNode, address: str, offset_ms: int) -> Check:
+    tolerance_ms = node.genesis.parameters.clock_tolerance_ms
     text = f"its clock is {abs(offset_ms) / 1000:.1f} s {'ahead of' if offset_ms > 0 else 'behind'} this machine's"
     advice = "synchronise both clocks with NTP (`timedatectl status`)"
     if abs(offset_ms) > tolerance_ms:
@@ -496,10 +496,10 @@ def _clock_check(patient: InspectedNode, address: str, offset_ms: int) -> Check:
 # What the running node knows
 
 
-def _peer_checks(patient: InspectedNode, targets: Sequence[str]) -> list[Check]:
-    if patient.running is None:
+def _peer_checks(node: InspectedNode, targets: Sequence[str]) -> list[Check]:
+    if node.running is None:
         return []
-    info = patient.running
+    info = node.running
     connected = {peer["node_id"] for peer in info["peers"]}
     checks = []
     for refusal in info["refusals"]:
@@ -529,14 +529,14 @@ def warning_checks(warnings: Sequence[chain_types.Finding]) -> list[Check]:
     return [warning(one["cause"], one["whose"], one["text"], one["remedy"]) for one in warnings]
 
 
-def _own_checks(patient: InspectedNode) -> list[Check]:
+def _own_checks(node: InspectedNode) -> list[Check]:
     """What the running node finds wrong with itself, but for what was looked at here."""
-    if patient.findings is None:
+    if node.findings is None:
         return []
-    if not patient.findings:
+    if not node.findings:
         return [ok("blocks", THIS_NODE, "no block is late, and the node is participating normally")]
     checks = []
-    for finding in patient.findings:
+    for finding in node.findings:
         if finding["cause"] in (Cause.NO_PEERS, Cause.DISK):
             continue
         make = warning if finding["cause"] == Cause.SYNCING else failed

@@ -39,24 +39,24 @@ FILES_BESIDE_CONNECTIONS = 256
 """Files that a node has open beside its connections: LevelDB's tables, logs, the trainer's."""
 
 
-def machine_checks(patient: InspectedNode) -> list[Check]:
+def machine_checks(node: InspectedNode) -> list[Check]:
     """Run all of these checks."""
-    state = "runs" if patient.running is not None else "is stopped: doctor dials its peers with the node's identity"
+    state = "runs" if node.running is not None else "is stopped: doctor dials its peers with the node's identity"
     return [
         ok("node", THIS_NODE, f"it {state}"),
-        _files_check(patient),
-        *_proxy_checks(patient.configuration),
+        _files_check(node),
+        *_proxy_checks(node.configuration),
         *congestion_checks(),
-        *_notification_checks(patient),
-        _disk_check(patient.home),
-        private_data_check(patient.home, patient.configuration),
-        *torch_checks(patient),
-        *device_checks(patient),
-        *(warning(fault.kind, THIS_NODE, fault.text, fault.advice) for fault in data_faults(patient.home)),
-        *_hold_checks(patient.home),
-        *(ok("sandbox", THIS_NODE, text) for text in recipe_access(patient.home)),
-        *(_signer_checks(patient.home) if patient.running is None else ()),
-        *(stored_copy_checks(patient) if patient.running is None else ()),
+        *_notification_checks(node),
+        _disk_check(node.home),
+        private_data_check(node.home, node.configuration),
+        *torch_checks(node),
+        *device_checks(node),
+        *(warning(fault.kind, THIS_NODE, fault.text, fault.advice) for fault in data_faults(node.home)),
+        *_hold_checks(node.home),
+        *(ok("sandbox", THIS_NODE, text) for text in recipe_access(node.home)),
+        *(_signer_checks(node.home) if node.running is None else ()),
+        *(stored_copy_checks(node) if node.running is None else ()),
     ]
 
 
@@ -81,10 +81,10 @@ def _proxy_checks(configuration: Configuration) -> Iterator[Check]:
         yield warning("proxy", THIS_NODE, str(error), 'set p2p.proxy to an HTTP proxy, or to "none"')
 
 
-def _notification_checks(patient: InspectedNode) -> Iterator[Check]:
+def _notification_checks(node: InspectedNode) -> Iterator[Check]:
     """Sends nothing. A running node reports its failed deliveries among its warnings."""
-    sender, faults = Sender(patient.home, patient.configuration, ""), read_outbox(patient.home).faults
-    for receiver in patient.configuration.notifications.receivers:
+    sender, faults = Sender(node.home, node.configuration, ""), read_outbox(node.home).faults
+    for receiver in node.configuration.notifications.receivers:
         try:
             sender.check_files(receiver)
         except DeliveryError as error:
@@ -93,15 +93,15 @@ def _notification_checks(patient: InspectedNode) -> Iterator[Check]:
         if receiver not in faults:
             text = f"they go to {sender.describe(receiver)}; `bflnode notifications test` sends one"
             yield ok("notifications", THIS_NODE, text)
-        elif patient.running is None:
+        elif node.running is None:
             yield warning("notifications", THIS_NODE, *faults[receiver])
 
 
-def _files_check(patient: InspectedNode) -> Check:
+def _files_check(node: InspectedNode) -> Check:
     """Whether the system lets the node open as many files as it may have connections."""
-    running = patient.running
-    limits = _running_node_file_limits(patient.home) if running else resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = 2 * (running["max_peers"] if running else patient.configuration.p2p.max_peers) + FILES_BESIDE_CONNECTIONS
+    running = node.running
+    limits = _running_node_file_limits(node.home) if running else resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = 2 * (running["max_peers"] if running else node.configuration.p2p.max_peers) + FILES_BESIDE_CONNECTIONS
     if limits is None:
         advice = f"make sure that it is at least {wanted}, or run doctor as the node's user and in its container"
         return warning("open-files", THIS_NODE, "the running node's open file limit cannot be read", advice)

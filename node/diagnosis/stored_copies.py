@@ -19,14 +19,14 @@ from .checks import THIS_NODE, Check, InspectedNode, failed, warning
 NAME = "stored-chain"
 
 
-def stored_copy_checks(patient: InspectedNode) -> list[Check]:
+def stored_copy_checks(node: InspectedNode) -> list[Check]:
     """The checks for a stopped home's missing chain or results. Only `chain check --models` hashes its models."""
-    home = patient.home
+    home = node.home
     try:
         if not has_store(home):
             return []
         with lock_to_read(home.root), read_only_store(home) as store:
-            return list(_gaps(patient, store))
+            return list(_gaps(node, store))
     except InUseError as error:
         return [warning(NAME, THIS_NODE, f"it was not checked: {error.cause}", "run doctor again later")]
     except StorageError as error:
@@ -35,14 +35,14 @@ def stored_copy_checks(patient: InspectedNode) -> list[Check]:
         return [failed(NAME, THIS_NODE, *str(error).rpartition(": ")[::2])]
 
 
-def _gaps(patient: InspectedNode, store: ChainStore) -> Iterator[Check]:
-    home, height = patient.home, store.tip().height
+def _gaps(node: InspectedNode, store: ChainStore) -> Iterator[Check]:
+    home, height = node.home, store.tip().height
     if height + 1 < (signed := signed_height(home.signer_wal)) < MAX_HEIGHT:
         text = f"this key has signed height {signed}, but the chain here ends with block {height}"
         way_back = import_commands(home, height) or "`bflnode chain import` with a backup"
         advice = f"start the node, which fetches the blocks from its peers; if no peer has them, run {way_back}"
         yield warning(NAME, THIS_NODE, text, advice)
-    blobs, has_quota = BlobStore(home.blobs, is_shared=True), patient.configuration.storage.blob_quota > 0
-    if missing := missing_files(store, blobs, patient.account, has_quota=has_quota):
+    blobs, has_quota = BlobStore(home.blobs, is_shared=True), node.configuration.storage.blob_quota > 0
+    if missing := missing_files(store, blobs, node.account, has_quota=has_quota):
         advice = "start the node, which fetches it from its peers, or restore data/blobs from a backup"
         yield warning(Cause.RESULT_LOST, THIS_NODE, missing_text(missing), advice)

@@ -214,7 +214,7 @@ class SiteComparison:
             job = AgreementJob(
                 method, settled.slot.number, state, tuple(paths), _disagreement.registered_counts(settled)
             )
-        return await self._tools.trainer.run(job)
+        return await self._tools.workers.run(job)
 
     async def _path(self, blob: BlobId, max_bytes: int) -> str:
         if not await self._tools.exchange.attempt(blob, max_bytes=max_bytes):

@@ -85,7 +85,7 @@ class Acceptance:
         approved = await approved_recipe(tools, duty.task, model)
         job = MatrixJob(model.id, (str(initial),), probe, manifest=manifest_bytes(model), recipe=approved)
         try:
-            await tools.trainer.run(job)
+            await tools.workers.run(job)
         except JobError as error:
             raise DatasetUnusableError(f"task {specification.name!r} is not accepted: {error.explanation}") from error
 

@@ -34,22 +34,22 @@ def with_loop_epochs(job: TrainJob, task: TaskView) -> TrainJob:
 class TimedTraining:
     """Runs a site's training jobs, and drops the added epochs of a task for which this machine is too slow."""
 
-    def __init__(self, trainer: JobRunner) -> None:
-        self._trainer = trainer
+    def __init__(self, workers: JobRunner) -> None:
+        self._workers = workers
         self._slow_tasks: set[Hash] = set()
 
     async def run(self, job: TrainJob, task: TaskView) -> TrainResult:
         """Train with the minimum of steps if that is fast enough, and otherwise with the task's epochs."""
         if site_epochs(job, task) == job.epochs or training_version(task.terms) < FOURTH_TRAINING_VERSION:
-            return await self._trainer.run(with_loop_epochs(job, task))
+            return await self._workers.run(with_loop_epochs(job, task))
         if task.id not in self._slow_tasks:
             limit_s = DEADLINE_SHARE * task.specification.deadlines.commit_ms / 1000
             with trio.move_on_after(limit_s):
-                return await self._trainer.run(with_loop_epochs(job, task))
+                return await self._workers.run(with_loop_epochs(job, task))
             self._slow_tasks.add(task.id)
             _log.warning(
                 "task %r: %d optimiser steps take over %.0f s here, so this site trains only the task's %d epochs, to "
                 "meet the deadline. For all steps, the task needs a longer times.training",
                 *(task.specification.name, job.training.min_steps, limit_s, job.epochs),
             )
-        return await self._trainer.run(replace(job, training=replace(job.training, min_steps=0)))
+        return await self._workers.run(replace(job, training=replace(job.training, min_steps=0)))

@@ -61,7 +61,7 @@ class BaseChoice(DutyHandler):
         for base in bases:
             await tools.exchange.fetch(base, max_bytes=specification.model_bytes)
             job = await label_job(tools, duty, model, JointModel(str(await self._path(base)), ()), plan)
-            loss = (await tools.trainer.run(replace(job, measures_loss=True))).loss
+            loss = (await tools.workers.run(replace(job, measures_loss=True))).loss
             assert loss is not None, "the job measures it"
             losses.append(loss)
         best = bases[losses.index(min(losses))]

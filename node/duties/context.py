@@ -57,7 +57,7 @@ class DutyContext:
     blobs: BlobStore
     exchange: BlobExchange
     peers: Peers
-    trainer: JobRunner
+    workers: JobRunner
     journal: Journal
     shard: Path
     scratch: Path

@@ -86,17 +86,21 @@ class FinalScorer:
         chain: says which tasks have ended.
         tools: the node's stores and its trainer.
         background: the low-priority trainer. Without it no baseline is fitted.
-        controls: trains baselines, and knows which of them to wait for.
+        baseline_trainer: trains baselines, and knows which of them to wait for.
 
     Attributes:
         scoring: the task whose models are being scored now, if any.
     """
 
     def __init__(
-        self, chain: Chain, tools: DutyContext, background: WorkerHandle | None, controls: BaselineTrainer | None
+        self,
+        chain: Chain,
+        tools: DutyContext,
+        background: WorkerHandle | None,
+        baseline_trainer: BaselineTrainer | None,
     ) -> None:
         self._chain, self._tools = chain, tools
-        self._background, self._controls = background, controls
+        self._background, self._baseline_trainer = background, baseline_trainer
         self.scoring: Task | None = None
         self._store = tools.open_gate().store
         self._tasks = TaskHistory[Task]()
@@ -145,7 +149,7 @@ class FinalScorer:
         while True:
             changed = self._chain.changed
             is_complete = await self.catch_up()
-            await self._tools.trainer.stop_recipes(lambda task: self._is_over(task, self._done, self._done_early))
+            await self._tools.workers.stop_recipes(lambda task: self._is_over(task, self._done, self._done_early))
             if self._background is not None:
                 await self._background.stop_recipes(lambda task: self._is_over(task, self._done))
             pause_s = PAUSE_S if is_complete else min(2 * pause_s, MAX_PAUSE_S)
@@ -169,30 +173,30 @@ class FinalScorer:
         for task in reversed(ended):
             if task.id not in self._done and awaited_pending(self._store.home, task.id) is not None:
                 self._done_early.discard(task.id)  # its last personalised model is still to come
-            elif self._controls is not None and self._controls.is_busy(task.id):
-                is_complete &= await self._score_early(task, self._controls)
+            elif self._baseline_trainer is not None and self._baseline_trainer.is_busy(task.id):
+                is_complete &= await self._score_early(task, self._baseline_trainer)
             elif task.id not in self._done:
                 is_complete &= await self._score_finally(task)
         return is_complete
 
-    async def _score_early(self, task: Task, controls: BaselineTrainer) -> bool:
+    async def _score_early(self, task: Task, baseline_trainer: BaselineTrainer) -> bool:
         """Score the federated models, unless the baseline is about to finish; False if that has to be tried again."""
         self._done.discard(task.id)
-        if task.id in self._done_early or controls.schedule.is_awaited(task.id):
+        if task.id in self._done_early or baseline_trainer.schedule.is_awaited(task.id):
             return True
         if is_done := await self._try_update(task):
             self._done_early.add(task.id)
-        controls.schedule.note_scored(task.id)
+        baseline_trainer.schedule.note_scored(task.id)
         return is_done
 
     async def _score_finally(self, task: Task) -> bool:
-        if self._controls is not None:
-            self._controls.discard_working_files(task.id)
+        if self._baseline_trainer is not None:
+            self._baseline_trainer.discard_working_files(task.id)
         if is_done := await self._try_update(task):
             self._done.add(task.id)
             self._done_early.discard(task.id)
-        if self._controls is not None:
-            self._controls.schedule.note_scored(task.id)
+        if self._baseline_trainer is not None:
+            self._baseline_trainer.schedule.note_scored(task.id)
         return is_done
 
     def _is_over(self, task: bytes, *scored: set[Hash]) -> bool:
@@ -329,7 +333,7 @@ class FinalScorer:
         model = await fetch_task_model(tools, specification, task.terms)
         job = replace(job, manifest=manifest_bytes(model))
         run = await approved_recipe(tools, task.id, model, files.dataset)
-        has_backlog = self._controls is not None and bool(self._controls.schedule)
+        has_backlog = self._baseline_trainer is not None and bool(self._baseline_trainer.schedule)
         if run is None:
             return await self._run(job, in_background=not has_backlog)
         timeout_s = specification.deadlines.commit_ms / 1000
@@ -347,8 +351,8 @@ class FinalScorer:
         return _with_baseline(scores, alone)
 
     async def _run(self, job: SiteScoreJob, *, in_background: bool) -> SiteScores:
-        trainer = self._background if in_background and self._background else self._tools.trainer
-        return await with_retries(SiteJob.FINAL_SCORING, lambda: trainer.run(job))
+        worker = self._background if in_background and self._background else self._tools.workers
+        return await with_retries(SiteJob.FINAL_SCORING, lambda: worker.run(job))
 
     def _job(self, files: SiteFiles, best: BlobId, fitted: Path) -> SiteScoreJob:
         """The job without the task's manifest and recipe. Reads files."""

@@ -145,12 +145,12 @@ class LabelChecking(DutyHandler):
             _log.warning("learning round %d: the label check is skipped: %s", duty.slot.number, reason)
             return
         model = await fetch_task_model(self._tools, specification, duty.terms)
-        found = await self._tools.trainer.run(await label_job(self._tools, duty, model, joint, plan))
+        found = await self._tools.workers.run(await label_job(self._tools, duty, model, joint, plan))
         if found.auc is None:
             _log.info("learning round %d: too few samples of shared classes for the label check", duty.slot.number)
             return
         if found.fails and (peers := source.in_cluster(duty.base)) and (joint := await self._fetch(duty, peers)):
-            found = found.after(await self._tools.trainer.run(await label_job(self._tools, duty, model, joint, plan)))
+            found = found.after(await self._tools.workers.run(await label_job(self._tools, duty, model, joint, plan)))
         await read_local_data(specification, partial(self._tell_operator, duty, model, plan, version, found))
         if self._is_report_wanted(duty.slot):
             report = report_for(found)  # a pass is recorded too: the missing report discloses it

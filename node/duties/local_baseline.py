@@ -101,12 +101,12 @@ class BaselineTrainer:
     def __init__(
         self,
         tools: DutyContext,
-        trainer: WorkerHandle,
+        worker: WorkerHandle,
         test_set: Path | None,
         has_one_gpu: Callable[[], bool] = lambda: False,
     ) -> None:
         self._tools = tools
-        self._trainer = trainer
+        self._worker = worker
         self._test_set = test_set
         self._store = tools.open_gate().store
         self.schedule = BaselineSchedule(tools, has_one_gpu)
@@ -133,7 +133,7 @@ class BaselineTrainer:
 
     def running_job(self) -> WorkerStatus | None:
         """The job that trains a baseline now. The final scores use the same trainer."""
-        status = self._trainer.status()
+        status = self._worker.status()
         return status if status.job == TrainJob.__name__ and status.task else None
 
     def note(self, trained: Trained) -> None:
@@ -196,8 +196,8 @@ class BaselineTrainer:
                     else:
                         scope.cancel()  # which kills the process; the round stays pending
                 elif self._should_free_memory(used_s):
-                    await self._trainer.stop()
-                process = self._trainer.status().process_id
+                    await self._worker.stop()
+                process = self._worker.status().process_id
                 self._holds_large_model &= process is not None or self._current is not None
                 is_set = process is None or set_idle_priority(process, is_idle=is_yielding)
                 await self._pause(is_idle=is_set and not (self.schedule or self._holds_large_model))
@@ -206,7 +206,7 @@ class BaselineTrainer:
                 set_idle_priority(process, is_idle=False)
 
     def _should_free_memory(self, used_s: float) -> bool:
-        if not self._holds_large_model or self._trainer.status().job is not None:
+        if not self._holds_large_model or self._worker.status().job is not None:
             return False
         return self.schedule.is_site_training() or trio.current_time() > used_s + LINGER_S
 
@@ -321,10 +321,10 @@ class BaselineTrainer:
             _log.info("learning round %d has no global accuracy: its model was pruned", trained.slot.number)
             return
         job = EvaluateJob(trained.specification.architecture, str(base), str(self._test_set))
-        self._tools.journal.update(trained.slot, global_accuracy=(await self._trainer.run(job)).accuracy)
+        self._tools.journal.update(trained.slot, global_accuracy=(await self._worker.run(job)).accuracy)
 
     async def _train(self, job: TrainJob) -> TrainResult:
-        return await with_retries(SiteJob.BASELINE, lambda: self._trainer.run(job))
+        return await with_retries(SiteJob.BASELINE, lambda: self._worker.run(job))
 
     def _model_file(self, slot: Slot) -> Path:
         return self._tools.journal.directory / f"{_prefix(slot.task)}.{slot.number:06d}.{slot.attempt:03d}.safetensors"

@@ -230,7 +230,7 @@ class Personaliser(DutyHandler):
         if pending.needs_job:
             job = await self._job(task, slot, pending, files)
             await trio.to_thread.run_sync(resume, self._store.home, task.id, PERSONALISED)
-            result = await (self._tools.trainer.run(job) if task.id in self._retries else self._run(job))
+            result = await (self._tools.workers.run(job) if task.id in self._retries else self._run(job))
         continued = str(self._store.home.own_models / pending.previous_name) if pending.previous_name else ""
 
         def keep() -> None:
@@ -297,7 +297,7 @@ class Personaliser(DutyHandler):
         )
 
     async def _run(self, job: PersonalJob) -> EvaluateResult:
-        return await with_retries(SiteJob.PERSONALISATION, lambda: self._tools.trainer.run(job))
+        return await with_retries(SiteJob.PERSONALISATION, lambda: self._tools.workers.run(job))
 
     def _record(self, slot: Slot, result: EvaluateResult) -> None:
         """Add the scores to the attempt's journal entry, and to later attempts that have copied its metrics."""

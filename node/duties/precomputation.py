@@ -239,7 +239,7 @@ def _has_inputs(duty: Aggregate | AttestTo, other: Aggregate) -> bool:
 
     An attempt that begins at COMMIT has a new probe seed, which only prototypes use.
     """
-    fields = ["specification", "models", "is_contract", "state", "screen", "cluster_history", "roster"]
+    fields = ["specification", "models", "has_terms", "state", "screen", "cluster_history", "roster"]
     if needs_probe(duty.specification):
         fields.append("probe_seed")
     return all(getattr(duty, name) == getattr(other, name) for name in fields)

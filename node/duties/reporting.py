@@ -67,7 +67,7 @@ class Reporting(DutyHandler):
         await self._tools.exchange.fetch(duty.scored, max_bytes=duty.specification.model_bytes)
         context, task = self._task(duty.slot.task, duty.specification, duty.terms)
         planned = await read_local_data(duty.specification, partial(self._reporter.plan, context, task, duty.slot))
-        found = await self._tools.trainer.run(await self._job(duty, planned))
+        found = await self._tools.workers.run(await self._job(duty, planned))
         if found.obstacle:
             raise NoReportError(found.obstacle)
         context, task = self._task(duty.slot.task, duty.specification, duty.terms)

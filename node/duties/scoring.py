@@ -251,8 +251,8 @@ class Scorer:
     async def _compare(self, job: CompareJob, model: BlobId) -> CompareResult:
         job = replace(job, model_path=str(await trio.to_thread.run_sync(self._tools.blobs.path, model)))
         if self._last is None or self._last[0] != job:  # a round's base is the output of the round before
-            trainer = self._background or self._tools.trainer
-            self._last = job, await with_retries(SiteJob.SCORING, lambda: trainer.run(job))
+            worker = self._background or self._tools.workers
+            self._last = job, await with_retries(SiteJob.SCORING, lambda: worker.run(job))
         return self._last[1]
 
 

@@ -132,7 +132,7 @@ class ValidatorDuties(DutyHandler):
             return replace(plan, entry=replace(plan.entry, note=choice.note))
 
         plan = await read_local_data(specification, prepare)
-        await self._tools.trainer.run(OwnProbeJob(str(plan.path), seed, specification.psi, str(output)))
+        await self._tools.workers.run(OwnProbeJob(str(plan.path), seed, specification.psi, str(output)))
         return await self._release(task, plan, output)
 
     async def fetch_and_vote(self, duty: FetchAndVote) -> Available:
@@ -363,7 +363,7 @@ class ValidatorDuties(DutyHandler):
             ours = await self._similarities(job, inputs)
         claim = duty.aggregation
         exemption = scheme.exemption_job(job, ours, claim)
-        exempt = b"" if exemption is None else (await self._tools.trainer.run(exemption)).entries
+        exempt = b"" if exemption is None else (await self._tools.workers.run(exemption)).entries
         return {at for wrong in scheme.wrong_similarities(ours, claim, exempt) for at in (wrong.first, wrong.second)}
 
     async def _fetch_samples(self, duty: AttestTo) -> None:
@@ -389,10 +389,10 @@ class ValidatorDuties(DutyHandler):
     async def _screen(self, scheme: RoundScheme, inputs: RoundInputs) -> RoundInputs:
         """Measure the updates of a screened round, and keep the accepted ones."""
         job = await trio.to_thread.run_sync(lambda: scheme.screen_job(inputs, self._paths(scheme, inputs)))
-        return inputs if job is None else inputs.screened(await self._tools.trainer.run(job))
+        return inputs if job is None else inputs.screened(await self._tools.workers.run(job))
 
     async def _similarities(self, job: SimilarityJob, inputs: RoundInputs) -> bytes:
-        return (await self._tools.trainer.run(job)).triangle if inputs.triangle is None else inputs.triangle
+        return (await self._tools.workers.run(job)).triangle if inputs.triangle is None else inputs.triangle
 
     async def _fetch_probe(self, scheme: RoundScheme, inputs: RoundInputs) -> list[BlobId]:
         """Fetch the probe, if there is one."""
@@ -429,7 +429,7 @@ class ValidatorDuties(DutyHandler):
             lambda: scheme.plan_outputs(inputs, self._paths(scheme, inputs), triangle, labels, place)
         )
         try:
-            result = await self._tools.trainer.run(plan.job)
+            result = await self._tools.workers.run(plan.job)
             return Computed(*await trio.to_thread.run_sync(scheme.collect, inputs, plan, result))
         except BaseException:  # a validator that is always too slow is cancelled here in every round
             remove_results(plan.files)

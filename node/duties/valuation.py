@@ -178,7 +178,7 @@ class ShapleyEvaluator:
         )
         model = await fetch_task_model(self._tools, duty.specification, duty.terms)
         job = replace(job, manifest=manifest_bytes(model), recipe=await approved_recipe(self._tools, duty.task, model))
-        found = dict(zip(chosen, (await self._tools.trainer.run(job)).losses, strict=False))
+        found = dict(zip(chosen, (await self._tools.workers.run(job)).losses, strict=False))
         known.update(found)
         return found
 

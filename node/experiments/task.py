@@ -12,7 +12,7 @@ from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.train.settings import OPTION_KEYS
-from bflnode.node.tasks.assembly import check_for_venue
+from bflnode.node.tasks.assembly import check_for_entry_point
 from bflnode.node.tasks.builder import TaskSettingsError, aggregation_fields
 from bflnode.node.tasks.conditions import ANY_CLASSIFIER, refuse
 from bflnode.node.tasks.sums import resolve_method
@@ -81,7 +81,7 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
     if outer.get("chain.use") == "never":
         raise TaskSettingsError('a task runs on a ledger: leave out chain.use = "never", or list a method instead')
     inherited_only = frozenset(setting_schemas().keys() - given.keys())  # other methods may use these
-    check_for_venue(settings, replace(EXPERIMENT, tolerated=inherited_only))
+    check_for_entry_point(settings, replace(EXPERIMENT, tolerated=inherited_only))
     shared: dict[str, Any] = {"rounds": settings.rounds, "architecture": settings.architecture}
     for key, own in EXPERIMENT_KEYS.items():
         # Rewards may be fractions here, and learning rates for DP-SGD would not suit the other methods.

@@ -163,7 +163,7 @@ class Network:
         self._bans = bans
         # Twice as many connections as peers: peers that dial each other at once have two. And some to be told why not.
         self._most_connections = 2 * (config.max_peers + config.reserved_peers) + MAX_NOTICES
-        self.places = PeerSlots(config.max_peers, config.reserved_peers, self._worth_of, trio.current_time)
+        self.places = PeerSlots(config.max_peers, config.reserved_peers, self._priority_of, trio.current_time)
         self._gate = ConnectionGater(
             bans.__contains__,
             config.max_connections_per_address,
@@ -172,7 +172,7 @@ class Network:
             is_reserved=self.places.is_reserved_host,
             extra_sockets=lambda: USUAL_CONNECTIONS * self.places.followers(),
         )
-        self._memory = ConnectionMemory(lambda peer: self.places.worth_of(PeerId(peer)))
+        self._memory = ConnectionMemory(lambda peer: self.places.priority_of(PeerId(peer)))
         self._host: GuardedHost = build_host(
             HostSettings(
                 identity_seed=config.identity_seed,
@@ -188,12 +188,12 @@ class Network:
         self._gossip = RepairedGossipSub()
         self._traffic = Traffic()
         limits = RateLimits(
-            config.rates, trio.current_time, lambda peer: self.places.worth_of(peer) >= PeerPriority.MEMBER
+            config.rates, trio.current_time, lambda peer: self.places.priority_of(peer) >= PeerPriority.MEMBER
         )
         self.peer_id = PeerId(self._host.get_id().to_base58())
         self._scores = Scores(trio.current_time)
-        self._misdeeds = PeerPenalties(self.peer_id, self._scores, bans, self._traffic.refused, self._send_away)
-        self._inbound = Inbound(handlers, self._traffic, self._misdeeds.charge, limits)
+        self._penalties = PeerPenalties(self.peer_id, self._scores, bans, self._traffic.refused, self._send_away)
+        self._inbound = Inbound(handlers, self._traffic, self._penalties.charge, limits)
         self.handler_failures = self._inbound.failures
         self._pubsub = RepairedPubsub(
             self._host, self._gossip, config.topics, self._inbound.deliver_gossip, self._inbound.admit_gossip
@@ -201,7 +201,7 @@ class Network:
         self._pubsub.is_served = lambda peer: config.is_served(PeerId(peer.to_base58()))
         self._notices = Notices(self._host, self._was_refused)
         self._sessions = Sessions(
-            handlers, config.pushes, self._stream_opener, self._traffic, self._misdeeds.charge, nursery
+            handlers, config.pushes, self._stream_opener, self._traffic, self._penalties.charge, nursery
         )
         self._redialler = Redialler(nursery, self.dial, self._sessions.get)
         self._turns = trio.CapacityLimiter(MAX_DIALS)
@@ -437,7 +437,7 @@ class Network:
         except trio.TooSlowError as error:
             raise TransportError(f"{peer} didn't answer {protocol} in {timeout_s:g} s") from error
         except Rejection as rejection:
-            self._misdeeds.charge(peer, str(rejection))
+            self._penalties.charge(peer, str(rejection))
             raise TransportError(f"{peer} answered {protocol} with {rejection}") from rejection
 
     async def admit_more(self, peer: PeerId, protocol: str, requests: int) -> None:
@@ -446,7 +446,7 @@ class Network:
 
     def punish(self, peer: PeerId, reason: str) -> None:
         """Count a misdeed that costs as much as a protocol violation; at four in a row the peer is banned."""
-        self._misdeeds.charge(peer, reason)
+        self._penalties.charge(peer, reason)
 
     def is_banned(self, peer: PeerId) -> bool:
         """Whether a ban of this peer holds now; its connections may still be closing."""
@@ -500,7 +500,7 @@ class Network:
 
     async def _leave(self) -> None:
         self._is_closing = True
-        self._misdeeds.may_ban = False
+        self._penalties.may_ban = False
         self._swarm._closing = True
         with shielded(DISCONNECT_TIMEOUT_S):
             for listener in list(self._swarm.listeners.values()):
@@ -540,7 +540,7 @@ class Network:
         """End the session with a peer soon: its place is needed."""
         self._send_away(peer, "full: its place is needed for a peer that this node wants more")
 
-    def _worth_of(self, peer: PeerId) -> PeerPriority:
+    def _priority_of(self, peer: PeerId) -> PeerPriority:
         return PeerPriority.RESERVED if self._redialler.is_named(peer) else PeerPriority.STRANGER
 
     async def _refuse(self, connection: INetConn, reason: str) -> None:
@@ -580,7 +580,7 @@ class Network:
         return open_stream
 
     def _complain(self, peer_id: ID, reason: str) -> None:
-        self._misdeeds.charge(PeerId(peer_id.to_base58()), reason)
+        self._penalties.charge(PeerId(peer_id.to_base58()), reason)
 
     def _send_away(self, peer: PeerId, reason: str) -> None:
         self._nursery.start_soon(self.disconnect, peer, reason)

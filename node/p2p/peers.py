@@ -151,7 +151,7 @@ class Peers:
         self._refusals = Refusals(now_ms)
         self.discovery = discovery(self)
         self._configured = {parse_address(address)[1] for address in self.discovery.bootstrap}
-        network.places.worth_of = self.worth_of
+        network.places.priority_of = self.priority_of
         network.places.followers = self._followers
 
     async def run(self) -> None:
@@ -198,13 +198,13 @@ class Peers:
 
     def most_wanted_first(self) -> tuple[PeerId, ...]:
         """Their ids, strangers last: whoever makes many identities must not be asked before all others."""
-        return tuple(sorted(self._peers, key=self.worth_of, reverse=True))
+        return tuple(sorted(self._peers, key=self.priority_of, reverse=True))
 
     def get(self, peer: PeerId) -> Peer | None:
         """A greeted peer."""
         return self._peers.get(peer)
 
-    def worth_of(self, peer: PeerId) -> PeerPriority:
+    def priority_of(self, peer: PeerId) -> PeerPriority:
         """What a peer is to this node, connected or not; for an account only one speaks at a time."""
         if peer in self._configured:
             return PeerPriority.RESERVED
@@ -551,7 +551,7 @@ class Peers:
         is_spoken_for = self.of_account(account) is not None  # or one key would give a place to any number of peers
         if self._own.is_validator(account) and not is_spoken_for:
             return
-        strangers = [peer for peer in self._peers if self.worth_of(peer) is PeerPriority.STRANGER]
+        strangers = [peer for peer in self._peers if self.priority_of(peer) is PeerPriority.STRANGER]
         if not strangers or not self._own.has_account(account) or is_spoken_for:
             raise Rejection(Reason.LIMIT, fault="this node is full", peers=len(self._peers))
         self._peers.pop(strangers[-1])

@@ -1,8 +1,8 @@
 """What a client of a contract is paid by reputation and worth: each term of the formula, in numbers and in words.
 
 A learning round pays for reputation at its end (`reputation_json`), the whole task for what models were worth once that
-is known (`worth_json`). The sentences say what these answers hold, and nothing else. `prospect_json` is for who thinks
-of taking part. The formula is `payment`'s.
+is known (`contribution_json`). The sentences say what these answers hold, and nothing else. `prospect_json` is for who
+thinks of taking part. The formula is `payment`'s.
 
 Standings are in points, worths in micro-nats, amounts in micro-tokens.
 """
@@ -17,12 +17,12 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.contribution import gains, size_allowances
 from bflnode.consensus.economy.division import earning_positions
-from bflnode.consensus.economy.history import entry_behind, found_worths
+from bflnode.consensus.economy.history import entry_behind, stored_shapley_values
 from bflnode.consensus.economy.payment import in_proportion
 from bflnode.consensus.economy.reputation import BAD_WEIGHT, POINT, advanced, is_barred, reputation_score
 from bflnode.consensus.economy.valuation import players, unpaid_players, valued_rounds
 from bflnode.consensus.store.tables import PARTICIPANTS
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, ShapleyEvaluation, Stage
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, Stage
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.learning_types import Prospect, ReputationTerms, WorthRound, WorthTerms
 from bflnode.node.formatting import plain_tokens
@@ -105,7 +105,7 @@ def prospect_json(state: StateReader, task: Task, account: AccountId) -> Prospec
     }
 
 
-def worth_json(state: StateReader, task: Task, account: AccountId) -> WorthTerms:
+def contribution_json(state: StateReader, task: Task, account: AccountId) -> WorthTerms:
     """What an account's models were worth in a task, and what it got for that; while it isn't known, what is reserved.
 
     `stage` is "learning", that of the valuing, or "done". `rounds` has an entry for each valued learning round:
@@ -117,25 +117,25 @@ def worth_json(state: StateReader, task: Task, account: AccountId) -> WorthTerms
     if valuation is None or valuation.stage is not Stage.DONE:
         return {"stage": stage, "reserved": task.reserved, "worth": None, "amount": None}
     clients = [entry for _, entry in PARTICIPANTS.scan(state, task.id) if entry.included]
-    own, worths = WORTH.get(state, task.id + account), found_worths(state, task.id)
+    own, shapley_values = SHAPLEY_VALUES.get(state, task.id + account), stored_shapley_values(state, task.id)
     is_centre = valuation.centre_income > 0 and valuation.centres[0] == account
     return {
         "stage": stage,
         "reserved": 0,
-        "worth": None if own is None or worths is None else own.value,
-        "worths": None if worths is None else sum(max(value, 0) for value in worths.values()),
+        "worth": None if own is None or shapley_values is None else own.value,
+        "worths": None if shapley_values is None else sum(max(value, 0) for value in shapley_values.values()),
         "included": next((client.included - client.unchanged for client in clients if client.account == account), 0),
         "all_included": sum(client.included - client.unchanged for client in clients),
         "pot": valuation.pot,
         "amount": 0 if own is None else own.amount,
         "centre": account_text(valuation.centres[0]) if valuation.centre_income else None,
         "centre_income": valuation.centre_income if is_centre else 0,
-        "by_rounds": _why_by_rounds(valuation, worths),
-        "rounds": _rounds_json(state, task, valuation, account) if worths is not None else [],
+        "by_rounds": _why_by_rounds(valuation, shapley_values),
+        "rounds": _rounds_json(state, task, valuation, account) if shapley_values is not None else [],
     }
 
 
-def worth_sentences(terms: WorthTerms) -> list[str]:
+def contribution_sentences(terms: WorthTerms) -> list[str]:
     """The summary of an account's contribution payout, and its income as the computing centre."""
     sentences = [summarise_contribution(terms)]
     if income := terms.get("centre_income"):
@@ -206,10 +206,10 @@ def _rounds_json(state: StateReader, task: Task, valuation: ShapleyEvaluation, a
     ]
 
 
-def _why_by_rounds(valuation: ShapleyEvaluation, worths: Mapping[AccountId, int] | None) -> str:
+def _why_by_rounds(valuation: ShapleyEvaluation, shapley_values: Mapping[AccountId, int] | None) -> str:
     """Why worth couldn't decide; empty where it did."""
-    if worths is not None:
-        return "" if max(worths.values(), default=0) > 0 else "No client had a positive contribution"
+    if shapley_values is not None:
+        return "" if max(shapley_values.values(), default=0) > 0 else "No client had a positive contribution"
     if valuation.key is None:
         return "The requester did not reveal the key of the validation set"
     if valuation.value is None:

@@ -24,13 +24,13 @@ from bflnode.consensus.codec.bitmaps import has_bit
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN, AccountId, BlobId, TransactionId
 from bflnode.consensus.economy.division import earning_positions, expected_division, pay_of, pays_by_shapley
-from bflnode.consensus.economy.history import found_worths
+from bflnode.consensus.economy.history import stored_shapley_values
 from bflnode.consensus.economy.reputation import POINT
 from bflnode.consensus.economy.rewards import Payout, Ratio, bfln_payout
 from bflnode.consensus.rounds.registration import is_expelled
 from bflnode.consensus.rounds.screening import LEFT_OUT
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules, settled_key
-from bflnode.consensus.store.task_tables import WORTH
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.learning_types import ClientReward, ContributionPayout, Place, Reward, Rewards, RewardTransactions
 from bflnode.node.formatting import listed, plain_tokens
@@ -44,11 +44,11 @@ from bflnode.storage.chain_store import ChainStore
 from ._valuation import contribution_derivation
 from .contribution import (
     clipping_sentences,
+    contribution_json,
+    contribution_sentences,
     reputation_json,
     reputation_sentences,
     summarise_contribution,
-    worth_json,
-    worth_sentences,
 )
 from .task_remarks import (
     NO_STATE,
@@ -113,19 +113,22 @@ def rewards_json(settled: SettledRound, task: Task, state: StateReader = NO_STAT
 
 
 def _other_contributors(settled: SettledRound, task: Task, state: StateReader) -> Iterator[ContributionPayout]:
-    worths, present = found_worths(state, task.id) or {}, {client.account for client in settled.clients}
+    shapley_values, present = (
+        stored_shapley_values(state, task.id) or {},
+        {client.account for client in settled.clients},
+    )
     for _, participant in PARTICIPANTS.scan(state, task.id):
         account = participant.account
-        if account not in present and (paid := WORTH.get(state, task.id + account)) is not None:
-            yield {"account": account_text(account), "worth": worths.get(account), "worth_income": paid.amount}
+        if account not in present and (paid := SHAPLEY_VALUES.get(state, task.id + account)) is not None:
+            yield {"account": account_text(account), "worth": shapley_values.get(account), "worth_income": paid.amount}
 
 
 def _client_rewards(settled: SettledRound, task: Task, state: StateReader) -> Iterator[ClientReward]:
-    worths, earning = found_worths(state, task.id), earning_positions(settled)
+    shapley_values, earning = stored_shapley_values(state, task.id), earning_positions(settled)
     for position, client in enumerate(settled.clients):
         is_included = _is_included(settled, position)
         income = _income(settled, client.account)
-        paid_for_worth = WORTH.get(state, task.id + client.account)
+        contribution_pay = SHAPLEY_VALUES.get(state, task.id + client.account)
         yield {
             "account": account_text(client.account),
             "included": is_included,
@@ -139,8 +142,8 @@ def _client_rewards(settled: SettledRound, task: Task, state: StateReader) -> It
             "balance_before": client.balance_before,
             "balance_after": client.balance_before + client.gross - client.fee + income,
             "standing": client.standing / POINT if position in earning and pays_by_shapley(task.terms) else None,
-            "worth": None if worths is None else worths.get(client.account),
-            "worth_income": None if paid_for_worth is None else paid_for_worth.amount,
+            "worth": None if shapley_values is None else shapley_values.get(client.account),
+            "worth_income": None if contribution_pay is None else contribution_pay.amount,
         }
 
 
@@ -177,7 +180,7 @@ def explain(
     clients: tuple[RoundClient | SettledClient, ...] = found.clients
     position = next((index for index, client in enumerate(clients) if client.account == account), None)
     is_valued = pays_by_shapley(task.terms)
-    worth = worth_json(state, task, account) if is_valued else None
+    worth = contribution_json(state, task, account) if is_valued else None
     sites = (account_text(account), None)
     findings = [one for one in round_findings(state, found, with_routine=True) if one.site in sites]
     bar = task_bar(state, task, account) if position is None else None
@@ -195,7 +198,7 @@ def explain(
         "contribution_derivation": [] if worth is None else contribution_derivation(worth),
         "bar": bar,
     }
-    for_task = [] if worth is None else worth_sentences(worth)
+    for_task = [] if worth is None else contribution_sentences(worth)
     if isinstance(found, LearningRound):
         explanation = [*_progress(found, position), *(_bar_sentences(bar) if bar else ()), *for_task]
         return cast(Reward, {**head, "net": None, "explanation": explanation})

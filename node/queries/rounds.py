@@ -33,7 +33,7 @@ from bflnode.consensus.rounds.label_check import label_report
 from bflnode.consensus.rounds.screening import after_screening, verdicts_of
 from bflnode.consensus.rounds.sums import has_failed
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, current_round, running_rounds, settled_key
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api import learning_types
 from bflnode.node.api import round_view as view_types
@@ -332,7 +332,7 @@ def timeline_json(state: StateReader, task: Task, last: int) -> learning_types.T
     accounts.update(settled.aggregation.aggregator for settled in rounds if settled.aggregation is not None)
     members: dict[AccountId, learning_types.TimelineMember] = {}
     for account in sorted(accounts):
-        valued = WORTH.get(state, task.id + account)
+        valued = SHAPLEY_VALUES.get(state, task.id + account)
         contribution_pay = 0 if valued is None else valued.amount
         members[account] = {
             "account": account_text(account),
@@ -522,7 +522,7 @@ def _view_client(
     reason = UNCHANGED if client.is_unchanged else ""
     if client.exclusion is not Exclusion.NONE:
         reason = " ".join(screening_sentences(found, position, state)) or REASONS[client.exclusion]
-    contribution = WORTH.get(state, task.id + client.account)
+    contribution = SHAPLEY_VALUES.get(state, task.id + client.account)
     return {
         "account": account_text(client.account),
         "is_own": False,

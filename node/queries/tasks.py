@@ -285,8 +285,8 @@ def publishing(
     Whoever has registered such data before could: of the same shape, and of the same classes as far as these are known.
     Removed members are left out, and a replaced key is listed as its heir.
     """
-    contracts = [task for task in open_tasks(state) if task.terms is not None]
-    own = sum(task.requester == account for task in contracts)
+    tasks = [task for task in open_tasks(state) if task.terms is not None]
+    own = sum(task.requester == account for task in tasks)
     alike = [
         task
         for task in all_tasks(state)
@@ -297,7 +297,7 @@ def publishing(
     samples = {key: count for key, count in registered.items() if not is_removed(state, key)}
     return {
         "price": publishing_price(state),
-        "places": max(0, min(MAX_OPEN_TASKS - len(contracts), MAX_TASKS_OF_REQUESTER - own)),
+        "places": max(0, min(MAX_OPEN_TASKS - len(tasks), MAX_TASKS_OF_REQUESTER - own)),
         "validators": len(current_validators(state)),
         "sites": sites,
         "candidates": [{"account": account_text(key), "samples": count} for key, count in sorted(samples.items())],

@@ -96,7 +96,7 @@ def _progress(node: Node, task: Task, phase: str) -> TaskProgress:
         "size_bytes": 0,
         "received_bytes": 0,
         "sent_bytes": 0,
-        "jobs": _jobs(node.trainer.running_jobs(), task),
+        "jobs": _jobs(node.workers.running_jobs(), task),
     }
 
 

@@ -78,7 +78,7 @@ class PublicMethods(RpcMethods):
         return self._public_summary()
 
     def _public_summary(self) -> chain_types.Status:
-        approval = "automatic" if self._node.participant.context().is_automatic else "manual"
+        approval = "automatic" if self._node.duty_runner.context().is_automatic else "manual"
         status = self.summary(
             {"privacy": None, "separate_budgets": {}, "approval": approval, "pending_tasks": [], "privacy_fault": ""}
         )

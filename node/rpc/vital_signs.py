@@ -64,7 +64,7 @@ def vital_signs(node: "Node", disk_use: Mapping[str, Mapping[str, int]]) -> Iter
     parts = {name: used["bytes"] for name, used in disk_use.items()}
     yield _labelled("home_bytes", "Disk usage of each part of the home", "part", parts)
     failures = GaugeMetricFamily("bflnode_duty_failures", "Consecutive failures of a duty", labels=["duty", "task"])
-    for failure in node.participant.failures.all():
+    for failure in node.duty_runner.failures.all():
         failures.add_metric([failure.duty, (failure.task or b"").hex()], failure.count)
     yield failures
 

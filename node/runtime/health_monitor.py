@@ -116,7 +116,7 @@ _EFFECTS_OF_EXCLUSION = frozenset({Cause.NO_PEERS, *HALTS})
 class MonitoredNode(Protocol):
     """The parts of a node that the health monitor reads."""
 
-    agreement: ConsensusDriver
+    consensus: ConsensusDriver
     applicant: Applicant
     blobs: BlobStore
     chain: Chain
@@ -127,11 +127,11 @@ class MonitoredNode(Protocol):
     key: AccountKey
     key_watch: KeyWatch
     network: Network
-    participant: DutyRunner
+    duty_runner: DutyRunner
     peers: Peers
     pruner: Pruner
     started_ms: int
-    synchroniser: BlockSync
+    block_sync: BlockSync
     unjailer: Unjailer
 
     def awaited_sites(self) -> set[AccountId]:
@@ -187,7 +187,7 @@ class HealthMonitor:
 
     def _data_holds(self) -> list[Finding]:
         try:
-            texts = release_holds(self._node.participant.gate.store)
+            texts = release_holds(self._node.duty_runner.gate.store)
         except (DatasetError, HomeError, StorageError) as error:
             texts = [str(error)]
         return [Finding(Cause.DATA_HOLD, "this node", *text.partition(": ")[::2]) for text in texts]
@@ -214,7 +214,7 @@ class HealthMonitor:
         yield from self._account_findings()
         yield from self._handler_findings()
         yield from self._code_findings()
-        if node.synchroniser.is_far_behind or self._is_shut_out():
+        if node.block_sync.is_far_behind or self._is_shut_out():
             return
         if (ahead_ms := chain.tip_time_ms - now_ms()) > CLOCK_DRIFT_MS:
             yield Rated(future_block(ahead_ms))
@@ -223,12 +223,12 @@ class HealthMonitor:
         yield from (Rated(single_relay(relay.hex()[:12])) for relay in self.presence.critical_relays())
         yield from map(Rated, blocked_routes(state, self.presence.topology, account))
         yield from jail_findings(genesis, state, account, node.unjailer.obstacle)
-        for failure in node.participant.failures.all():
+        for failure in node.duty_runner.failures.all():
             yield failure_finding(state, failure, is_owner=is_owner)
         if self._task_findings[0] != chain.height:
             found = task_findings(genesis, state, account, started_ms=node.started_ms, time_ms=chain.tip_time_ms)
             self._task_findings = chain.height, tuple(found)
-        tasks, store = recent_tasks(state) if is_owner else (), node.participant.gate.store
+        tasks, store = recent_tasks(state) if is_owner else (), node.duty_runner.gate.store
         stored = ((label_warning(node.home, task.id), task) for task in tasks)
         current = [(labels, task) for labels, task in stored if labels is not None and labels.is_current(store)]
         yield from with_label_findings(self._task_findings[1], current, now_ms(), store)
@@ -241,13 +241,13 @@ class HealthMonitor:
         for task in tasks:
             private = owner_findings(state, task, account, store, since_ms=chain.tip_time_ms - REPORTED_MS)
             yield from map(Rated, private)
-            for warning in node.participant.recipe_warnings(task.id):
+            for warning in node.duty_runner.recipe_warnings(task.id):
                 remedy = "correct the recipe, or tell its author; other members cannot see this warning"
                 yield Rated(Finding(Cause.RECIPE, "the recipe's author", f"{task_label(task)}: {warning}", remedy))
 
     def _account_findings(self) -> Iterator[Rated]:
         node, chain = self._node, self._node.chain
-        has_credential = node.participant.credential is not None
+        has_credential = node.duty_runner.credential is not None
         return account_findings(
             chain.genesis,
             chain.tree,
@@ -288,7 +288,7 @@ class HealthMonitor:
     def _present(self) -> set[AccountId]:
         """The accounts whose nodes are known to run. Only validators connect to all sites, so other nodes ask them."""
         node = self._node
-        present = {node.key.account, *node.peers.accounts().values(), *node.agreement.relayed_validators}
+        present = {node.key.account, *node.peers.accounts().values(), *node.consensus.relayed_validators}
         if node.follower.sources:
             present |= node.awaited_sites() - node.follower.absent_sites
         return present
@@ -323,7 +323,7 @@ class HealthMonitor:
                 if not self._is_shut_out():
                     self._tell(() if self._node.applicant.obstacle else diagnose(facts))
                 screening.follow(self._node.chain.tree, self._node.key.account)
-                if not node.participant.personaliser.is_behind():  # a round's line has the personalised model's score
+                if not node.duty_runner.personaliser.is_behind():  # a round's line has the personalised model's score
                     rounds.follow(self._node.chain.tree)
                 if self._is_time_to_ask(facts):
                     validators = current_validators(self._node.chain.tree)
@@ -344,7 +344,7 @@ class HealthMonitor:
 
     def _may_clocks_differ(self, facts: HealthSnapshot) -> bool:
         """Whether something hints at a clock that is off, or one was that may have been corrected."""
-        offsets = (*self._node.agreement.clock_distances_ms.values(), *self._clocks_ms.values())
+        offsets = (*self._node.consensus.clock_distances_ms.values(), *self._clocks_ms.values())
         if self._node.follower.is_following:  # it sees no proposals, only greetings and the last block's date
             heartbeat_ms = self._node.chain.genesis.parameters.heartbeat_ms
             greeted = (peer.clock_offset_ms for peer in self._node.peers.all())
@@ -379,18 +379,18 @@ class HealthMonitor:
     @property
     def clock_offset_ms(self) -> int:
         """How far this machine's clock is ahead of the middle one of the other validators', as last known."""
-        agreement, peers = self._node.agreement, self._node.peers.all()
+        consensus, peers = self._node.consensus, self._node.peers.all()
         greeted = {peer.account: peer.clock_offset_ms for peer in peers}
-        others = greeted | self._clocks_ms | agreement.clock_distances_ms
+        others = greeted | self._clocks_ms | consensus.clock_distances_ms
         known = [others[account] for account in others if account in current_validators(self._node.chain.tree)]
         return -median_low(known) if known else 0
 
     def facts(self) -> HealthSnapshot:
         """What is known of the node and of the others now."""
         node, now_s, time_ms = self._node, trio.current_time(), now_ms()
-        agreement, account = node.agreement, node.key.account
+        consensus, account = node.consensus, node.key.account
         parameters = node.chain.genesis.parameters
-        if agreement.silence is None:
+        if consensus.silence is None:
             self._silent_s = None
         elif self._silent_s is None:
             self._silent_s = now_s
@@ -401,16 +401,16 @@ class HealthMonitor:
             tolerance_ms=parameters.clock_tolerance_ms,
             late_s=self._late_s(now_s),
             patience_s=patience_s(parameters),
-            round=max(agreement.machine.round, node.follower.consensus_report[0]),
+            round=max(consensus.machine.round, node.follower.consensus_report[0]),
             stake=current_validators(node.chain.tree).stake_of(account),
             others=self._others(now_s),
-            silence=agreement.silence,
+            silence=consensus.silence,
             silent_s=0.0 if self._silent_s is None else now_s - self._silent_s,
             signer=node.key_watch.problem,
             peers=len(node.peers.all()),
             bans=tuple(ban.target for ban in node.network.banned()),
-            is_syncing=node.synchroniser.is_syncing,
-            missing_blocks=node.synchroniser.problem,
+            is_syncing=node.block_sync.is_syncing,
+            missing_blocks=node.block_sync.problem,
             shortage=node.blobs.shortage,
             free_bytes=free_bytes(node.home.root),
             is_testnet=node.chain.genesis.name.partition("-")[0] == "testnet",
@@ -419,7 +419,7 @@ class HealthMonitor:
     def _late_s(self, now_s: float) -> float:
         """How long the next block has been due: agreement sleeps until one is."""
         height = self._node.chain.height
-        if not self._node.agreement.machine.is_awake:
+        if not self._node.consensus.machine.is_awake:
             self._due_s = None
         elif self._due_s is None or self._due_s[0] != height:
             self._due_s = (height, now_s)
@@ -427,7 +427,7 @@ class HealthMonitor:
 
     def _last_seen_s(self, account: AccountId, now_s: float) -> float | None:
         """The later of a validator's last consensus message and its last sighting."""
-        heard_s = self._node.agreement.heard_s.get(account)
+        heard_s = self._node.consensus.heard_s.get(account)
         if (sighting := self.presence.sightings.get(account_text(account))) is None:
             return heard_s
         seen_s = now_s - max(0, now_ms() - sighting.time_ms) / 1000
@@ -435,13 +435,13 @@ class HealthMonitor:
 
     def _others(self, now_s: float) -> tuple[Voter, ...]:
         """The other validators."""
-        node, agreement = self._node, self._node.agreement
+        node, consensus = self._node, self._node.consensus
         validators = current_validators(node.chain.tree)
         speakers = {peer.account: peer for peer in node.peers.all()}
         self._seen = {account for account in (*self._seen, *speakers) if account in validators}
         is_following = node.follower.is_following
         reported = node.follower.consensus_report[1] if is_following else frozenset()
-        voices, relayed = agreement.machine.voices | reported, agreement.relayed_validators
+        voices, relayed = consensus.machine.voices | reported, consensus.relayed_validators
         unreachable = self.presence.missing_quorum()
         found = []
         for validator in validators.validators:

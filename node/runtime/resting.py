@@ -22,14 +22,14 @@ async def rest_between_tasks(
     chain: Chain, pool: WorkerPool, background: WorkerHandle | None, has_no_work: Callable[[], bool]
 ) -> None:
     """Run until cancelled. `has_no_work` tells that no task is open and no work is pending."""
-    trainers: list[WorkerPool | WorkerHandle] = [pool] if background is None else [pool, background]
+    workers: list[WorkerPool | WorkerHandle] = [pool] if background is None else [pool, background]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_warm_up_again, chain, pool)
         while True:
             await trio.sleep(REST_S / 10)
-            for trainer in trainers:
-                if trainer.status().process_id is not None and has_no_work():
-                    await trainer.stop_if_idle(REST_S)
+            for worker in workers:
+                if worker.status().process_id is not None and has_no_work():
+                    await worker.stop_if_idle(REST_S)
 
 
 async def _warm_up_again(chain: Chain, pool: WorkerPool) -> None:

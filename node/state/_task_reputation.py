@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.history import NotedTask, found_worths, noted_tasks, steps
+from bflnode.consensus.economy.history import NotedTask, noted_tasks, steps, stored_shapley_values
 from bflnode.consensus.economy.reputation import BAR, NEW, POINT, advanced, earned, present_entry, settled_rounds
 from bflnode.consensus.economy.scheduling import ENDED, requester_of
 from bflnode.consensus.store.archive import registrations
@@ -42,8 +42,8 @@ def neutral_reason(state: StateReader, task: Task, account: AccountId) -> str:
         return f"took part in {included} of {rounds} rounds, fewer than half"
     if included <= sum(one.unchanged for one in entries):
         return "sent only unchanged models"
-    worths = found_worths(state, task.id) or {}
-    return f"had no positive Shapley value ({sum(worths.get(key, 0) for key in keys) / 1e6:.4f})"
+    shapley_values = stored_shapley_values(state, task.id) or {}
+    return f"had no positive Shapley value ({sum(shapley_values.get(key, 0) for key in keys) / 1e6:.4f})"
 
 
 def entries_during(state: StateReader, task: Task, accounts: list[AccountId]) -> Mapping[AccountId, ReputationEntry]:

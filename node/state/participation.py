@@ -64,8 +64,8 @@ def registration_refusal(state: StateReader, task: Task, account: AccountId) -> 
     participant = PARTICIPANTS.get(state, participant_key(task.id, account))
     if participant is not None and not participant.is_leaving:
         return ""
-    is_contract = task.terms is not None
-    bar = bar_of(account, present_entry(state, task.requester, account)) if is_contract else None
+    has_terms = task.terms is not None
+    bar = bar_of(account, present_entry(state, task.requester, account)) if has_terms else None
     reasons = (
         (is_removed(state, account), "a decision has removed this account or replaced its key: see `bflnode health`"),
         (is_left_out(state, task.terms, account), NOT_NAMED),
@@ -75,7 +75,7 @@ def registration_refusal(state: StateReader, task: Task, account: AccountId) -> 
             "the requester for a new task",
         ),
         (
-            is_contract and has_broken_too_often(participant),
+            has_terms and has_broken_too_often(participant),
             "it has expelled this node for updates that it committed to and did not deliver, or that were oversized: "
             "see `bflnode reward explain`, and run `bflnode doctor` before the next task",
         ),

@@ -38,8 +38,8 @@ class FinalBlocks:
         chain: Chain,
         network: Network,
         peers: Peers,
-        agreement: ConsensusDriver,
-        synchroniser: BlockSync,
+        consensus: ConsensusDriver,
+        block_sync: BlockSync,
         audience: Callable[[], Iterable[PeerId]] | None = None,
     ) -> None:
         self._audience = audience or peers.ids
@@ -47,8 +47,8 @@ class FinalBlocks:
         self._chain = chain
         self._network = network
         self._peers = peers
-        self._agreement = agreement
-        self._synchroniser = synchroniser
+        self._consensus = consensus
+        self._block_sync = block_sync
         self._told_s = float("-inf")
         self._last_gossiped = 0
         self._gossip, self._to_gossip = trio.open_memory_channel[bytes](MAX_FINALS)
@@ -76,7 +76,7 @@ class FinalBlocks:
         While this node is behind, now and then: nobody waits for blocks that others had long before.
         """
         now_s = trio.current_time()
-        if self._synchroniser.knows_of_more and now_s < self._told_s + TELL_PAUSE_S:
+        if self._block_sync.knows_of_more and now_s < self._told_s + TELL_PAUSE_S:
             return
         self._told_s = now_s
         status = ConsensusStatus(self._chain.height + 1, 0, Step.PROPOSE, ()).to_bytes()
@@ -96,11 +96,11 @@ class FinalBlocks:
             return False
         voters = current_validators(self._chain.tree) if is_next else previous_validators(self._chain.tree)
         check_commit(self._chain.genesis.chain_id, voters, final)
-        if is_next and not self._synchroniser.absence.may_follow(final):
+        if is_next and not self._block_sync.weak_subjectivity.may_follow(final):
             return False
         self._last_gossiped = final.block.height
         # Votes may have been quicker: what this node has by now, its peers may still lack.
-        return self._agreement.deliver(FinalBlockReceived(final, trio.Event())) if is_next else True
+        return self._consensus.deliver(FinalBlockReceived(final, trio.Event())) if is_next else True
 
 
 def check_commit(chain_id: ChainId, voters: ValidatorSet, final: FinalBlock) -> None:

@@ -123,7 +123,7 @@ class RelayingExchange(BlobExchange):
             peer
             for peer, account in accounts.items()
             if peer not in self._paused_until_s
-            and (self._has_account(account) or self._registry.worth_of(peer) is PeerPriority.RESERVED)
+            and (self._has_account(account) or self._registry.priority_of(peer) is PeerPriority.RESERVED)
         ]
         request = LocateRequest(blob, tuple(accounts.values())[:MAX_LISTED_ACCOUNTS]).to_bytes()
         for peer in random.sample(usable, min(REDUNDANCY, len(usable))):

@@ -382,7 +382,7 @@ class BlobExchange:
         def timeout_s(peer: PeerId) -> float:
             return HOLDER_TIMEOUT_S if peer == holder else REQUEST_TIMEOUT_S
 
-        outlets = TransferCallbacks(
+        callbacks = TransferCallbacks(
             lambda peer, index: self._request_chunk(peer, blob, index, timeout_s=timeout_s(peer)),
             self._network.punish,
             patience_s=REQUEST_TIMEOUT_S,
@@ -396,7 +396,7 @@ class BlobExchange:
             progress=wanted.progress,
             is_paused=partial(self.is_paused, blob),
         )
-        transfer = Transfer(download, peers, outlets)
+        transfer = Transfer(download, peers, callbacks)
         if swarm is not None:
             self._shared[blob] = _Shared(download, transfer, swarm.author)
         try:

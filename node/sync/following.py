@@ -88,8 +88,8 @@ class FollowerParts:
     chain: Chain
     network: Network
     peers: Peers
-    agreement: ConsensusDriver
-    synchroniser: BlockSync
+    consensus: ConsensusDriver
+    block_sync: BlockSync
     feed: BlockFeed
     relays: Relays
     awaited_sites: Callable[[], Iterable[AccountId]]
@@ -168,7 +168,7 @@ class Follower:
         if has_honest and len(connected) >= min(SOURCES, len(validators)):
             return False
         others = [peer for peer, account in accounts.items() if account not in validators]
-        return sum(self._peers.worth_of(peer) >= PeerPriority.MEMBER for peer in others) < MAX_DETOURS
+        return sum(self._peers.priority_of(peer) >= PeerPriority.MEMBER for peer in others) < MAX_DETOURS
 
     def _validates(self) -> bool:
         return self._peers.own_account in current_validators(self._chain.tree)
@@ -199,7 +199,7 @@ class Follower:
                 copies[sender] = pushed.final
             self._arrived.set()
         if pushed.height not in self._pushed or self._chain.height + 1 not in self._pushed:
-            self._parts.synchroniser.notice(sender, pushed.height)
+            self._parts.block_sync.notice(sender, pushed.height)
 
     async def run(self) -> None:
         """Follow until cancelled."""
@@ -233,13 +233,13 @@ class Follower:
                 self._peers.note_height(other, height)
 
     async def _append(self, sender: PeerId, height: int, encoded: bytes) -> None:
-        synchroniser = self._parts.synchroniser
+        synchroniser = self._parts.block_sync
         try:
             final = FinalBlock.from_bytes(encoded, max_bytes=MAX_FINAL_BLOCK_BYTES)
             if final.block.height != height:
                 raise Rejection(Reason.WRONG_HEIGHT, height=final.block.height, expected=height)
-            if synchroniser.absence.may_follow(final):
-                await self._parts.agreement.adopt(final, is_fresh=True)
+            if synchroniser.weak_subjectivity.may_follow(final):
+                await self._parts.consensus.adopt(final, is_fresh=True)
         except Rejection as rejection:
             self._parts.network.punish(sender, f"a final block: {rejection}")
             self._sources.fail(sender, trio.current_time())
@@ -261,14 +261,14 @@ class Follower:
         self._missing = missing
         self._links = {peer: self._links.get(peer) or _Link() for peer in accounts}
         ranks = {
-            peer: 2 if accounts[peer] in validators else int(self._peers.worth_of(peer) >= PeerPriority.MEMBER)
+            peer: 2 if accounts[peer] in validators else int(self._peers.priority_of(peer) >= PeerPriority.MEMBER)
             for peer, link in self._links.items()
             if link.paused_until_s <= now_s
         }
         sources = self._sources.choose({} if is_validator else ranks, height, now_s)
         probed = None
         if missing or not is_validator:
-            is_due = self._parts.agreement.machine.is_awake and not is_validator
+            is_due = self._parts.consensus.machine.is_awake and not is_validator
             probed = self._sources.probe(ranks, height, now_s, is_block_due=is_due)
         wants_votes = not self.is_following
         for peer in ranks:
@@ -291,7 +291,7 @@ class Follower:
         if terms.wants_blocks and link.terms != terms:
             self._sources.delivered(peer, max(height, response.height))
         link.terms = terms
-        self._parts.synchroniser.notice(peer, response.height)
+        self._parts.block_sync.notice(peer, response.height)
         if self._peers.accounts().get(peer) in current_validators(self._chain.tree).accounts:
             if is_probe:
                 self._absent.append(sites.intersection(accounts).difference(response.connected))

@@ -281,7 +281,7 @@ class _Search:
         await trio.sleep(GATHER_S)
         while True:
             offers = await self._gather()
-            for candidate in ranked(offers, self.peers.worth_of):
+            for candidate in ranked(offers, self.peers.priority_of):
                 found = await self._try(candidate)
                 if found is not None:
                     return found
@@ -448,19 +448,19 @@ class _Search:
 _OfferKey = tuple[int, BlockId, tuple[BlobId, ...], int]
 
 
-def ranked(offers: Iterable[tuple[PeerId, Snapshot]], worth_of: Callable[[PeerId], PeerPriority]) -> list[Candidate]:
+def ranked(offers: Iterable[tuple[PeerId, Snapshot]], priority_of: Callable[[PeerId], PeerPriority]) -> list[Candidate]:
     """What is offered, best first: by peers that the operator named, lest strangers' offers without end be tried first.
 
     Then the latest block, and of several states of one block that with most holders.
     """
     candidates: dict[_OfferKey, dict[PeerId, Snapshot]] = {}
-    for peer, snapshot in sorted(offers, key=lambda offer: -worth_of(offer[0])):
+    for peer, snapshot in sorted(offers, key=lambda offer: -priority_of(offer[0])):
         key = (snapshot.height, snapshot.header.id, snapshot.parts, snapshot.entries)
         candidates.setdefault(key, {})[peer] = snapshot
 
     def rank(entry: tuple[_OfferKey, dict[PeerId, Snapshot]]) -> tuple[int, int, int]:
         (height, *_), holders = entry
-        return -max(map(worth_of, holders)), -height, -len(holders)
+        return -max(map(priority_of, holders)), -height, -len(holders)
 
     return [Candidate(holders) for _, holders in sorted(candidates.items(), key=rank)]
 

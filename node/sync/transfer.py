@@ -112,12 +112,12 @@ class _Source:
 class Transfer:
     """Fetches what is missing of one download."""
 
-    def __init__(self, download: Download, peers: Iterable[PeerId], outlets: TransferCallbacks) -> None:
+    def __init__(self, download: Download, peers: Iterable[PeerId], callbacks: TransferCallbacks) -> None:
         self._download = download
-        self._swarm = outlets.swarm
+        self._swarm = callbacks.swarm
         self._partners = self._swarm.partners if self._swarm else {}
         self._author = self._swarm.author if self._swarm else None
-        self._outlets = outlets
+        self._callbacks = callbacks
         self._peers = list(peers)
         self._waiting = [peer for peer in self._peers if self._needs_slot(peer)]
         self._active: set[PeerId] = set()
@@ -136,7 +136,7 @@ class Transfer:
         """The announcement for this download's partners."""
         count = len(self._download.manifest.chunks)
         held = set(range(count)).difference(self._unclaimed, self._claims)
-        requested = {index for index, claim in self._claims.items() if self._outlets.holder in claim.peers}
+        requested = {index for index, claim in self._claims.items() if self._callbacks.holder in claim.peers}
         return Holdings(bitmap(held, count), bitmap(requested, count))
 
     async def run(self) -> bool:
@@ -172,7 +172,7 @@ class Transfer:
 
     def _needs_slot(self, peer: PeerId) -> bool:
         """Whether a peer is asked without having announced its chunks."""
-        return peer == self._outlets.holder or peer not in self._partners
+        return peer == self._callbacks.holder or peer not in self._partners
 
     def _add_slot(self, nursery: trio.Nursery) -> None:
         self._slots += 1
@@ -199,12 +199,12 @@ class Transfer:
 
     async def _hedge(self, nursery: trio.Nursery) -> None:
         """While the download is slow, ask the other peers too: they may have got the blob since they were asked."""
-        outlets = self._outlets
+        callbacks = self._callbacks
         while True:
             missing = len(self._unclaimed) + len(self._claims)
-            await trio.sleep(outlets.patience_s)
+            await trio.sleep(callbacks.patience_s)
             arrived = missing - len(self._unclaimed) - len(self._claims)
-            if arrived * outlets.slowest_chunk_s >= outlets.patience_s:
+            if arrived * callbacks.slowest_chunk_s >= callbacks.patience_s:
                 continue
             if arrived:  # silent peers are asked only once, so that the transfer ends
                 taken = {*self._waiting, *self._active, *self._barred}
@@ -232,7 +232,7 @@ class Transfer:
 
     async def _drain_partners(self) -> None:
         """Continue briefly with the partners alone: the author may have left after uploading its one copy."""
-        with trio.move_on_after(self._outlets.patience_s):
+        with trio.move_on_after(self._callbacks.patience_s):
             while self._swarm is not None and self._partners and not self._is_over:
                 is_informed = trio.current_time() > self._arrived_s + 2 * IDLE_POLL_S
                 if is_informed and not self._swarm.offers_any([*self._unclaimed, *self._claims]):
@@ -241,7 +241,7 @@ class Transfer:
 
     @property
     def _is_author_fast(self) -> bool:
-        window = self._outlets.window
+        window = self._callbacks.window
         return self._author is not None and window is not None and window(self._author).is_wide
 
     def _reorder(self) -> None:
@@ -252,14 +252,14 @@ class Transfer:
     async def _dispatch(self, source: _Source, nursery: trio.Nursery) -> None:
         """Request chunks from a peer as its window allows, until all is there or the peer is dropped."""
         while not (self._is_complete or source.is_dropped):
-            has_blob = source.chunks > 0 or source.id == self._outlets.holder
+            has_blob = source.chunks > 0 or source.id == self._callbacks.holder
             trial_chunks = CHUNKS_IN_FLIGHT if self._swarm is None else 1
             awaits_trial = not has_blob and source.requests >= trial_chunks
-            if self._next_chunk(source) is None or awaits_trial or self._outlets.is_paused():
+            if self._next_chunk(source) is None or awaits_trial or self._callbacks.is_paused():
                 await self._wait()
                 continue
-            window = self._outlets.window(source.id) if self._outlets.window else source.window
-            uses_ranges = has_blob and self._outlets.request_range is not None
+            window = self._callbacks.window(source.id) if self._callbacks.window else source.window
+            uses_ranges = has_blob and self._callbacks.request_range is not None
             chunks = max(1, len(self._unclaimed)) if uses_ranges else 1
             permit = await window.acquire(chunks, bulk_window=self._bulk_window)
             if claimed := self._claim(source, permit.chunks):
@@ -275,10 +275,10 @@ class Transfer:
         """Fetch consecutive chunks, and release their place in the window."""
         data = b""
         try:
-            if len(claimed) > 1 and self._outlets.request_range is not None:
-                data = await self._outlets.request_range(source.id, claimed.start, len(claimed))
+            if len(claimed) > 1 and self._callbacks.request_range is not None:
+                data = await self._callbacks.request_range(source.id, claimed.start, len(claimed))
             else:
-                data = await self._outlets.request(source.id, claimed.start)
+                data = await self._callbacks.request(source.id, claimed.start)
             if self._swarm is not None:
                 self._swarm.note_response(source.id, trio.current_time() - permit.granted_s)
             chunks = chunks_in(data)
@@ -290,7 +290,7 @@ class Transfer:
             _log.debug("chunk %d could not be fetched from %s: %s", claimed.start, source.id, error)
             source.is_dropped = True
         except Rejection as rejection:
-            self._outlets.punish(source.id, f"blob {self._download.blob.hex()[:12]}: {rejection}")
+            self._callbacks.punish(source.id, f"blob {self._download.blob.hex()[:12]}: {rejection}")
             self._barred.add(source.id)
             source.is_dropped = True
         except StorageError as error:
@@ -310,10 +310,10 @@ class Transfer:
         partner = self._partners.get(source.id)
         if self._swarm is None or partner is None:
             return everything
-        if source.id != self._outlets.holder:
+        if source.id != self._callbacks.holder:
             return partner.held if self._swarm.may_forward(partner) else ()
         # A relay would fetch any other chunk from the author a second time.
-        is_stalled = trio.current_time() >= self._arrived_s + self._outlets.patience_s
+        is_stalled = trio.current_time() >= self._arrived_s + self._callbacks.patience_s
         return everything if is_stalled or (partner.was_polled and not partner.is_sharing) else partner.held
 
     def _holds_back(self, source: _Source, index: int) -> bool:
@@ -378,17 +378,17 @@ class Transfer:
             StorageError: the disk is at fault.
         """
         self._download.write_chunk(index, data)
-        if self._claims.pop(index, None) and self._outlets.progress is not None:
-            self._outlets.progress.add(len(data))
+        if self._claims.pop(index, None) and self._callbacks.progress is not None:
+            self._callbacks.progress.add(len(data))
         if self._download.is_superseded:
             self._claims.clear()
             self._unclaimed.clear()
         source.chunks += 1
         self._arrived_s = self._heard_s[source.id] = trio.current_time()
         self._tell()
-        allowed_s = self._outlets.patience_s + source.chunks * self._outlets.slowest_chunk_s
+        allowed_s = self._callbacks.patience_s + source.chunks * self._callbacks.slowest_chunk_s
         is_in_the_way = self._waiting and self._slots >= MAX_SOURCES and source.id in self._active
-        if is_in_the_way and source.id != self._outlets.holder and trio.current_time() > source.started_s + allowed_s:
+        if is_in_the_way and source.id != self._callbacks.holder and trio.current_time() > source.started_s + allowed_s:
             _log.info("%s is too slow: trying the next peer", source.id)
             self._barred.add(source.id)
             source.is_dropped = True

@@ -11,9 +11,9 @@ from bflnode.consensus.chain.task import Exclusion, SettledClient, SettledRound
 from bflnode.consensus.chain.terms import Pay
 from bflnode.consensus.codec.types import AccountId, Amount
 from bflnode.consensus.economy.division import pay_of
-from bflnode.consensus.economy.history import found_worths
+from bflnode.consensus.economy.history import stored_shapley_values
 from bflnode.consensus.store.tables import TASKS, all_tasks
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS
 from bflnode.consensus.store.tree import StateReader
 
 LEFT_OUT = {
@@ -71,10 +71,10 @@ def earnings_of(state: StateReader, settled: Sequence[SettledRound], account: Ac
         if record.aggregation is not None and record.aggregation.aggregator == account
     ]
     valued = [valuation.centre_income for _, valuation in VALUATIONS.scan(state) if valuation.centres[:1] == (account,)]
-    worths = (WORTH.get(state, task.id + account) for task in all_tasks(state))
-    worth = sum(found.amount for found in worths if found is not None)
+    shapley_values = (SHAPLEY_VALUES.get(state, task.id + account) for task in all_tasks(state))
+    worth = sum(found.amount for found in shapley_values if found is not None)
     texts = (
-        _worth_text(state, worth),
+        _contribution_text(state, worth),
         _reputation_text(state, settled, paid),
         _clusters_text(state, paid),
         _missed_text(len(settled), len(paid), own),
@@ -90,12 +90,12 @@ def earnings_of(state: StateReader, settled: Sequence[SettledRound], account: Ac
     )
 
 
-def _worth_text(state: StateReader, worth: Amount) -> str:
+def _contribution_text(state: StateReader, worth: Amount) -> str:
     """The part of everything that was paid for worth; where that wasn't known learning rounds have decided."""
     ended = [valuation for _, valuation in VALUATIONS.scan(state) if valuation.pot]
     if not ended:
         return ""
-    by = "contribution" if any(found_worths(state, valuation.task) for valuation in ended) else "participation"
+    by = "contribution" if any(stored_shapley_values(state, valuation.task) for valuation in ended) else "participation"
     return f"{by} {_percent(worth, sum(valuation.pot for valuation in ended))}"
 
 

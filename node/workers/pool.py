@@ -76,13 +76,13 @@ _LANES: dict[type, Lane] = {
 class _Member:
     """A trainer, its job, and the time at which it last became busy or idle."""
 
-    trainer: WorkerHandle
+    worker: WorkerHandle
     job: Job | None = None
     since_s: float = -math.inf
 
     @property
     def has_process(self) -> bool:
-        return self.trainer.status().process_id is not None
+        return self.worker.status().process_id is not None
 
 
 @dataclass(slots=True)
@@ -130,21 +130,21 @@ class WorkerPool(JobRunner):
         busy = [member for member in self._members if member.job is not None]
         idle = next((member for member in self._members if member.has_process), self._members[0])
         shown = min(busy, key=lambda member: member.since_s, default=idle)
-        return replace(shown.trainer.status(), waiting=self._jobs - len(busy))
+        return replace(shown.worker.status(), waiting=self._jobs - len(busy))
 
     def running_jobs(self) -> list[WorkerStatus]:
         """The status of each trainer that has a job."""
-        return [status for member in self._members if (status := member.trainer.status()).job]
+        return [status for member in self._members if (status := member.worker.status()).job]
 
     async def stop(self) -> None:
         """End all processes; the next job starts another."""
         for member in self._members:
-            await member.trainer.stop()
+            await member.worker.stop()
 
     async def stop_recipes(self, is_over: Callable[[bytes], bool]) -> None:
         """Tell all workers: a task's jobs may have run in several."""
         for member in self._members:
-            await member.trainer.stop_recipes(is_over)
+            await member.worker.stop_recipes(is_over)
 
     async def stop_idle_workers(self) -> None:
         """Stop unused processes other than the first, until cancelled."""
@@ -152,20 +152,20 @@ class WorkerPool(JobRunner):
             await trio.sleep(IDLE_S / 10)
             for member in [member for member in self._members if member.has_process][1:]:
                 if member.job is None and trio.current_time() >= member.since_s + IDLE_S:
-                    await member.trainer.stop()
+                    await member.worker.stop()
 
     async def stop_if_idle(self, idle_s: float) -> None:
         """End every process that has had no job for this long, including the first."""
         self.needs_warm_up = True
         for member in self._members:
-            await member.trainer.stop_if_idle(idle_s)
+            await member.worker.stop_if_idle(idle_s)
 
     def _preferred_member(self, job: Job) -> _Member | None:
         """The worker that needs no new recipe process for a job on the site's data."""
         if _LANES.get(type(job)) is not Lane.TRAINING or getattr(job, "recipe", None) is None:
             return None
         task = _task_of(job)
-        trained = (one for one in self._members if (last := one.trainer.last_training) and _task_of(last) == task)
+        trained = (one for one in self._members if (last := one.worker.last_training) and _task_of(last) == task)
         return min(trained, key=lambda member: member.job is not None, default=None)
 
     def _weights_of(self, job: Job) -> _FrozenWeights:
@@ -186,7 +186,7 @@ class WorkerPool(JobRunner):
                 member.job, member.since_s = job, trio.current_time()
                 try:
                     if weights is None:
-                        return await member.trainer.run(job, on_progress)
+                        return await member.worker.run(job, on_progress)
                     return await self._run_as_holder(member, weights, job, on_progress)
                 finally:
                     member.job, member.since_s = None, trio.current_time()
@@ -210,10 +210,10 @@ class WorkerPool(JobRunner):
         """Run a job with frozen weights, and end any other process that has them as soon as it is idle."""
         previous, weights.holder = weights.holder, member
         if previous is not None and previous is not member:
-            await previous.trainer.stop_recipes(lambda task: task == _task_of(job))
-        result = await member.trainer.run(job, on_progress)
+            await previous.worker.stop_recipes(lambda task: task == _task_of(job))
+        result = await member.worker.run(job, on_progress)
         if weights.holder is not member:
-            await member.trainer.stop_recipes(lambda task: task == _task_of(job))
+            await member.worker.stop_recipes(lambda task: task == _task_of(job))
         return result
 
     async def _idle_member(self) -> _Member:

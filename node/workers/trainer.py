@@ -457,9 +457,9 @@ def make_worker(
     listening = stack.enter_context(trio.socket.from_stdlib_socket(bound))
     bound.bind(os.fspath(socket_path))
     bound.listen(4)
-    trainer = WorkerHandle(trio.SocketListener(listening), socket_path, run_directory / "trainer.log", start, gpus)
-    stack.push_async_callback(trainer.stop)
-    return trainer
+    worker = WorkerHandle(trio.SocketListener(listening), socket_path, run_directory / "trainer.log", start, gpus)
+    stack.push_async_callback(worker.stop)
+    return worker
 
 
 @contextmanager

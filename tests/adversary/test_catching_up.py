@@ -35,7 +35,7 @@ async def tellers(stack: AsyncExitStack, node: object, answer: object, heights: 
         teller = await stack.enter_async_context(stranger_of(node, seed=150 + number))  # type: ignore[arg-type]
         assert isinstance(teller, Teller)
         teller.answer = answer  # type: ignore[assignment]
-        node.synchroniser.notice(teller.network.peer_id, heights)  # type: ignore[attr-defined]
+        node.block_sync.notice(teller.network.peer_id, heights)  # type: ignore[attr-defined]
         made.append(teller)
     return made
 

@@ -132,9 +132,9 @@ async def test_false_votes_in_a_validators_name_cost_some_checks_and_then_the_co
             )
         await eventually(lambda: node.network.statistics()["messages_in"].get(VOTES) == 200)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(node.agreement.run)
+            nursery.start_soon(node.consensus.run)
             await eventually(lambda: stranger.network.peers() == ())
-            await eventually(lambda: node.agreement._receive.statistics().current_buffer_used == 0)
+            await eventually(lambda: node.consensus._receive.statistics().current_buffer_used == 0)
             nursery.cancel_scope.cancel()
         assert len(checked) == BAN_SCORE // VIOLATION_COST + 1
         assert stranger.network.peer_id in node.network.statistics()["banned"]
@@ -362,12 +362,12 @@ async def test_a_node_that_catches_up_cannot_be_made_to_pass_on_what_others_ban_
         final, topic = final_block(node), transactions_topic(node.chain.genesis.chain_id)
         stranger.silent_on.add(BLOCKS)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(node.synchroniser.run)
+            nursery.start_soon(node.block_sync.run)
             stranger.push(STATUS, ConsensusStatus(1000, 0, Step.PROPOSE, ()).to_bytes())
-            await eventually(lambda: node.synchroniser.is_syncing)
+            await eventually(lambda: node.block_sync.is_syncing)
             assert node.on_gossip(topic, STRANGER, Batch((transfer(node, 2),)).to_bytes()) is True
-            nursery.start_soon(node.agreement.run)
-            await node.agreement.adopt(final)
+            nursery.start_soon(node.consensus.run)
+            await node.consensus.adopt(final)
             assert node.on_gossip(topic, STRANGER, Batch((transfer(node, 3),)).to_bytes()) is False
             nursery.cancel_scope.cancel()
         assert len(node.mempool) == 2
@@ -388,8 +388,8 @@ async def test_two_heights_are_passed_on_once_each_however_often_they_come_in_tu
     async with opened(network.homes[:1], **ALONE) as [node]:
         tip, topic = final_block(node), blocks_topic(node.chain.genesis.chain_id)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(node.agreement.run)
-            await node.agreement.adopt(tip)
+            nursery.start_soon(node.consensus.run)
+            await node.consensus.adopt(tip)
             nursery.cancel_scope.cancel()
         following = final_block(node)
         passed = [node.on_gossip(topic, STRANGER, final.to_bytes()) for final in (tip, following, tip, following)]

@@ -130,7 +130,7 @@ async def test_who_says_again_and_again_that_it_has_nothing_does_not_take_all_ti
         for number in range(1, validators // 2):
             vote = sign_vote(key_of(number), chain_id, VoteKind.PREVOTE, 1, 0, NIL)
             assert site.driver.deliver(MessageReceived(vote, STRANGERS[0]))
-        object.__setattr__(site.driver._outlets, "push", lambda _peer, *message: sent.append(message) or True)
+        object.__setattr__(site.driver._callbacks, "push", lambda _peer, *message: sent.append(message) or True)
         for _ in range(200):
             assert site.driver.deliver(StatusReceived(ConsensusStatus(1, 0, Step.PROPOSE, ()), STRANGERS[0]))
         await eventually(lambda: site.driver._receive.statistics().current_buffer_used == 0)

@@ -78,7 +78,7 @@ from bflnode.consensus.store.tables import (
     current_queue,
     current_round,
     current_validators,
-    is_contract,
+    has_terms,
     participant_key,
     round_of,
     settled_key,
@@ -413,7 +413,7 @@ class Harness:
     def model(self, actor: int, slot: Slot | None = None) -> BlobId:
         """The model that an actor trains in a learning round: the same in each attempt."""
         slot = slot or self.slot
-        contract = (slot.task,) if is_contract(self.tree, slot.task) else ()
+        contract = (slot.task,) if has_terms(self.tree, slot.task) else ()
         return blob("model", actor, slot.number, *contract)
 
     def commit(self, actor: int, model: BlobId | None = None, slot: Slot | None = None) -> Transaction:

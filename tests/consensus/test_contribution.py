@@ -61,7 +61,7 @@ def answered(played: Sequence[PairedRound]) -> bytes:
     return first + losses(coalitions(rounds, first)[len(first) // LOSS_BYTES :])
 
 
-def worth_of(*played: PairedRound) -> dict[AccountId, int]:
+def priority_of(*played: PairedRound) -> dict[AccountId, int]:
     return approximate_shapley_values([own.players for own in played], answered(played))
 
 
@@ -81,9 +81,9 @@ def paired_rounds(draw: st.DrawFn) -> PairedRound:
 @given(paired_rounds())
 def test_where_clients_interact_in_pairs_a_value_is_the_shapley_value(played: PairedRound) -> None:
     if played.gain((1 << len(played.players)) - 1) <= 0:
-        assert set(worth_of(played).values()) == {0}
+        assert set(priority_of(played).values()) == {0}
         return
-    found, true = worth_of(played), played.shapley_values()
+    found, true = priority_of(played), played.shapley_values()
     assert all(true[account] - 0.5 <= value <= true[account] for account, value in found.items())
     gain = played.gain((1 << len(played.players)) - 1)
     assert gain - len(found) / 2 <= sum(found.values()) <= gain
@@ -101,7 +101,7 @@ def test_who_changes_nothing_is_worth_exactly_nothing(played: list[PairedRound],
         ]
         return PairedRound(own.players, alone, pairs)
 
-    assert worth_of(*map(without, played)).get(people(6)[idle], 0) == 0
+    assert priority_of(*map(without, played)).get(people(6)[idle], 0) == 0
 
 
 @given(paired_rounds(), st.integers(-9_000, 9_000))
@@ -113,7 +113,7 @@ def test_clients_who_give_the_same_are_worth_the_same(played: PairedRound, with_
     ]
     pairs = [[*row, row[last]] for row in symmetric]
     pairs.append([*symmetric[last][:last], with_twin, 0])
-    found = worth_of(PairedRound(people(last + 2), [*played.alone, played.alone[last]], pairs))
+    found = priority_of(PairedRound(people(last + 2), [*played.alone, played.alone[last]], pairs))
     assert found[people(last + 2)[last]] == found[people(last + 2)[last + 1]]
 
 
@@ -142,19 +142,19 @@ def test_each_coalition_has_its_place() -> None:
 
 def test_a_round_counts_from_a_tenth_of_the_best_gain_on() -> None:
     first, second = people(2)
-    assert worth_of(plain(1_000, 0), plain(0, 100)) == {first: 1_000, second: 100}
-    assert worth_of(plain(1_000, 0), plain(0, 99)) == {first: 1_000, second: 0}
+    assert priority_of(plain(1_000, 0), plain(0, 100)) == {first: 1_000, second: 100}
+    assert priority_of(plain(1_000, 0), plain(0, 99)) == {first: 1_000, second: 0}
 
 
 def test_where_nothing_was_gained_nobody_is_worth_anything() -> None:
-    assert worth_of(plain(0, 0), plain(500, -600)) == dict.fromkeys(people(2), 0)
-    assert worth_of() == {}
+    assert priority_of(plain(0, 0), plain(500, -600)) == dict.fromkeys(people(2), 0)
+    assert priority_of() == {}
 
 
 def test_a_round_without_players_is_asked_for_nothing() -> None:
     empty = PairedRound((), (), ())
     first, second = people(2)
-    assert worth_of(empty, plain(1_000, 0), empty, plain(0, 500)) == {first: 1_000, second: 500}
+    assert priority_of(empty, plain(1_000, 0), empty, plain(0, 500)) == {first: 1_000, second: 500}
     assert coalitions([(), people(1)], b"") == (Coalition(1, 0), Coalition(1, 1))
     assert coalitions([()], b"") == ()
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.chain.terms import BFLN_TERMS, Pay, contract_faults
+from bflnode.consensus.chain.terms import BFLN_TERMS, Pay, terms_faults
 from bflnode.consensus.codec.types import BlobId
 from tests.consensus.setups import SPECIFICATION
 
@@ -13,7 +13,7 @@ NAMES = tuple(f"class {number}" for number in range(SPECIFICATION.classes))
 
 def faults(**changes: object) -> list[str]:
     """The fields that are wrong in a contract whose terms differ so from BFLN's."""
-    return [fault.field for fault in contract_faults(SPECIFICATION, replace(BFLN_TERMS, **changes))]  # type: ignore[arg-type]  # tests name fields of the terms
+    return [fault.field for fault in terms_faults(SPECIFICATION, replace(BFLN_TERMS, **changes))]  # type: ignore[arg-type]  # tests name fields of the terms
 
 
 def test_terms_of_bfln_fit_a_task_without_a_validation_set() -> None:

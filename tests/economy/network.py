@@ -13,7 +13,7 @@ from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.codec.types import TOKEN, AccountId
 from bflnode.consensus.rounds.duties import ValueModels
 from bflnode.consensus.store.tables import SETTLED, all_tasks
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.architectures import architecture
@@ -171,7 +171,7 @@ def _outcome(testnet: Testnet, witness: Home, cheats: tuple[str, ...]) -> Outcom
     valuation = VALUATIONS.get(state, task.id)
     centres = valuation.centres if valuation is not None and valuation.losses else ()
     excluded = Counter(client.account for settled in rounds for client in settled.clients if client.cluster < 0)
-    pool = {names[AccountId(key[len(task.id) :])]: worth.amount for key, worth in WORTH.scan(state, task.id)}
+    pool = {names[AccountId(key[len(task.id) :])]: worth.amount for key, worth in SHAPLEY_VALUES.scan(state, task.id)}
     return Outcome(
         incomes={name: Income(models[account] / TOKEN, offices[account] / TOKEN) for account, name in names.items()},
         cheats=cheats,
@@ -197,7 +197,7 @@ def _incomes(
             models[client.account] += client.gross - client.fee
         if settled.aggregation is not None:
             offices[settled.aggregation.aggregator] += settled.aggregator_income
-    for key, worth in WORTH.scan(state, task.id):
+    for key, worth in SHAPLEY_VALUES.scan(state, task.id):
         models[AccountId(key[len(task.id) :])] += worth.amount
     valuation = VALUATIONS.get(state, task.id)
     if valuation is not None and valuation.centre_income:

@@ -75,11 +75,11 @@ class Site:
         self.chain = Chain(stack.enter_context(store))
         self.wal = stack.enter_context(SignerWal(folder / f"wal{number}", self.key, genesis.chain_id))
         self.mempool = Mempool(
-            lambda transaction: self.chain.check(transaction, self.driver.moment.expected_ms),
+            lambda transaction: self.chain.check(transaction, self.driver.block_clock.expected_ms),
             lambda rejection: isinstance(rejection, Premature),
             trio.current_time,
         )
-        outlets = DriverCallbacks(
+        callbacks = DriverCallbacks(
             push=lambda peer, protocol, data: network.carry(self.id, peer, protocol, data),
             peers=lambda: {peer: site.key.account for peer, site in network.sites.items() if peer != self.id},
             punish=lambda peer, reason: self.punished.append(f"{peer}: {reason}"),
@@ -88,8 +88,8 @@ class Site:
             accuse=self.accused.append,
             now_ms=now_ms,
         )
-        self.driver = ConsensusDriver(self.chain, self.key.account, self.wal, self.mempool, outlets)
-        self.driver.gathering.end()  # nobody comes later
+        self.driver = ConsensusDriver(self.chain, self.key.account, self.wal, self.mempool, callbacks)
+        self.driver.quorum_wait.end()  # nobody comes later
 
     def submit(self, transaction: Transaction) -> None:
         assert self.mempool.add(transaction)

@@ -177,13 +177,13 @@ async def let_pass(nodes: Sequence[Node], monkeypatch: pytest.MonkeyPatch, condi
     """
     while not condition():
         height, clock = nodes[0].chain.height, node_clock.time.time_ns
-        due_in = [node.agreement.moment.work_in_ms(node.chain.next_deadline_ms()) for node in nodes]
+        due_in = [node.consensus.block_clock.work_in_ms(node.chain.next_deadline_ms()) for node in nodes]
         passed_ms = max(1, *due_in)
         later = SimpleNamespace(time_ns=lambda clock=clock, passed_ms=passed_ms: clock() + passed_ms * 10**6)
         monkeypatch.setattr(node_clock, "time", later)
         for node in nodes:
-            node.agreement.decided_s -= passed_ms / 1000
-            node.agreement.poke()
+            node.consensus.decided_s -= passed_ms / 1000
+            node.consensus.poke()
         await until(nodes[0], lambda height=height: nodes[0].chain.height > height or condition())  # type: ignore[misc]  # a default binds the loop's value
 
 

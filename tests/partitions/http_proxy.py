@@ -19,7 +19,7 @@ from bflnode.consensus.codec.blob import manifest_of
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings, load_configuration
 from bflnode.node.diagnosis.checks import CheckResult
-from bflnode.node.diagnosis.doctor import examine, patient_of
+from bflnode.node.diagnosis.doctor import examine, inspect_node
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.runtime.node import open_node
 from bflnode.storage.blob_store import BlobStore
@@ -35,7 +35,7 @@ MODEL = bytes(600_000)
 
 
 async def failures(site: Home, address: str) -> dict[str, str]:
-    checks = await examine(patient_of(site, None), [address])
+    checks = await examine(inspect_node(site, None), [address])
     assert PASSWORD not in repr(checks)
     return {
         check.name: check.text for check in checks if check.verdict is CheckResult.FAILED and check.subject == address

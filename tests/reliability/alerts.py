@@ -94,8 +94,8 @@ def assert_fires(folder, alert, scrapes):
 
 
 async def training_process(node):
-    await eventually(lambda: node.trainer.status().job == "TrainJob" and node.trainer.status().process_id)
-    return node.trainer.status().process_id
+    await eventually(lambda: node.workers.status().job == "TrainJob" and node.workers.status().process_id)
+    return node.workers.status().process_id
 
 
 async def training(folder, patch):
@@ -104,7 +104,7 @@ async def training(folder, patch):
         healthy, found = await get(node), {}
         for _ in range(2):
             os.kill(await training_process(node), signal.SIGKILL)
-            await eventually(lambda: node.trainer.status().job is None)
+            await eventually(lambda: node.workers.status().job is None)
         await eventually(node.watch.look)
         found["DutyFailing"] = healthy, await get(node)
         os.kill(await training_process(node), signal.SIGSTOP)
@@ -113,7 +113,7 @@ async def training(folder, patch):
         await let_pass([node], patch, lambda: all_tasks(node.chain.tree)[0].attempt == 3)
         await until(node, lambda: learning_round(node) is not None)
         await let_pass([node], patch, lambda: task_status(node) is TaskStatus.CANCELLED)
-        await eventually(lambda: node.trainer.status().job is None)
+        await eventually(lambda: node.workers.status().job is None)
         found["TaskCancelled"] = healthy, await get(node)
         for command in ("health", "doctor"):
             result = await by_command(node, command)
@@ -133,7 +133,7 @@ async def exclusion(folder, patch):
         def is_waited_for():
             current = learning_round(node)
             is_open = current and current.phase is Phase.COMMIT and any(one.committed for one in current.clients)
-            return is_open and node.participant.failures.all()
+            return is_open and node.duty_runner.failures.all()
 
         for _ in range(3):
             await eventually(is_waited_for)
@@ -175,7 +175,7 @@ async def consensus(folder, patch):
             healthy = await get(node)
             muted.append(node.network)
             async with node.chain.in_step:
-                await eventually(lambda: node.synchroniser.is_syncing)
+                await eventually(lambda: node.block_sync.is_syncing)
                 found["Syncing"] = await get(node)
             await until(node, lambda: validators_away(node.chain.tree), 2 * DEADLINE_S)
             found["FewValidators"] = found["NearJail"] = await get(node)
@@ -186,7 +186,7 @@ async def consensus(folder, patch):
                 chain = peer.chain
                 vote = sign_vote(offender.key, chain.genesis.chain_id, VoteKind.PREVOTE, chain.height + 1, 0, block)
                 twin.push(VOTES, vote.to_bytes())
-            await eventually(lambda: len(peer.accusations))
+            await eventually(lambda: len(peer.evidence_pool))
         await until(
             offender, lambda: validator_status(offender.chain.tree, offender.key.account) is ValidatorStatus.TOMBSTONED
         )

@@ -133,7 +133,7 @@ class Parts:
     def all(self):
         return self.peers.values()
 
-    def worth_of(self, peer):
+    def priority_of(self, peer):
         return PeerPriority.MEMBER
 
     def subscribers(self):
@@ -204,7 +204,7 @@ class Following(SimulatedNode):
     def _start(self):
         self.parts = parts = Parts(self)
         self.feed = BlockFeed(parts, parts, parts, lambda: self.machine)
-        roles = dict.fromkeys(("chain", "network", "peers", "agreement", "synchroniser", "relays"), parts)
+        roles = dict.fromkeys(("chain", "network", "peers", "consensus", "block_sync", "relays"), parts)
         self.follower = following.Follower(following.FollowerParts(feed=self.feed, awaited_sites=tuple, **roles))
         self._published = self.chain.height
         Task(self, self.follower.run)

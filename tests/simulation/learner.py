@@ -40,7 +40,7 @@ from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.rounds import duties as owed
 from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
 from bflnode.consensus.rounds.duties import Duty, OfferedModel, duties
-from bflnode.consensus.store.tables import ACCOUNTS, is_contract
+from bflnode.consensus.store.tables import ACCOUNTS, has_terms
 from bflnode.consensus.store.tree import StateTree
 
 from .simulated_chain import MODEL_BYTES
@@ -211,7 +211,7 @@ class Learner:
     def _model(self, slot: Slot) -> BlobId:
         is_copied = self._client.habit is Habit.COPIER
         trainer = self._client.genesis.validators[0].account if is_copied else self._client.account
-        task = slot.task if is_contract(self._state(), slot.task) else b""
+        task = slot.task if has_terms(self._state(), slot.task) else b""
         return BlobId(sha256(b"model" + trainer + task + slot.number.to_bytes(8, "big")).digest())
 
     def _salt(self, slot: Slot) -> Hash:
@@ -231,7 +231,7 @@ class Learner:
 
     def _aggregate(self, duty: owed.Aggregate) -> AggregateBody:
         matrix = [[_similarity(one, other) for other in duty.models] for one in duty.models]
-        found = sorted(set(cluster(matrix, duty.specification.clusters))) + [0] * duty.is_contract
+        found = sorted(set(cluster(matrix, duty.specification.clusters))) + [0] * duty.has_terms
         is_false = self._client.habit is Habit.FALSE_AGGREGATOR
         seed = duty.slot.to_bytes() + self._client.account
         specification = duty.specification

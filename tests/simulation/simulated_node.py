@@ -99,7 +99,7 @@ class SimulatedNode:
         self.steps_to_failure: int | None = None
         self.refusal: SignerWalError | None = None
         self.highest_round = 0
-        self.accusations: dict[AccountId, Transaction] = {}
+        self.evidence_pool: dict[AccountId, Transaction] = {}
         self.machine: Machine
         self._client = client
         self._wal: SignerWal
@@ -460,19 +460,19 @@ class SimulatedNode:
         self.around.trace(f"{self.number} has evidence against {offender.hex()[:8]}")
         if self.is_honest:
             self.around.oracle.accuses(self.number, evidence.height, offender)
-        if offender not in (self.account, *self.accusations):
-            self.accusations[offender] = sign_transaction(self.key, self.chain.chain_id, evidence)
+        if offender not in (self.account, *self.evidence_pool):
+            self.evidence_pool[offender] = sign_transaction(self.key, self.chain.chain_id, evidence)
             self._review()
 
     def _review(self) -> None:
         """Send what is still worth sending, forget what is settled."""
-        for offender, transaction in list(self.accusations.items()):
+        for offender, transaction in list(self.evidence_pool.items()):
             try:
                 self._check(transaction)
             except Premature:
                 continue
             except Rejection:
-                self.accusations.pop(offender, None)
+                self.evidence_pool.pop(offender, None)
                 continue
             if not self.around.are_accusations_held:
                 self._take_transactions((transaction,))

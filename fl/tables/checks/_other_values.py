@@ -32,13 +32,13 @@ class OtherValues:
     rows: int
 
     @classmethod
-    def find(cls, table: Table, schema: Schema, answers: ColumnMapping, name: str) -> Self:
+    def find(cls, table: Table, schema: Schema, mapping: ColumnMapping, name: str) -> Self:
         """Collect the values of a categorical column that the table has."""
         column = next(one for one in schema.columns if one.name == name)
-        found = translated(table, column, answers)
+        found = translated(table, column, mapping)
         assert isinstance(column, CategoryColumn)
         assert found.own is not None
-        return cls(column, unanswered(found, answers), unread_counts(table, found.own, answers), table.rows)
+        return cls(column, unanswered(found, mapping), unread_counts(table, found.own, mapping), table.rows)
 
     @property
     def values(self) -> list[str]:

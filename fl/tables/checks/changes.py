@@ -27,7 +27,7 @@ UNLISTED = 4
 
 
 def value_changes(
-    table: Table, found: Translated, answers: ColumnMapping, unlisted: int = MADE_MISSING
+    table: Table, found: Translated, mapping: ColumnMapping, unlisted: int = MADE_MISSING
 ) -> NDArray[np.uint8]:
     """(rows,): `MERGED`, `MADE_MISSING` or 0. A value that the site has mapped itself is not a change.
 
@@ -41,7 +41,7 @@ def value_changes(
         is_unlisted = np.isin(places, [place for place, text in enumerate(texts) if text in found.strange])
         changes[is_unlisted] = np.where(np.isnan(found.values[is_unlisted]), unlisted, MERGED)
     changes[found.outside_rows] = MADE_MISSING
-    changes[list(unread_cells(table, found.own, answers))] = MADE_MISSING
+    changes[list(unread_cells(table, found.own, mapping))] = MADE_MISSING
     return changes
 
 

@@ -53,7 +53,7 @@ class Checked:
         return not any(finding.is_serious for finding in self.findings)
 
 
-def checked(table: Table, schema: Schema, answers: ColumnMapping = NOTHING_ANSWERED) -> Checked:
+def checked(table: Table, schema: Schema, mapping: ColumnMapping = NOTHING_ANSWERED) -> Checked:
     """Hold a table against the schema.
 
     A column that isn't there is looked for under other names, and then checked as if that were answered.
@@ -61,66 +61,66 @@ def checked(table: Table, schema: Schema, answers: ColumnMapping = NOTHING_ANSWE
     Raises:
         DatasetError: the answers name a column that isn't there.
     """
-    unnamed = _without_names(table, schema, answers)
+    unnamed = _without_names(table, schema, mapping)
     if unnamed is not None:
         return Checked((unnamed,), dict.fromkeys(schema.class_names, 0), table.rows)
-    table = ensure_parsed(table, schema, answers)
-    findings = [*_idle_answers(schema, answers)]
-    lost, unused = _lost_columns(table, schema, answers)
+    table = ensure_parsed(table, schema, mapping)
+    findings = [*_unused_entries(schema, mapping)]
+    lost, unused = _lost_columns(table, schema, mapping)
     findings += _about_lost(lost, unused, schema)
-    answers = replace(answers, column={**answers.column, **lost})
+    mapping = replace(mapping, column={**mapping.column, **lost})
     rows, unlabelled = dict.fromkeys(schema.class_names, 0), table.rows
-    coding, about_values = CodingCheck(table, schema, answers), list[Finding]()
-    if answers.column.get(schema.target) != "":
-        labels, strange = translated_labels(table, schema, answers)
+    coding, about_values = CodingCheck(table, schema, mapping), list[Finding]()
+    if mapping.column.get(schema.target) != "":
+        labels, strange = translated_labels(table, schema, mapping)
         counts = np.bincount(labels[labels != NOTHING], minlength=len(rows)).tolist()
         rows = dict(zip(schema.class_names, counts, strict=True))
         unlabelled -= sum(counts)
         if schema.classes:
             about_values += coding.target(strange, rows)
-        about_values += _check_outcomes(table, schema, answers)
+        about_values += _check_outcomes(table, schema, mapping)
     for column in (*schema.columns, *schema.outcome_columns):
-        found = translated(table, column, answers)
+        found = translated(table, column, mapping)
         if found.own is not None:
             is_numeric = isinstance(column, NumberColumn)
-            about_values += check_numbers(table, found, schema, answers) if is_numeric else coding.levels(found)
-            about_values += _ambiguous_markers(table, column.name, found.own, answers)
-            about_values += _na_as_level(found, answers)
+            about_values += check_numbers(table, found, schema, mapping) if is_numeric else coding.levels(found)
+            about_values += _ambiguous_markers(table, column.name, found.own, mapping)
+            about_values += _na_as_level(found, mapping)
     asked = {finding.column for finding in about_values if finding.is_serious}
-    about_values += [finding for finding in check_hints(table, schema, answers) if finding.column not in asked]
+    about_values += [finding for finding in check_hints(table, schema, mapping) if finding.column not in asked]
     # A suggestion for a guessed column becomes safe only after the guess is confirmed.
     findings += [replace(one, is_safe=False) if one.column in lost else one for one in about_values]
     findings.sort(key=lambda finding: not finding.is_serious)
     return Checked(tuple(findings), rows, unlabelled)
 
 
-def _check_outcomes(table: Table, schema: Schema, answers: ColumnMapping) -> Iterator[Finding]:
+def _check_outcomes(table: Table, schema: Schema, mapping: ColumnMapping) -> Iterator[Finding]:
     """Refuse a numeric target or survival time without values, and negative times."""
     for column in schema.outcome_columns:
-        found = translated(table, column, answers)
+        found = translated(table, column, mapping)
         if found.own is not None and np.isnan(found.values).all():
             text = f"has no usable number: name the right column with {mapping_line('column', column.name, '…')}"
             yield Finding(column.name, text, is_serious=True)
         elif column is schema.time and (negative := int((found.values < 0).sum())):
             text = f"is a survival time, but is negative in {rows_text(negative)}: correct the values, or list them as"
-            own = answers.column.get(column.name, column.name)
+            own = mapping.column.get(column.name, column.name)
             yield Finding(column.name, f"{text} {mapping_line('missing', own, ['…'])}", is_serious=True)
 
 
-def _ambiguous_markers(table: Table, name: str, own: Column, answers: ColumnMapping) -> Iterator[Finding]:
-    if counts := Counter(unread_cells(table, own, answers, ambiguous=True).values()):
+def _ambiguous_markers(table: Table, name: str, own: Column, mapping: ColumnMapping) -> Iterator[Finding]:
+    if counts := Counter(unread_cells(table, own, mapping, ambiguous=True).values()):
         line = mapping_line("value", name, "…", next(iter(counts)))
         text = f'has {counts_text(counts)}, which count as missing. Write {line} with a value, or with "" to confirm'
         yield Finding(name, text)
 
 
-def _na_as_level(found: Translated, answers: ColumnMapping) -> Iterator[Finding]:
+def _na_as_level(found: Translated, mapping: ColumnMapping) -> Iterator[Finding]:
     """Ask whether cells that count as the schema's level NA are R's missing values."""
     column, own = found.column, found.own
     if own is None or not isinstance(column, CategoryColumn) or "NA" not in column.levels:
         return
     rows = int(np.sum(found.values == column.levels.index("NA")))
-    if rows and answers.reading.missing_in(own.name) is None and "NA" not in answers.value.get(column.name, {}):
+    if rows and mapping.reading.missing_in(own.name) is None and "NA" not in mapping.value.get(column.name, {}):
         text = (
             f"has NA in {rows_text(rows)}, which the schema lists as a level. If it means missing, write "
             f"{mapping_line('missing', own.name, ['NA'])}; otherwise confirm it with []"
@@ -128,25 +128,25 @@ def _na_as_level(found: Translated, answers: ColumnMapping) -> Iterator[Finding]
         yield Finding(column.name, text)
 
 
-def _idle_answers(schema: Schema, answers: ColumnMapping) -> Iterator[Finding]:
+def _unused_entries(schema: Schema, mapping: ColumnMapping) -> Iterator[Finding]:
     """Answers about columns that the schema doesn't have: typing errors."""
     names = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
     for key in ("column", "factor", "offset", "value"):
-        for name in sorted(getattr(answers, key).keys() - names):
+        for name in sorted(getattr(mapping, key).keys() - names):
             text = f"the mapping {key}.{toml_key(name)} refers to a column that is not in the schema: correct the name"
             yield Finding(name, text, is_serious=True)
 
 
-def _lost_columns(table: Table, schema: Schema, answers: ColumnMapping) -> tuple[dict[str, str], tuple[str, ...]]:
+def _lost_columns(table: Table, schema: Schema, mapping: ColumnMapping) -> tuple[dict[str, str], tuple[str, ...]]:
     """What columns that aren't found by name are probably called here, or "", and the file's columns that are left."""
     levels = tuple({comparable(value) for value in target_values(schema)})
     classes = [CategoryColumn(name=schema.target, levels=levels)] if schema.classes else []
     used, lost = set[str](), list[SchemaColumn]()
     for column in (*classes, *schema.outcome_columns, *schema.columns):
         try:
-            own = own_column(table, column.name, answers)
+            own = own_column(table, column.name, mapping)
         except DatasetError:
-            if column.name in answers.column:
+            if column.name in mapping.column:
                 raise
             lost.append(column)
         else:
@@ -183,7 +183,7 @@ def _about_lost(lost: Mapping[str, str], unused: Sequence[str], schema: Schema) 
         yield Finding("", f"Columns of the file that are not in the schema: {named}")
 
 
-def _without_names(table: Table, schema: Schema, answers: ColumnMapping) -> Finding | None:
+def _without_names(table: Table, schema: Schema, mapping: ColumnMapping) -> Finding | None:
     """What to do about a file without a header; None if it has one."""
     places = [f"column {place}" for place in range(1, len(table.columns) + 1)]
     if [own.name for own in table.columns] != places or table.has(schema.columns[0].name):
@@ -195,7 +195,7 @@ def _without_names(table: Table, schema: Schema, answers: ColumnMapping) -> Find
 
     def misfits(order: Sequence[str]) -> int:
         columns = tuple(replace(own, name=name) for own, name in zip(table.columns, order, strict=True))
-        found = checked(replace(table, columns=columns), schema, answers).findings
+        found = checked(replace(table, columns=columns), schema, mapping).findings
         return sum(finding.is_serious for finding in found)
 
     order = names if schema.is_dictionary else min(([*names, schema.target], [schema.target, *names]), key=misfits)

@@ -159,11 +159,11 @@ def _is_nameable(column: SchemaColumn) -> bool:
     return max(map(len, _ends(column))) <= MAX_CLASS_NAME
 
 
-def _two_sides(table: Table, column: SchemaColumn, answers: ColumnMapping, rows: NDArray[np.intp]) -> Labels | None:
+def _two_sides(table: Table, column: SchemaColumn, mapping: ColumnMapping, rows: NDArray[np.intp]) -> Labels | None:
     """0 or 1 for each of the rows, in the order of `_ends`; None unless the column has two levels or two codes."""
     if _has_two_levels(column):
-        return np.nan_to_num(_ordered(table, column, answers)[rows], nan=NOTHING).astype(np.int64)
-    whole = _numbers(table, column, answers)
+        return np.nan_to_num(_ordered(table, column, mapping)[rows], nan=NOTHING).astype(np.int64)
+    whole = _numbers(table, column, mapping)
     if (np.abs(whole[rows[:FIRST_ROWS]]) > MAX_CODE + 1).any() or len(_codes(numbers := whole[rows])) != 2:
         return None
     return _binary_labels(numbers)
@@ -189,12 +189,12 @@ def _ends(column: SchemaColumn) -> tuple[str, ...]:
     return f"low {column.name}", f"high {column.name}"
 
 
-def _ordered(table: Table, column: SchemaColumn, answers: ColumnMapping) -> NDArray[np.float64]:
+def _ordered(table: Table, column: SchemaColumn, mapping: ColumnMapping) -> NDArray[np.float64]:
     """Like `_numbers`, but any two levels have the order of `_ends`."""
     if isinstance(column, CategoryColumn) and len(column.levels) == 2:
-        places = translated(table, column, answers).values
+        places = translated(table, column, mapping).values
         return places if _ascending(column) == column.levels else 1 - places
-    return _numbers(table, column, answers)
+    return _numbers(table, column, mapping)
 
 
 def _binary_labels(numbers: NDArray[np.float64]) -> Labels:
@@ -209,36 +209,36 @@ def _unit_ranks(numbers: NDArray[np.float64]) -> NDArray[np.float64]:
     return ranks / (float(np.linalg.norm(ranks)) or 1.0)
 
 
-def check_hints(table: Table, schema: Schema, answers: ColumnMapping) -> Iterator[Finding]:
+def check_hints(table: Table, schema: Schema, mapping: ColumnMapping) -> Iterator[Finding]:
     """Compare a table with the hints. Rows to predict may be any selection of patients, so they only get warnings."""
     hinted = [column for column in schema.columns if column.codes or column.rises_with or _rare_level(column)]
     if not (hinted or schema.rare):
         return
-    rows, is_training = _first_rows(table), answers.column.get(schema.target) != ""
+    rows, is_training = _first_rows(table), mapping.column.get(schema.target) != ""
     unshifted = []
     for column in hinted:
-        numbers = _numbers(table, column, answers)[rows]
+        numbers = _numbers(table, column, mapping)[rows]
         if shift := _shift(column, numbers):
             codes = _codes(numbers)
             text = f"has codes from {codes[0]} to {codes[-1]} here, but they start at {column.codes[0]} in the schema."
             meant = {str(code): str(code - shift) for code in codes}
-            asked = list(_question(table, column.name, f"{text} {_CONFIRM} Are they shifted?", meant, answers))
+            asked = list(_question(table, column.name, f"{text} {_CONFIRM} Are they shifted?", meant, mapping))
             yield from (replace(finding, is_serious=is_training) for finding in asked)
             if is_training and not asked:
-                yield from _overruled(column.name, text, answers)
+                yield from _overruled(column.name, text, mapping)
         else:
             unshifted.append(column)
     if is_training:
-        yield from _SwapCheck(table, schema, answers, rows).findings(unshifted)
+        yield from _SwapCheck(table, schema, mapping, rows).findings(unshifted)
 
 
 class _SwapCheck:
     """Finds the columns whose two values may be swapped. A reversed correlation has two columns that may cause it."""
 
-    def __init__(self, table: Table, schema: Schema, answers: ColumnMapping, rows: NDArray[np.intp]) -> None:
-        self._table, self._schema, self._answers, self._rows = table, schema, answers, rows
+    def __init__(self, table: Table, schema: Schema, mapping: ColumnMapping, rows: NDArray[np.intp]) -> None:
+        self._table, self._schema, self._mapping, self._rows = table, schema, mapping, rows
         self._columns = {column.name: column for column in schema.columns}
-        self._labels = translated_labels(table, schema, answers)[0][rows] if len(schema.classes) == 2 else None
+        self._labels = translated_labels(table, schema, mapping)[0][rows] if len(schema.classes) == 2 else None
 
     def findings(self, hinted: Sequence[SchemaColumn]) -> Iterator[Finding]:
         """At most one finding for each of these inputs, their anchors and the target."""
@@ -254,7 +254,7 @@ class _SwapCheck:
             yield from self._question(name, f"{text} {_DRAFTER} {_CONFIRM} Are its codes swapped?", swaps[name])
         for name, text in _swap_evidence(list(swaps), opposed, agreeing, rare).items():
             if name not in unanswered:
-                yield from _overruled(name, text, self._answers)
+                yield from _overruled(name, text, self._mapping)
 
     def _correlations(self, hinted: Sequence[SchemaColumn]) -> Iterator[tuple[str, str, int]]:
         """Each column with its anchor or the target; and 1 for the hint's direction, -1 for the opposite, or 0."""
@@ -280,22 +280,22 @@ class _SwapCheck:
                 yield name, f"is {rare!r} for {share} of the persons, but the schema calls that value `rare`."
 
     def _sides(self, column: SchemaColumn) -> Labels | None:
-        return _two_sides(self._table, column, self._answers, self._rows)
+        return _two_sides(self._table, column, self._mapping, self._rows)
 
     def _direction(self, column: SchemaColumn, sides: Labels) -> int:
-        return _direction(_ordered(self._table, column, self._answers)[self._rows], sides, SITE_Z)
+        return _direction(_ordered(self._table, column, self._mapping)[self._rows], sides, SITE_Z)
 
     def _question(self, name: str, text: str, swap: Mapping[str, str]) -> Iterator[Finding]:
-        return _question(self._table, name, text, swap, self._answers)
+        return _question(self._table, name, text, swap, self._mapping)
 
     def _swapped(self, name: str) -> dict[str, str]:
         """Each of a column's two values with the other; empty if it has more values here."""
         if (column := self._columns.get(name)) is None:
-            return _swapped_target(self._table, self._schema, self._answers)
+            return _swapped_target(self._table, self._schema, self._mapping)
         if isinstance(column, CategoryColumn) and _has_two_levels(column):
             values = _ascending(column)
         else:
-            values = tuple(map(str, _codes(_numbers(self._table, column, self._answers)[self._rows])))
+            values = tuple(map(str, _codes(_numbers(self._table, column, self._mapping)[self._rows])))
         return dict(zip(values, reversed(values), strict=True)) if len(values) == 2 else {}
 
 
@@ -319,13 +319,13 @@ def _swap_evidence(
     return evidence
 
 
-def _overruled(name: str, evidence: str, answers: ColumnMapping) -> Iterator[Finding]:
+def _overruled(name: str, evidence: str, mapping: ColumnMapping) -> Iterator[Finding]:
     """A column mapping overrules a hint, but may itself be the mistake."""
-    if name in answers.value or name in answers.factor or name in answers.offset:
+    if name in mapping.value or name in mapping.factor or name in mapping.offset:
         text = "The mapped values still contradict this hint: check the column mapping against your codebook."
-        codes = answers.value.get(name, {})
+        codes = mapping.value.get(name, {})
         is_swapped = any(meant and comparable(own) != comparable(meant) for own, meant in codes.items())
-        is_recoded = is_swapped or answers.factor.get(name, 1) != 1 or answers.offset.get(name, 0) != 0
+        is_recoded = is_swapped or mapping.factor.get(name, 1) != 1 or mapping.offset.get(name, 0) != 0
         yield (RecodedFinding if is_recoded else Finding)(name, f"{evidence} {text}")
 
 
@@ -338,13 +338,13 @@ def _rare_level(column: SchemaColumn) -> str:
 
 
 def _question(
-    table: Table, name: str, text: str, meant: Mapping[str, str], answers: ColumnMapping
+    table: Table, name: str, text: str, meant: Mapping[str, str], mapping: ColumnMapping
 ) -> Iterator[Finding]:
     """Ask about the codes that the site has in its file, unless it has mapped or converted them."""
-    own = own_column(table, name, answers)
-    if own is None or name in answers.factor or name in answers.offset:
+    own = own_column(table, name, mapping)
+    if own is None or name in mapping.factor or name in mapping.offset:
         return
-    mapped = set(map(comparable, answers.value.get(name, {})))
+    mapped = set(map(comparable, mapping.value.get(name, {})))
     unmapped = {comparable(value): value for value in distinct(own)[0] if comparable(value) not in mapped}
     written = {code: unmapped[comparable(code)] for code in meant if comparable(code) in unmapped}
     if lines := tuple(mapping_line("value", name, meant[code], value) for code, value in written.items()):
@@ -357,9 +357,9 @@ def _first_rows(table: Table) -> NDArray[np.intp]:
     return first_rows(likely_persons(table))
 
 
-def _numbers(table: Table, column: SchemaColumn, answers: ColumnMapping) -> NDArray[np.float64]:
+def _numbers(table: Table, column: SchemaColumn, mapping: ColumnMapping) -> NDArray[np.float64]:
     """Each row's number or numeric level; NaN for words and suspected missing value codes."""
-    values = translated(table, column, answers).values
+    values = translated(table, column, mapping).values
     if isinstance(column, NumberColumn):
         values[np.isin(values, column.suspect)] = np.nan
         return values
@@ -375,11 +375,11 @@ def _codes(numbers: NDArray[np.float64]) -> list[int]:
     return [] if (values % 1).any() else [int(code) for code in values]
 
 
-def _swapped_target(table: Table, schema: Schema, answers: ColumnMapping) -> dict[str, str]:
+def _swapped_target(table: Table, schema: Schema, mapping: ColumnMapping) -> dict[str, str]:
     """Each of the site's target values with a value of the other class; empty if a class has several here."""
-    own = own_column(table, schema.target, answers)
+    own = own_column(table, schema.target, mapping)
     assert own is not None, "the labels have been read"
-    (texts, places), labels = distinct(own), translated_labels(table, schema, answers)[0]
+    (texts, places), labels = distinct(own), translated_labels(table, schema, mapping)[0]
     swapped = dict[str, str]()
     for label, other in enumerate(reversed(schema.classes)):
         values = {comparable(texts[place]) for place in np.unique(places[labels == label])}

@@ -57,17 +57,17 @@ def target_values(schema: Schema) -> list[str]:
 class CodingCheck:
     """Compares the values in one table with the schema's classes and levels."""
 
-    def __init__(self, table: Table, schema: Schema, answers: ColumnMapping) -> None:
+    def __init__(self, table: Table, schema: Schema, mapping: ColumnMapping) -> None:
         self._table = table
         self._schema = schema
-        self._answers = answers
+        self._mapping = mapping
 
     def target(self, strange: Mapping[str, int], rows: Mapping[str, int]) -> Iterator[Finding]:
         """Check the target, given the row counts of its unknown values and of the classes."""
         schema, name = self._schema, self._schema.target
-        own = own_column(self._table, name, self._answers)
+        own = own_column(self._table, name, self._mapping)
         assert own is not None, "labels were read from it"
-        strange = {**strange, **unread_counts(self._table, own, self._answers)}
+        strange = {**strange, **unread_counts(self._table, own, self._mapping)}
         values, labelled = target_values(schema), sum(rows.values())
         absent = [one for one, count in rows.items() if not count]
         # With ranges, the codes 1 and 2 can both be valid and yet mean 0 and 1.
@@ -98,8 +98,8 @@ class CodingCheck:
         assert isinstance(column, CategoryColumn)
         assert own is not None
         has_other = OTHER in map(comparable, column.levels)
-        unread = unread_counts(self._table, own, self._answers)
-        unlisted = unanswered(found, self._answers)
+        unread = unread_counts(self._table, own, self._mapping)
+        unlisted = unanswered(found, self._mapping)
         strange = {**unlisted, **unread}
         rows, present = sum(strange.values()), found.values[~np.isnan(found.values)]
         known = len(present) + sum(found.strange.values()) * (not has_other) - sum(unlisted.values())
@@ -135,7 +135,7 @@ class CodingCheck:
         if not is_training:
             # A task may list fewer levels than a site's dictionary, so training may have had these values too.
             is_serious = False
-        mapped = self._answers.value.get(name, {})
+        mapped = self._mapping.value.get(name, {})
         mistyped = [value for value in strange if value in mapped]  # mapped, but to no level
         if is_serious and not mistyped:
             yield _about_other(OtherValues(column, unlisted, unread, self._table.rows), has_match=bool(known))
@@ -156,7 +156,7 @@ class CodingCheck:
 
     def _shift(self, name: str, own: Column, levels: Sequence[str]) -> Finding | None:
         """Ask about shifted codes until each is mapped: mapping only the unknown code would merge two levels."""
-        mapped = self._answers.value.get(name, {})
+        mapped = self._mapping.value.get(name, {})
         shifted = shifted_codes([value for value in distinct(own)[0] if mapped.get(value) != ""], levels)
         unmapped = {value: level for value, level in shifted.items() if value not in mapped}
         if not unmapped:

@@ -47,9 +47,9 @@ class MappedCell:
         return int.from_bytes(blake2b(f"{self.key}\0{self.column}\0{text}".encode(), digest_size=4).digest()) or 1
 
 
-def match_cells(table: Table, answers: ColumnMapping) -> NDArray[np.uint32] | None:
+def match_cells(table: Table, mapping: ColumnMapping) -> NDArray[np.uint32] | None:
     """`LabelledData.mapped_cells` for all rows of a parsed table; None if no row matches an entry."""
-    columns = [codes for codes in _matched_columns(table, answers) if codes.any()]
+    columns = [codes for codes in _matched_columns(table, mapping) if codes.any()]
     if not columns:
         return None
     if table.units is None:  # the dataset will not know these persons, so only one row of each may count
@@ -61,13 +61,13 @@ def match_cells(table: Table, answers: ColumnMapping) -> NDArray[np.uint32] | No
     return np.stack(columns, axis=1)
 
 
-def _matched_columns(table: Table, answers: ColumnMapping) -> Iterator[NDArray[np.uint32]]:
-    for name, renamed in answers.value.items():
+def _matched_columns(table: Table, mapping: ColumnMapping) -> Iterator[NDArray[np.uint32]]:
+    for name, renamed in mapping.value.items():
         if name in table.parsed:
             known = {comparable(text): MappedCell("value", name, text).code for text in _specific(renamed)}
             texts, places = distinct(table.parsed[name])
             yield np.array([*(known.get(comparable(text), 0) for text in texts), 0], np.uint32)[places]
-    for name, stated in answers.reading.missing.items():
+    for name, stated in mapping.reading.missing.items():
         if values := _specific(stated):
             column = table.column(name)
             cells, indices = column.cells()

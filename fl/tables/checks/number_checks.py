@@ -53,7 +53,7 @@ def is_likely_code(code: float, count: int, rows: int) -> bool:
     return count >= MIN_PERSONS and (are_many(count, rows) or not PLAUSIBLE_CODES[0] < code < PLAUSIBLE_CODES[1])
 
 
-def check_numbers(table: Table, found: Translated, schema: Schema, answers: ColumnMapping) -> Iterator[Finding]:
+def check_numbers(table: Table, found: Translated, schema: Schema, mapping: ColumnMapping) -> Iterator[Finding]:
     """Check a numeric column that the table has."""
     column, own, name = found.column, found.own, found.column.name
     assert isinstance(column, NumberColumn)
@@ -68,8 +68,8 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Colu
     numbers = np.concatenate([found.values[~np.isnan(found.values)], found.outside])
     # Whether a value is frequent or far from the others depends on the batch, so it cannot stop a prediction.
     may_refuse = not table.reading.for_prediction
-    yield from _check_texts(table, found, answers, len(numbers))
-    mapped, zeros = answers.value.get(name, {}), int(np.count_nonzero(numbers == 0))
+    yield from _check_texts(table, found, mapping, len(numbers))
+    mapped, zeros = mapping.value.get(name, {}), int(np.count_nonzero(numbers == 0))
     is_isolated, is_frequent = is_zero_isolated(numbers, column.centre), are_many(zeros, len(numbers))
     is_zero_safe = is_isolated and (is_frequent or bool(quantity_of(name)))
     is_zero_far = column.centre > STRAY_SPREADS * column.scale and column is not schema.time
@@ -81,10 +81,10 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Colu
         text += "If 0 is a missing value code, the column mapping file needs this line:"
         yield ZeroFinding(name, text, lines, may_refuse and is_frequent, is_zero_safe)
         numbers = numbers[numbers != 0]
-    is_open = own.numbers is not None and not own.is_date and answers.reading.missing_in(own.name) is None
+    is_open = own.numbers is not None and not own.is_date and mapping.reading.missing_in(own.name) is None
     outliers, listed = codes_among(own) if is_open else [], (*column.missing, *column.suspect)
     new = {code: count for code, count in outliers if code not in listed and text_of(code) not in mapped}
-    codes = new | Counter(map(float, suspect_cells(found, answers).values()))
+    codes = new | Counter(map(float, suspect_cells(found, mapping).values()))
     if codes:
         counts = {text_of(code): count for code, count in codes.items()}
         text = f"has {counts_text(counts)}, far from all other values. Is that {CODE_QUESTION}"
@@ -97,20 +97,20 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Colu
         if operands(own.name):  # `missing` applies only to the file's own columns
             lines = tuple(mapping_line("value", name, "", code) for code in counts)
         yield Finding(name, text, lines, may_refuse and is_serious, is_safe)
-    converted = np.array([*codes, *column.suspect]) * answers.factor.get(name, 1.0) + answers.offset.get(name, 0.0)
+    converted = np.array([*codes, *column.suspect]) * mapping.factor.get(name, 1.0) + mapping.offset.get(name, 0.0)
     numbers = numbers[~np.isin(numbers, converted)]
     if not len(numbers):
         return
-    about_unit, is_training = list[Finding](), answers.column.get(schema.target) != ""
+    about_unit, is_training = list[Finding](), mapping.column.get(schema.target) != ""
     # One value in many rows to predict was chosen, as by `partial_dependence`: it is no sample of measurements.
     is_grid = table.reading.for_prediction and len(numbers) >= guessing.FEW and numbers.min() == numbers.max()
     sample = numbers[:1] if is_grid else numbers
-    if name not in answers.factor and name not in answers.offset:
+    if name not in mapping.factor and name not in mapping.offset:
         stated = stated_unit(table.column(own.name))
         about_unit += _check_unit(column, sample, stated, schema, is_training=is_training)
         about_unit = [one for one in about_unit if one.is_serious or stated or not is_grid]
         yield from about_unit
-    elif (misfit := _check_conversion(column, sample, answers, is_training=is_training)) is not None and (
+    elif (misfit := _check_conversion(column, sample, mapping, is_training=is_training)) is not None and (
         misfit.is_serious or not is_grid
     ):
         yield misfit
@@ -139,10 +139,10 @@ def _has_few_stray_cells(table: Table, own: Column) -> bool:
     return len(np.unique(source.numbers[~np.isnan(source.numbers)])) < guessing.FEW
 
 
-def _check_texts(table: Table, found: Translated, answers: ColumnMapping, numbers: int) -> Iterator[Finding]:
+def _check_texts(table: Table, found: Translated, mapping: ColumnMapping, numbers: int) -> Iterator[Finding]:
     assert found.own is not None
     name = found.column.name
-    if texts := {**found.strange, **unread_counts(table, found.own, answers)}:
+    if texts := {**found.strange, **unread_counts(table, found.own, mapping)}:
         line = mapping_line("value", name, "…", next(iter(texts)))
         text = f"has {counts_text(texts)}, which are not numbers: they count as missing. "
         text += f'Write {line} with a number, or with "" to confirm this'
@@ -150,7 +150,7 @@ def _check_texts(table: Table, found: Translated, answers: ColumnMapping, number
         yield Finding(name, text, is_serious=is_serious)
     elif not numbers:
         yield Finding(name, "is empty here, and counts as missing in all rows")
-    if censored := Counter(censored_cells(table, found, answers).values()):
+    if censored := Counter(censored_cells(table, found, mapping).values()):
         line = mapping_line("value", name, "…", next(iter(censored)))
         text = f"has {counts_text(censored)}: a censored value counts as its limit. For another number, write {line}"
         yield Finding(name, text)
@@ -215,11 +215,11 @@ def _is_shifted(column: NumberColumn, numbers: NDArray[np.float64]) -> bool:
 
 
 def _check_conversion(
-    column: NumberColumn, numbers: NDArray[np.float64], answers: ColumnMapping, *, is_training: bool
+    column: NumberColumn, numbers: NDArray[np.float64], mapping: ColumnMapping, *, is_training: bool
 ) -> Finding | None:
     """Report a mapped conversion if the numbers fit only without it: it is wrong, or was meant for another file."""
     name = column.name
-    factor, offset = answers.factor.get(name, 1.0), answers.offset.get(name, 0.0)
+    factor, offset = mapping.factor.get(name, 1.0), mapping.offset.get(name, 0.0)
     written = (numbers - offset) / factor
     if not guessing.distance(written, column) < guessing.UNLIKE <= guessing.distance(numbers, column):
         return None

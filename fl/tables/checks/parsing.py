@@ -52,7 +52,7 @@ from .notation import NotationInference
 from .value_labels import resolve_labels
 
 
-def parse_table(table: Table, schema: Schema, answers: ColumnMapping) -> tuple[Table, tuple[Finding, ...]]:
+def parse_table(table: Table, schema: Schema, mapping: ColumnMapping) -> tuple[Table, tuple[Finding, ...]]:
     """Parse the schema's columns, before any row is left out.
 
     Returns:
@@ -63,20 +63,20 @@ def parse_table(table: Table, schema: Schema, answers: ColumnMapping) -> tuple[T
     if not schema.is_dictionary:
         entries[schema.target] = schema.classes
     entries |= {column.name: column for column in schema.outcome_columns}
-    inference = NotationInference(table, answers.reading)
-    parsed, questions = _derive_columns(table, schema, answers, inference)
+    inference = NotationInference(table, mapping.reading)
+    parsed, questions = _derive_columns(table, schema, mapping, inference)
     parsers, derived = dict[str, CellParser](), {column.name: column for column in parsed.values()}
     for name, entry in entries.items():
         if name in parsed:
             continue
         try:
-            own = own_column(table, name, answers)
+            own = own_column(table, name, mapping)
         except DatasetError:
             continue  # `checking` reports columns that are not found.
         if own is None or own.raw is None:
             continue
-        renamed, missing = answers.value.get(name, {}), answers.reading.missing_in(own.name)
-        in_utc = stated_convention(answers.reading, own.name) == UTC
+        renamed, missing = mapping.value.get(name, {}), mapping.reading.missing_in(own.name)
+        in_utc = stated_convention(mapping.reading, own.name) == UTC
         parser = parsers[name] = CellParser(entry, renamed, missing, in_utc=in_utc)
         own, about_dates = as_stored(own, entry, [*renamed, *(missing or ())])
         questions += [replace(finding, column=name) for finding in about_dates]
@@ -101,28 +101,28 @@ def parse_table(table: Table, schema: Schema, answers: ColumnMapping) -> tuple[T
     table = replace(table, columns=(*table.columns, *derived.values()), parsed=parsed, doubts=doubts)
     questions += close_votes(table)
     if schema.target in parsers or schema.is_dictionary:
-        questions += _doubtful_rows(table, schema, answers, parsers)
+        questions += _doubtful_rows(table, schema, mapping, parsers)
     # Several date columns can ask for the same line, which TOML allows only once.
     return table, tuple({finding.answers or finding: finding for finding in questions}.values())
 
 
-def ensure_parsed(table: Table, schema: Schema, answers: ColumnMapping) -> Table:
+def ensure_parsed(table: Table, schema: Schema, mapping: ColumnMapping) -> Table:
     """Parse a table that comes straight from the reader, with the reader's settings unless the mapping has its own."""
     if table.parsed:
         return table
-    reading = table.reading if answers.reading == Reading() else answers.reading
-    return parse_table(table, schema, replace(answers, reading=reading))[0]
+    reading = table.reading if mapping.reading == Reading() else mapping.reading
+    return parse_table(table, schema, replace(mapping, reading=reading))[0]
 
 
 def _derive_columns(
-    table: Table, schema: Schema, answers: ColumnMapping, inference: NotationInference
+    table: Table, schema: Schema, mapping: ColumnMapping, inference: NotationInference
 ) -> tuple[dict[str, Column], list[Finding]]:
     """Evaluate the expressions in the column mapping, and the sources of columns that the table lacks."""
     derived, questions = dict[str, Column](), list[Finding]()
 
     def days(own: Column) -> NDArray[np.float64]:
         if own.raw is not None:
-            missing, convention = answers.reading.missing_in(own.name), stated_convention(answers.reading, own.name)
+            missing, convention = mapping.reading.missing_in(own.name), stated_convention(mapping.reading, own.name)
             parser = CellParser(NumberColumn(name=DATE, unit=DATE), {}, missing, in_utc=convention == UTC)
             own, found = _parse_column(own, parser, inference)
             questions.extend(found)
@@ -130,10 +130,10 @@ def _derive_columns(
         return np.array([number_in(str(cell)) for cell in cells])[codes]
 
     for column in (*schema.columns, *schema.outcome_columns):
-        if isinstance(column, NumberColumn) and not table.has(answers.column.get(column.name, column.name)):
-            expression = answers.column.get(column.name, column.source)
+        if isinstance(column, NumberColumn) and not table.has(mapping.column.get(column.name, column.name)):
+            expression = mapping.column.get(column.name, column.source)
             if can_derive(table, expression):
-                derived[column.name] = derive(table, expression, days, answers.reading)
+                derived[column.name] = derive(table, expression, days, mapping.reading)
     return derived, questions
 
 
@@ -288,7 +288,7 @@ def close_votes(table: Table) -> Iterator[Finding]:
 
 
 def _doubtful_rows(
-    table: Table, schema: Schema, answers: ColumnMapping, parsers: Mapping[str, CellParser]
+    table: Table, schema: Schema, mapping: ColumnMapping, parsers: Mapping[str, CellParser]
 ) -> Iterator[Finding]:
     """Ask if the search for titles, totals and footers disagrees with a rule that looks at one row only.
 
@@ -310,7 +310,7 @@ def _doubtful_rows(
         if schema.is_dictionary:
             return any(isinstance(one, float) or (one is not None and parser.known(one)) for one in values)
         alone = replace(table, parsed={name: _column(own, values)})
-        return bool((translated_labels(alone, schema, answers)[0] != NOTHING).any())
+        return bool((translated_labels(alone, schema, mapping)[0] != NOTHING).any())
 
     deciding = list(parsers) if schema.is_dictionary else [schema.target]
     doubtful = [
@@ -318,7 +318,7 @@ def _doubtful_rows(
         for number, cells in structure.skipped
         if not is_summary(summary_word(cells)) and any(is_valid(name, cells) for name in deciding)
     ]
-    is_used = (translated_labels(table, schema, answers)[0] != NOTHING) & ~left_out_rows(table, answers)
+    is_used = (translated_labels(table, schema, mapping)[0] != NOTHING) & ~left_out_rows(table, mapping)
     doubtful += [
         row for index, row in structure.summaries.items() if is_used[index] and is_summary(summary_word(row[1]))
     ]

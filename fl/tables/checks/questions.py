@@ -35,12 +35,12 @@ def open_questions(table: Table, findings: Iterable[Finding] = ()) -> tuple[str,
 
 
 def _line(finding: Finding) -> str:
-    answers = finding.answers
-    if isinstance(finding, UnlistedFinding) and answers[1:]:
-        answers = (answers[0], "…")
-    if isinstance(finding, UnitFinding) and answers:
-        return f"{finding.column} {finding.text} (to convert: {'; '.join(answers)})"
-    return " ".join([finding.column, finding.text, "; ".join(answers)]).strip()
+    mapping = finding.answers
+    if isinstance(finding, UnlistedFinding) and mapping[1:]:
+        mapping = (mapping[0], "…")
+    if isinstance(finding, UnitFinding) and mapping:
+        return f"{finding.column} {finding.text} (to convert: {'; '.join(mapping)})"
+    return " ".join([finding.column, finding.text, "; ".join(mapping)]).strip()
 
 
 def log_questions(table: Table, findings: Iterable[Finding] = ()) -> None:

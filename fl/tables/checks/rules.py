@@ -16,16 +16,16 @@ from bflnode.fl.tables.values.table import Table
 from .guessing import are_synonyms
 
 
-def check_row_rules(table: Table, answers: ColumnMapping) -> Iterator[Finding]:
+def check_row_rules(table: Table, mapping: ColumnMapping) -> Iterator[Finding]:
     """Check `leave_out` and `missing` against the table, before any row is left out.
 
     A rule without a match is only a warning, since everybody may have consented. It is serious if the column spells the
     same value differently.
     """
-    for name, values in answers.leave_out.items():
+    for name, values in mapping.leave_out.items():
         column = table.column(name)
         rule, cells = f"leave_out.{toml_key(name)}", column.cells()[0]
-        missing = answers.reading.missing_in(name) or ()
+        missing = mapping.reading.missing_in(name) or ()
         matches = matching_labels(column, cells, values, missing)
         kept = sorted({as_text(cell) for cell, is_match in zip(cells, matches, strict=True) if not is_match})
         words = [value for value in values if are_synonyms(value, value)]
@@ -40,7 +40,7 @@ def check_row_rules(table: Table, answers: ColumnMapping) -> Iterator[Finding]:
             yield Finding("", f"{text}. The column has values such as {toml_value(kept[:SHOWN_VALUES])}")
         if matching_cells(kept, [""], missing).any():
             yield Finding("", f'{rule} keeps rows in which the value is missing: add "" to leave them out')
-    for name, values in answers.reading.missing.items():
+    for name, values in mapping.reading.missing.items():
         column = table.column(name)
         cells = column.cells()[0]
         matched = list(compress(cells, matching_labels(column, cells, values)))
@@ -48,16 +48,16 @@ def check_row_rules(table: Table, answers: ColumnMapping) -> Iterator[Finding]:
             yield Finding("", f"missing.{toml_key(name)} matches no row with {toml_value(idle)}: check the spelling")
 
 
-def check_column_rules(table: Table, schema: Schema, answers: ColumnMapping) -> Iterator[Finding]:
+def check_column_rules(table: Table, schema: Schema, mapping: ColumnMapping) -> Iterator[Finding]:
     """Check `factor`, `offset` and `value` against the schema and the parsed table."""
     numeric = {column.name for column in (*schema.columns, *schema.outcome_columns) if isinstance(column, NumberColumn)}
     for name, column in table.parsed.items():
-        for key, rules in (("factor", answers.factor), ("offset", answers.offset)):
+        for key, rules in (("factor", mapping.factor), ("offset", mapping.offset)):
             if name in rules and name not in numeric:
                 text = f"{key}.{toml_key(name)} has no effect on a category or the target: convert the file's values"
                 yield Finding("", text)
-        if name in answers.value:
+        if name in mapping.value:
             present = set(map(comparable, distinct(column)[0]))
-            present |= mapped_to_other(answers, name)  # a later export need not have them all
-            if idle := [value for value in answers.value[name] if comparable(value) not in present]:
+            present |= mapped_to_other(mapping, name)  # a later export need not have them all
+            if idle := [value for value in mapping.value[name] if comparable(value) not in present]:
                 yield Finding("", f"value.{toml_key(name)} matches no row with {toml_value(idle)}: check the spelling")

@@ -14,15 +14,15 @@ from bflnode.fl.tables.values.table import Column, Kind, Table, text_column
 from .semantics import with_limits
 
 
-def value_mapping(table: Table, answers: ColumnMapping) -> dict[str, Mapping[str, str]]:
+def value_mapping(table: Table, mapping: ColumnMapping) -> dict[str, Mapping[str, str]]:
     """The `value` entries for columns that keep their name. The others belong to an existing schema."""
-    names = {column.name for column in table.columns} - answers.column.keys()
-    return {name: values for name, values in answers.value.items() if name in names}
+    names = {column.name for column in table.columns} - mapping.column.keys()
+    return {name: values for name, values in mapping.value.items() if name in names}
 
 
-def with_mapped_names(table: Table, answers: ColumnMapping) -> Table:
+def with_mapped_names(table: Table, mapping: ColumnMapping) -> Table:
     """The table with the names of the mapping's `column` entries. Computed columns are not added."""
-    names = {table.column(own).name: name for name, own in answers.column.items() if own and table.has(own)}
+    names = {table.column(own).name: name for name, own in mapping.column.items() if own and table.has(own)}
     kept = (one for one in table.columns if one.name in names or one.name not in names.values())
     return replace(table, columns=tuple(replace(one, name=names.get(one.name, one.name)) for one in kept))
 

@@ -9,13 +9,13 @@ from .mapping import ColumnMapping
 from .translation import OTHER, Translated
 
 
-def mapped_to_other(answers: ColumnMapping, name: str) -> set[str]:
+def mapped_to_other(mapping: ColumnMapping, name: str) -> set[str]:
     """The `comparable` forms of a column's values that are mapped to `other`."""
-    return {comparable(own) for own, meant in answers.value.get(name, {}).items() if comparable(meant) == OTHER}
+    return {comparable(own) for own, meant in mapping.value.get(name, {}).items() if comparable(meant) == OTHER}
 
 
-def unanswered(found: Translated, answers: ColumnMapping) -> dict[str, int]:
+def unanswered(found: Translated, mapping: ColumnMapping) -> dict[str, int]:
     """`Translated.strange` without the categorical values that are mapped to `other`."""
     is_categorical = isinstance(found.column, CategoryColumn)
-    answered = mapped_to_other(answers, found.column.name) if is_categorical else set()
+    answered = mapped_to_other(mapping, found.column.name) if is_categorical else set()
     return {value: rows for value, rows in found.strange.items() if comparable(value) not in answered}

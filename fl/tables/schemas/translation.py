@@ -52,33 +52,33 @@ class Translated:
     outside_rows: NDArray[np.intp] = field(default_factory=lambda: np.empty(0, np.intp))
 
 
-def own_column(table: Table, name: str, answers: ColumnMapping) -> Column | None:
+def own_column(table: Table, name: str, mapping: ColumnMapping) -> Column | None:
     """The site's column for one of the schema; None where its answers say that there is none.
 
     Raises:
         DatasetError: there is none, or more than one, and no answer says which.
     """
-    own = answers.column.get(name, name)
+    own = mapping.column.get(name, name)
     return (table.parsed.get(name) or table.column(own)) if own else None
 
 
-def without_left_out(table: Table, answers: ColumnMapping) -> Table:
+def without_left_out(table: Table, mapping: ColumnMapping) -> Table:
     """The rows that a site uses.
 
     Raises:
         DatasetError: the answers name a column that isn't there.
     """
-    kept = ~left_out_rows(table, answers)
+    kept = ~left_out_rows(table, mapping)
     return table if kept.all() else table.rows_where(kept)
 
 
-def left_out_rows(table: Table, answers: ColumnMapping) -> NDArray[np.bool_]:
+def left_out_rows(table: Table, mapping: ColumnMapping) -> NDArray[np.bool_]:
     """Return the mask of rows that a `leave_out` rule matches, by their cells as the file has them."""
     is_left_out = np.zeros(table.rows, dtype=np.bool_)
-    for name, values in answers.leave_out.items():
+    for name, values in mapping.leave_out.items():
         column = table.column(name)
         cells, codes = column.cells()
-        is_left_out |= matching_labels(column, cells, values, answers.reading.missing_in(name) or ())[codes]
+        is_left_out |= matching_labels(column, cells, values, mapping.reading.missing_in(name) or ())[codes]
     return is_left_out
 
 
@@ -110,23 +110,23 @@ def matching_cells(cells: Sequence[Cell], values: Sequence[str], missing: Sequen
     return np.fromiter(map(matches, cells), np.bool_, len(cells))
 
 
-def translated(table: Table, column: SchemaColumn, answers: ColumnMapping) -> Translated:
+def translated(table: Table, column: SchemaColumn, mapping: ColumnMapping) -> Translated:
     """One column of the schema with the values of a site's table.
 
     Raises:
         DatasetError: the site has no such column, and no answer says so.
     """
-    own = own_column(table, column.name, answers)
+    own = own_column(table, column.name, mapping)
     if own is None:
         return Translated(column, None, np.full(table.rows, np.nan))
-    names = answers.value.get(column.name, {})
+    names = mapping.value.get(column.name, {})
     if isinstance(column, CategoryColumn):
         places, strange = _places(own, _level_finder(column), names)
         return Translated(column, own, np.where(places == NOTHING, np.nan, places), strange=strange)
     numbers, strange = _numbers(own, names)
     numbers[np.isin(numbers, column.missing)] = np.nan
-    numbers *= answers.factor.get(column.name, 1.0)
-    numbers += answers.offset.get(column.name, 0.0)
+    numbers *= mapping.factor.get(column.name, 1.0)
+    numbers += mapping.offset.get(column.name, 0.0)
     low, high = column.limits
     outside_rows = np.flatnonzero((numbers < low) | (numbers > high))
     outside = numbers[outside_rows]
@@ -134,7 +134,7 @@ def translated(table: Table, column: SchemaColumn, answers: ColumnMapping) -> Tr
     return Translated(column, own, numbers, outside, strange, outside_rows)
 
 
-def translated_labels(table: Table, schema: Schema, answers: ColumnMapping) -> tuple[Labels, Mapping[str, int]]:
+def translated_labels(table: Table, schema: Schema, mapping: ColumnMapping) -> tuple[Labels, Mapping[str, int]]:
     """The label of each row, or `NOTHING`, and values of the target that mean no class, with how many rows have each.
 
     Raises:
@@ -142,15 +142,15 @@ def translated_labels(table: Table, schema: Schema, answers: ColumnMapping) -> t
     """
     if schema.is_dictionary:
         return np.zeros(table.rows, np.int64), {}
-    own = own_column(table, schema.target, answers)
+    own = own_column(table, schema.target, mapping)
     if own is None:
         raise DatasetError(
             f"{table.path}: training needs the target {schema.target!r}: name its column in the column mapping file"
         )
     if schema.numeric_target is not None:
-        found = translated(table, schema.numeric_target, answers)
+        found = translated(table, schema.numeric_target, mapping)
         return np.where(np.abs(found.values) <= MAX_TARGET, 0, NOTHING), found.strange
-    return _places(own, class_finder(schema.classes), answers.value.get(schema.target, {}))
+    return _places(own, class_finder(schema.classes), mapping.value.get(schema.target, {}))
 
 
 def distinct(column: Column) -> tuple[list[str], NDArray[np.int64]]:

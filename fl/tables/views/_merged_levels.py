@@ -19,7 +19,7 @@ _MARKERS = ("NA", *sorted(word.replace("_", " ") for word in WORDS - {"na"}))
 """Texts that are missing values beside some levels only. Mappings ignore letter case, so "NA" stands for "na" too."""
 
 
-def merged_level_lines(derived: Derivation, answers: ColumnMapping) -> Iterator[str]:
+def merged_level_lines(derived: Derivation, mapping: ColumnMapping) -> Iterator[str]:
     """Map to `other` each unlisted text that the task's schema alone would read differently than the view."""
     offered = {column.name: column for column in derived.dictionary.columns}
     for column in derived.schema.columns:
@@ -27,8 +27,8 @@ def merged_level_lines(derived: Derivation, answers: ColumnMapping) -> Iterator[
         if not isinstance(column, CategoryColumn) or not isinstance(own, CategoryColumn) or column == own:
             continue
         renamed, missing = (
-            answers.value.get(own.name, {}),
-            answers.reading.missing_in(answers.column.get(own.name, own.name)),
+            mapping.value.get(own.name, {}),
+            mapping.reading.missing_in(mapping.column.get(own.name, own.name)),
         )
         imported, predicted = (CellParser(one, renamed, missing) for one in (own, column))
         has_other = OTHER in map(comparable, column.levels)

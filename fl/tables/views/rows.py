@@ -45,9 +45,9 @@ def view_of(table: Shard, derived: Derivation, folder: Path | None = None) -> Sh
     if not len(test):
         test = train.take(np.arange(1)) if len(train) else _stand_in(train)
     lines = merged_level_lines(derived, parse_mapping(table.answers, Path("the stored column mapping")))
-    schema, answers = derived.schema.to_bytes(), with_lines(table.answers, list(lines))
+    schema, mapping = derived.schema.to_bytes(), with_lines(table.answers, list(lines))
     return replace(
-        table, train=train, test=test, schema=schema, answers=answers, split=split, dropped=dropped, is_view=True
+        table, train=train, test=test, schema=schema, answers=mapping, split=split, dropped=dropped, is_view=True
     )
 
 

@@ -64,16 +64,16 @@ class MappingQuestions:
         """Save the answers as `data check` does. Without a writable mapping file, only the dataset stores them."""
         from bflnode.fl.data.samples import DatasetError
         from bflnode.fl.tables.schemas._stored_mapping import StoredMapping, with_lines
-        from bflnode.fl.tables.schemas.mapping import answers_beside
-        from bflnode.node.data.mapping_file import add_answers
+        from bflnode.fl.tables.schemas.mapping import mapping_beside
+        from bflnode.node.data.mapping_file import add_to_mapping
 
         def save(site: "SiteTable", lines: list[str]) -> "TableOptions":
             nonlocal options
-            place = options.answers or answers_beside(path)
+            place = options.answers or mapping_beside(path)
             # A new file would replace a stored mapping, and /dev/null asks for no file.
             if isinstance(place, Path) and (place.is_file() or not place.exists()):
                 try:
-                    add_answers(place, lines)
+                    add_to_mapping(place, lines)
                 except DatasetError as error:
                     notify(f"Only the dataset will store your answers ({printable(str(error))}).")
                 else:

@@ -324,15 +324,15 @@ def data_check(
     from bflnode.fl.tables.loading import SiteTable, TableOptions
     from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding
     from bflnode.fl.tables.schemas.findings import Finding
-    from bflnode.fl.tables.schemas.mapping import answers_beside
-    from bflnode.node.data.mapping_file import add_answers
+    from bflnode.fl.tables.schemas.mapping import mapping_beside
+    from bflnode.node.data.mapping_file import add_to_mapping
 
     if check_texts(file, place, answers, unit, as_json=as_json):
         return
-    kept, accepted = answers or answers_beside(file), list[str]()
+    kept, accepted = answers or mapping_beside(file), list[str]()
 
     def save(_site: SiteTable, lines: list[str]) -> TableOptions:
-        add_answers(kept, lines)
+        add_to_mapping(kept, lines)
         accepted.extend(lines)
         return options
 

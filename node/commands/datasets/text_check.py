@@ -48,7 +48,7 @@ def _checked(file: Path, stated: dict[str, Any], folder: Path, answers: Path | N
     from bflnode.fl.loaders.texts import classes_of, read_texts
     from bflnode.fl.tables.checks.questions import open_doubts
     from bflnode.fl.tables.schemas.findings import Finding
-    from bflnode.fl.tables.schemas.mapping import answers_beside
+    from bflnode.fl.tables.schemas.mapping import mapping_beside
     from bflnode.node.founding.sites import model_settings
     from bflnode.node.tasks.inputs import load_options
 
@@ -69,7 +69,7 @@ def _checked(file: Path, stated: dict[str, Any], folder: Path, answers: Path | N
         "left_out": rows.left_out,
         "findings": [asdict(finding) for finding in (*rows.findings, *(Finding("", text) for text in warnings))],
         "unit": rows.table.unit,
-        "answers_file": str(answers or answers_beside(file)),
+        "answers_file": str(answers or mapping_beside(file)),
         "accepted": [],
         "notes": list(rows.table.notes),
         "questions": [asdict(doubt) for doubt in open_doubts(rows.table)],

@@ -180,7 +180,7 @@ def _render_income(answer: "dict[str, Any]", label: Labels) -> None:
 def _render_rewards(answer: "learning_types.Rewards", label: Labels, task: str) -> None:
     from bflnode.node.formatting import tokens_text
 
-    is_by_worth = answer["pay"] == "shapley"
+    pays_by_shapley = answer["pay"] == "shapley"
     aggregator = f"{label(answer['aggregator'])} received {tokens_text(answer['aggregator_income'])}"
     lines: list[tuple[str, object]] = [
         ("task", task),
@@ -188,11 +188,11 @@ def _render_rewards(answer: "learning_types.Rewards", label: Labels, task: str) 
         ("reward", tokens_text(answer["reward"])),
         ("aggregator", aggregator if answer["aggregator"] else None),
     ]
-    if is_by_worth:
+    if pays_by_shapley:
         lines.append(("reserved", f"{tokens_text(answer['reserved'])} for the task's contribution pool"))
     facts(lines)
-    if is_by_worth:
-        _render_worth(answer["clients"], answer["other_clients"], label)
+    if pays_by_shapley:
+        _render_contributions(answer["clients"], answer["other_clients"], label)
     else:
         _render_clusters(answer, label)
     if any(client["exclusion"] == "no_commit" for client in answer["clients"]):
@@ -222,7 +222,7 @@ def _render_clusters(answer: "learning_types.Rewards", label: Labels) -> None:
     )
 
 
-def _render_worth(
+def _render_contributions(
     clients: "list[learning_types.ClientReward]", others: "list[learning_types.ContributionPayout]", label: Labels
 ) -> None:
     """Clients that are paid by reputation in each round, and by worth once for the whole task."""

@@ -37,14 +37,14 @@ def doctor(addresses: tuple[str, ...], home: "Home", as_json: bool) -> None:
 
     from bflnode.node.config.settings import accepted_settings
     from bflnode.node.diagnosis.checks import THIS_NODE, CheckResult, failed
-    from bflnode.node.diagnosis.doctor import examine, patient_of, warning_checks
+    from bflnode.node.diagnosis.doctor import examine, inspect_node, warning_checks
 
     information, health, trainer = _ask_running(home.require())
     findings, warnings = (None, []) if health is None else (health["findings"], health.get("warnings", []))
     advice = "correct this, and run `bflnode doctor` again for the checks that need the settings"
     checks = [failed("settings", THIS_NODE, fault, advice) for fault in accepted_settings(home)[1]]
     if not checks:
-        checks = trio.run(examine, replace(patient_of(home, information, findings), trainer=trainer), addresses)
+        checks = trio.run(examine, replace(inspect_node(home, information, findings), trainer=trainer), addresses)
     checks += warning_checks(warnings)
     is_well = all(check.verdict is not CheckResult.FAILED for check in checks)
     answer = {

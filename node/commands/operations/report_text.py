@@ -259,7 +259,7 @@ def _print_learning(report: dict[str, Any]) -> None:
     if report.get("comparison"):
         print_sites(report["comparison"], report["sites"])
     elif not any(site["scores"] for site in models.values()):
-        _print_worth([line["measured"] for line in rounds if line["measured"].get("post")][-1:], report["options"])
+        _print_gain([line["measured"] for line in rounds if line["measured"].get("post")][-1:], report["options"])
     if models:
         has_own_data = report["options"].get("data") or report["options"].get("sites")
         print_final_models(models, report["directory"], with_step=not has_own_data)
@@ -349,7 +349,7 @@ def _round_cells(line: dict[str, Any]) -> tuple[object, ...]:
     return number, line["aggregator"], line["packer"], line["clients"], clusters
 
 
-def _print_worth(last: list[dict[str, Any]], options: dict[str, Any]) -> None:
+def _print_gain(last: list[dict[str, Any]], options: dict[str, Any]) -> None:
     """The last round's metrics, for a testnet without final scores: an unfinished or an older one."""
     for measured in last:
         post, alone = measured["post"], measured["control"]

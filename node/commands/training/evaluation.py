@@ -303,14 +303,14 @@ def _read_by_record(
 
 def _warn_of_differences(predictor: "Predictor", source: str) -> None:
     """Other data may need the local dataset's column mapping."""
-    from bflnode.fl.tables.schemas.mapping import answers_beside
+    from bflnode.fl.tables.schemas.mapping import mapping_beside
     from bflnode.node.data.datasets import TABLE, kind_and_place
 
     kind, path = kind_and_place(source)
     has_mapping = predictor.dataset is not None and bool(predictor.dataset.answers)
-    if has_mapping and kind == TABLE and path is not None and not answers_beside(path).is_file():
+    if has_mapping and kind == TABLE and path is not None and not mapping_beside(path).is_file():
         click.echo(
-            f"? your dataset's column mapping is not applied: if needed, copy it to {answers_beside(path)}", err=True
+            f"? your dataset's column mapping is not applied: if needed, copy it to {mapping_beside(path)}", err=True
         )
 
 

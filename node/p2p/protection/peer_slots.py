@@ -62,14 +62,14 @@ class PeerSlots:
         clock: in seconds.
 
     Attributes:
-        worth_of: what a peer is to the node, connected or not.
+        priority_of: what a peer is to the node, connected or not.
         followers: how many connected members have a follower's place now, in addition to `max_peers`.
     """
 
     def __init__(
-        self, max_peers: int, beside: int, worth_of: Callable[[PeerId], PeerPriority], clock: Callable[[], float]
+        self, max_peers: int, beside: int, priority_of: Callable[[PeerId], PeerPriority], clock: Callable[[], float]
     ) -> None:
-        self.worth_of = worth_of
+        self.priority_of = priority_of
         self.followers: Callable[[], int] = lambda: 0
         self._max_peers = max_peers
         self._beside = beside
@@ -81,7 +81,7 @@ class PeerSlots:
         host = source_of(host)
         hosts = [known for known in self._hosts.pop(peer, ()) if known != host]
         if len(self._hosts) >= MAX_RESERVED_PEERS:
-            del self._hosts[min(self._hosts, key=self.worth_of)]
+            del self._hosts[min(self._hosts, key=self.priority_of)]
         self._hosts[peer] = (*hosts, host)[-MAX_HOSTS_PER_PEER:]
 
     def release_hosts(self, peer: PeerId) -> None:
@@ -103,19 +103,19 @@ class PeerSlots:
             connections: how many each peer has, the new one included.
             most: connections in all, beyond which a reserved peer takes another's place.
         """
-        worths = {known: self.worth_of(known) for known in sessions}
-        others = {known for known, worth in worths.items() if worth is not PeerPriority.RESERVED}
+        priorities = {known: self.priority_of(known) for known in sessions}
+        others = {known for known, priority in priorities.items() if priority is not PeerPriority.RESERVED}
         followers = self.followers()
-        if self.worth_of(peer) is PeerPriority.RESERVED:
+        if self.priority_of(peer) is PeerPriority.RESERVED:
             if connections.total() <= most + USUAL_CONNECTIONS * followers or not others:
                 return Placement()
-            return Placement(displaced=min(others, key=lambda known: (worths[known], -sessions[known].started_at)))
+            return Placement(displaced=min(others, key=lambda known: (priorities[known], -sessions[known].started_at)))
         total = sum(connections[known] for known in others | {peer})
         places = self._max_peers + followers
         is_new, most_others = peer not in sessions, places + self._beside
         if total <= places + most_others and (not is_new or len(others) < most_others):
             return Placement()
-        displaced = self._dispensable(others, worths, sessions, connections) if is_new else None
+        displaced = self._dispensable(others, priorities, sessions, connections) if is_new else None
         if displaced is None:
             return Placement(f"full: there are {places} peers already")
         return Placement(displaced=displaced)
@@ -123,14 +123,16 @@ class PeerSlots:
     def _dispensable(
         self,
         others: set[PeerId],
-        worths: Mapping[PeerId, PeerPriority],
+        priorities: Mapping[PeerId, PeerPriority],
         sessions: Mapping[PeerId, PeerSession],
         connections: Counter[PeerId],
     ) -> PeerId | None:
         """Who gives way to a new peer: the one that has said no hello for longest, else one with many connections."""
         latest = self._clock() - HELLO_GRACE_S
-        late = [known for known in others if worths[known] is PeerPriority.NEW and sessions[known].started_at <= latest]
+        late = [
+            known for known in others if priorities[known] is PeerPriority.NEW and sessions[known].started_at <= latest
+        ]
         greedy = [known for known in others if connections[known] > USUAL_CONNECTIONS]
         if late:
             return min(late, key=lambda known: sessions[known].started_at)
-        return min(greedy, key=lambda known: (worths[known], -connections[known]), default=None)
+        return min(greedy, key=lambda known: (priorities[known], -connections[known]), default=None)

@@ -14,7 +14,7 @@ MUCH_BYTES = 512 * 1024
 """Who holds less isn't cut: a peer that reads and writes as it should holds a frame or two."""
 
 
-WORTH_FACTOR = 4
+PRIORITY_FACTOR = 4
 """How many times as much a peer may hold that is worth a step more: it is cut later, but not whatever it does."""
 
 
@@ -37,15 +37,15 @@ class ConnectionMemory:
     """The sum over all connections.
 
     Args:
-        worth_of: how much the node wants a peer: who is worth less is cut sooner.
+        priority_of: how much the node wants a peer: who is worth less is cut sooner.
 
     Attributes:
         cuts: connections cut so far.
     """
 
-    def __init__(self, worth_of: Callable[[str], int]) -> None:
+    def __init__(self, priority_of: Callable[[str], int]) -> None:
         self.cuts = 0
-        self._worth_of = worth_of
+        self._priority_of = priority_of
         self._held: dict[Holder, int] = {}
         self._total = 0
 
@@ -59,7 +59,7 @@ class ConnectionMemory:
         if self._total <= MAX_HELD_BYTES:
             return
         greedy = [known for known, held in self._held.items() if held >= MUCH_BYTES] or list(self._held)
-        worst = max(greedy, key=lambda known: self._held[known] / WORTH_FACTOR ** self._worth_of(known.peer))
+        worst = max(greedy, key=lambda known: self._held[known] / PRIORITY_FACTOR ** self._priority_of(known.peer))
         self.cuts += 1
         self.forget(worst)
         worst.cut()

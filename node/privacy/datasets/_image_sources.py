@@ -18,7 +18,7 @@ from bflnode.fl.images.folder import resized_images
 from bflnode.fl.images.formats import full_suffix
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.images.listing import TABLE_SUFFIXES
-from bflnode.fl.tables.schemas.mapping import answers_beside
+from bflnode.fl.tables.schemas.mapping import mapping_beside
 from bflnode.node.config.home import KEY_MODE
 from bflnode.node.data.datasets import IMAGES
 from bflnode.node.data.ingest import DataSource
@@ -166,7 +166,7 @@ def _tables_hash(path: Path, labels: Path | None) -> str:
         tables = [path / name for name in list_files(path)[1] if full_suffix(name) in TABLE_SUFFIXES]
     digest = hashlib.sha256()
     try:
-        for file in filter(Path.is_file, (*tables, *map(answers_beside, tables))):
+        for file in filter(Path.is_file, (*tables, *map(mapping_beside, tables))):
             with file.open("rb") as content:
                 digest.update(os.fsencode(file.name) + hashlib.file_digest(content, "sha256").digest())
     except OSError as error:

@@ -20,7 +20,7 @@ from bflnode.fl.dp.row_matching import is_renumbered
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions, known_columns, load_mapping
 from bflnode.fl.tables.readers.reading import SharedRead
 from bflnode.fl.tables.schemas._stored_mapping import StoredMapping
-from bflnode.fl.tables.schemas.mapping import answers_beside
+from bflnode.fl.tables.schemas.mapping import mapping_beside
 from bflnode.fl.tables.schemas.translation import without_left_out
 from bflnode.fl.tables.values.table import Table, name_key
 from bflnode.node.data.datasets import TABLE, summary
@@ -151,15 +151,15 @@ def source_table(
     """
     if path is None or not path.is_file():
         return None
-    place = mapping or answers_beside(path)
+    place = mapping or mapping_beside(path)
     try:
-        answers = load_mapping(place, is_needed=False)[1]
-        names = known_columns(options.schema, answers, options.unit, options.target)
-        reading = replace(answers.reading, known_names=names)
-        table = without_left_out((shared_read or SharedRead()).first(path, reading), answers)
+        column_mapping = load_mapping(place, is_needed=False)[1]
+        names = known_columns(options.schema, column_mapping, options.unit, options.target)
+        reading = replace(column_mapping.reading, known_names=names)
+        table = without_left_out((shared_read or SharedRead()).first(path, reading), column_mapping)
     except DatasetError:
         return None
-    return replace(table, unit=answers.unit) if table.rows else None
+    return replace(table, unit=column_mapping.unit) if table.rows else None
 
 
 def _are_comparable(one: Shard, other: Shard) -> bool:

@@ -62,14 +62,14 @@ def _require_one_site(identifier: str, holders: Sequence[DatasetStore]) -> None:
 
 def combined_json(plans: Mapping[str, WithdrawalPlan], unknown: int, *, is_one_dataset: bool) -> Json:
     """`plan_json` for all homes together. Each entry of a list names its `home`, and `homes` has each home's plan."""
-    answers = {name: plan_json(plan) for name, plan in plans.items()}
-    combined: Json = {"homes": answers, "unknown": unknown}
+    mapping = {name: plan_json(plan) for name, plan in plans.items()}
+    combined: Json = {"homes": mapping, "unknown": unknown}
     for key in ("datasets", "unreached", "tasks", "samples", "deleted_models", "mappings"):
-        combined[key] = [{**one, "home": name} for name, answer in answers.items() for one in answer[key]]
+        combined[key] = [{**one, "home": name} for name, answer in mapping.items() for one in answer[key]]
     for key in ("out_of_reach", "warnings", "cleared_files"):
-        combined[key] = list(dict.fromkeys(text for answer in answers.values() for text in answer[key]))
+        combined[key] = list(dict.fromkeys(text for answer in mapping.values() for text in answer[key]))
     people, known, listed = (
-        [one[key] for one in answers.values()] for key in ("people", "already_withdrawn", "listed")
+        [one[key] for one in mapping.values()] for key in ("people", "already_withdrawn", "listed")
     )
     if is_one_dataset:
         combined |= {"people": max(people), "already_withdrawn": min(known), "listed": max(listed)}

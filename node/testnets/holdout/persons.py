@@ -12,7 +12,7 @@ from bflnode.fl.loaders.texts import read_texts, with_persons
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.checks.questions import open_questions
 from bflnode.fl.tables.loading import TableOptions, load_table, read_site
-from bflnode.fl.tables.schemas.mapping import answers_beside
+from bflnode.fl.tables.schemas.mapping import mapping_beside
 from bflnode.fl.tables.schemas.persons import likely_persons, persons_across_sites
 from bflnode.fl.tables.schemas.translation import NOTHING, translated_labels
 from bflnode.fl.tables.values.table import Table
@@ -61,7 +61,7 @@ def _read_table(
     if serious := [finding for finding in read.check(options.schema).findings if finding.is_serious]:
         questions = " ".join(open_questions(replace(read.table, doubts=()), serious))
         raise DatasetError(
-            f"{path}: {questions} (write such lines into {answers_beside(path)}, the column mapping file)"
+            f"{path}: {questions} (write such lines into {mapping_beside(path)}, the column mapping file)"
         )
     site = load_table(path, options, progress)
     is_used = translated_labels(read.table, options.schema, read.answers)[0] != NOTHING

@@ -11,7 +11,7 @@ from bflnode.consensus.codec.types import Hash, TransactionId
 from bflnode.consensus.economy.history import entry_behind, noted_tasks, steps
 from bflnode.consensus.economy.reputation import TaskConduct, note_task, present_entry, reputation_score
 from bflnode.consensus.economy.scheduling import leave_task
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, ShapleyEvaluation, ShapleyValue, Stage
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, ShapleyValue, Stage
 from bflnode.consensus.store.workspace import Workspace
 
 from .contract_harness import VALUED_TERMS, ordered
@@ -35,7 +35,7 @@ def end_task(work: Workspace, task: Task, worths: Sequence[int] | None) -> None:
     VALUATIONS.put(work.view, task.id, valuation)
     by_account = None if worths is None else dict(zip(accounts, worths, strict=True))
     for account, worth in (by_account or {}).items():
-        WORTH.put(work.view, task.id + account, ShapleyValue(worth, 0))
+        SHAPLEY_VALUES.put(work.view, task.id + account, ShapleyValue(worth, 0))
     work.put_task(replace(task, status=TaskStatus.DONE))
     leave_task(work, task)
     note_task(work, task, by_account)

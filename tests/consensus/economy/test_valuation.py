@@ -19,7 +19,14 @@ from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.rounds.duties import duties
 from bflnode.consensus.store.supply import money
 from bflnode.consensus.store.tables import TASKS
-from bflnode.consensus.store.task_tables import VALUATIONS, VALUING, WORTH, ShapleyEvaluation, ShapleyValue, Stage
+from bflnode.consensus.store.task_tables import (
+    SHAPLEY_VALUES,
+    VALUATIONS,
+    VALUING,
+    ShapleyEvaluation,
+    ShapleyValue,
+    Stage,
+)
 from bflnode.consensus.store.workspace import BlockContext, Workspace
 from tests.consensus.setups import OUTSIDER, START_MS, make_keys, make_setup
 
@@ -96,7 +103,7 @@ class Chain:
 
     @property
     def worths(self) -> list[ShapleyValue]:
-        found = [WORTH.get(self.tree, self.task_id + key.account) for key in self.keys]
+        found = [SHAPLEY_VALUES.get(self.tree, self.task_id + key.account) for key in self.keys]
         return [entry for entry in found if entry is not None]
 
     @property

@@ -5,7 +5,7 @@ from dataclasses import replace
 from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.terms import WHOLE, seal_of
 from bflnode.consensus.ledger import next_deadline_ms
-from bflnode.consensus.store.task_tables import WORTH
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
 from tests.consensus.harness import SEAL_KEY, Harness, blob
 
 from .contract_harness import ORDER, REQUESTER, cancel, ordered
@@ -33,7 +33,7 @@ def test_without_a_key_a_contract_ends_by_itself_and_its_clients_are_paid_alike(
         harness.play_round()
     assert wait_for_deadlines(harness) < 10
     assert harness.task.status is TaskStatus.DONE
-    worths = [WORTH.get(harness.tree, harness.task_id + harness.account(actor)) for actor in range(3)]
+    worths = [SHAPLEY_VALUES.get(harness.tree, harness.task_id + harness.account(actor)) for actor in range(3)]
     assert {worth.amount for worth in worths if worth} == {COST * 7_000 // WHOLE // 3}
     assert harness.balance(REQUESTER) - before < COST // 10, "it gets an aggregator's part at most"
 
@@ -50,7 +50,7 @@ def test_a_round_that_nobody_aggregated_counts_for_nobody_when_the_others_are_pa
             harness.wait_until_due()
     assert harness.settled(2).clients[0].gross == ORDER.reward * 9 // 10
     wait_for_deadlines(harness)
-    assert len({worth.amount for _, worth in WORTH.scan(harness.tree, harness.task_id)}) == 1
+    assert len({worth.amount for _, worth in SHAPLEY_VALUES.scan(harness.tree, harness.task_id)}) == 1
 
 
 def test_a_cancelled_contract_pays_for_what_it_has_learned_and_refunds_the_rest() -> None:

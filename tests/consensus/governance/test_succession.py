@@ -13,7 +13,7 @@ from bflnode.consensus.economy.history import noted_tasks, steps
 from bflnode.consensus.economy.reputation import TaskConduct, present_entry, shown_by
 from bflnode.consensus.store.membership import lineage, pool_amount
 from bflnode.consensus.store.tables import ACCOUNTS
-from bflnode.consensus.store.task_tables import WORTH, ReputationEntry, Stage
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, ReputationEntry, Stage
 from tests.consensus.deciding import decision, member, removal, replace_key
 from tests.consensus.economy.contract_harness import (
     REQUESTER,
@@ -110,7 +110,7 @@ def test_heirs_inherit_open_tasks_pending_pay_and_reputation() -> None:
 
     finish(harness)
 
-    shares = [WORTH.get(harness.tree, harness.task_id + harness.account(actor)) for actor in (0, client)]
+    shares = [SHAPLEY_VALUES.get(harness.tree, harness.task_id + harness.account(actor)) for actor in (0, client)]
     first, second = (share.amount for share in shares if share and share.amount)
     centre = valuation_of(harness).centre_income * (valuation_of(harness).centres[0] == harness.account(client))
     assert harness.balance(client) == before + first + second + centre

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from bflnode.consensus.chain.edition import rules_of
-from bflnode.consensus.chain.terms import contract_faults, unsupported_term
+from bflnode.consensus.chain.terms import terms_faults, unsupported_term
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.consensus.rounds import cluster_choice
 from bflnode.consensus.rounds.cluster_choice import MAX_ABSENCE, MAX_WEIGHT, MERGE_GAP, SPLIT_GAP, choose_clusters
@@ -152,7 +152,7 @@ def test_only_edition_seven_has_the_term():
 
 def test_a_task_cannot_make_nodes_try_more_than_eight_clusters():
     for terms, clusters, fields in ((ADAPTIVE, 8, []), (ADAPTIVE, 9, ["specification.clusters"]), (TERMS, 9, [])):
-        assert [fault.field for fault in contract_faults(replace(ORDER, clusters=clusters), terms)] == fields
+        assert [fault.field for fault in terms_faults(replace(ORDER, clusters=clusters), terms)] == fields
 
 
 def test_the_ledger_keeps_a_history_of_accepted_updates_until_the_task_ends():

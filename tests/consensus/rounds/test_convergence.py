@@ -7,7 +7,7 @@ import pytest
 from bflnode.consensus.chain.task import Exclusion, Phase, TaskStatus
 from bflnode.consensus.economy.audit import due_round, due_values, first_wrong, stated_round, stated_values
 from bflnode.consensus.economy.rewards import bfln_payout
-from bflnode.consensus.store.task_tables import WORTH
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
 from bflnode.node.queries.rewards import explain
 from bflnode.node.queries.task_remarks import round_remarks, task_remarks
 from tests.consensus.economy.contract_harness import (
@@ -140,7 +140,7 @@ def test_with_shapley_pay_only_new_models_have_worth():
         assert [client.gross > 0 for client in settled.clients] == [False, True, True]
     while harness.task.status is TaskStatus.VALUING:
         harness.block(*value_answers(harness))
-    worths = [WORTH.get(harness.tree, harness.task_id + harness.account(actor)) for actor in range(3)]
+    worths = [SHAPLEY_VALUES.get(harness.tree, harness.task_id + harness.account(actor)) for actor in range(3)]
     assert [(worth.value > 0, worth.amount > 0) for worth in worths] == [(False, False), (True, True), (True, True)]
     assert first_wrong(due_values(harness.tree, harness.task), stated_values(harness.tree, harness.task)) is None
     assert explained(harness, settled, 1)["reputation"]["clients"] == 2
@@ -153,7 +153,7 @@ def test_without_a_valuation_unchanged_rounds_do_not_count_as_participation():
     for _ in range(8):
         harness.wait(5_000)
     assert harness.task.status is TaskStatus.DONE
-    amounts = [WORTH.get(harness.tree, harness.task_id + harness.account(actor)).amount for actor in range(3)]
+    amounts = [SHAPLEY_VALUES.get(harness.tree, harness.task_id + harness.account(actor)).amount for actor in range(3)]
     assert amounts == [amounts[0], 2 * amounts[0], 2 * amounts[0]]
 
 

@@ -8,7 +8,7 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.screen_records import CONFUSED
 from bflnode.consensus.chain.specification import AggregationFunctionId, Similarity, StrategyId
 from bflnode.consensus.chain.task import Exclusion, Phase
-from bflnode.consensus.chain.terms import NO_BLOB, contract_faults, unsupported_term
+from bflnode.consensus.chain.terms import NO_BLOB, terms_faults, unsupported_term
 from bflnode.consensus.chain.transaction import AggregateBody, ChoiceCommit, ScreenedAggregate
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.rounds.aggregation import round_clusters
@@ -265,6 +265,6 @@ def test_only_edition_nine_has_the_term():
     ],
 )
 def test_the_term_needs_the_default_method(changes, terms):
-    assert not list(contract_faults(replace(ORDER, **METHOD), GROUPED))
-    faults = contract_faults(replace(ORDER, **METHOD | changes), terms)
+    assert not list(terms_faults(replace(ORDER, **METHOD), GROUPED))
+    faults = terms_faults(replace(ORDER, **METHOD | changes), terms)
     assert "terms.has_group_models" in [fault.field for fault in faults]

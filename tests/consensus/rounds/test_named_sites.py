@@ -7,7 +7,7 @@ import pytest
 from bflnode.consensus.chain.genesis import GenesisError, validate_genesis
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.consensus.chain.terms import contract_faults
+from bflnode.consensus.chain.terms import terms_faults
 from bflnode.consensus.chain.transaction import TaskLeave, TaskPublish
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
@@ -165,7 +165,7 @@ def test_masked_training_without_noise_cannot_name_sites(method, epsilon_milli, 
     terms = naming(network(), 0, 1, 2, terms=sums.terms(method, epsilon_milli=epsilon_milli, is_masked=is_masked))
     specification = replace(ORDER, **sums.SHAPE | THREE | {"clients_min": 3})
 
-    assert [fault.field for fault in contract_faults(specification, terms)] == ["terms.sites"] * is_refused
+    assert [fault.field for fault in terms_faults(specification, terms)] == ["terms.sites"] * is_refused
 
 
 def test_genesis_task_cannot_name_sites():

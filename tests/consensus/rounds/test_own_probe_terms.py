@@ -7,7 +7,7 @@ import pytest
 from bflnode.consensus.chain.genesis import GenesisError, validate_genesis
 from bflnode.consensus.chain.specification import ProbeMode
 from bflnode.consensus.chain.task import Phase
-from bflnode.consensus.chain.terms import BFLN_TERMS, FOURTH_TRAINING_VERSION, Election, Screen, contract_faults
+from bflnode.consensus.chain.terms import BFLN_TERMS, FOURTH_TRAINING_VERSION, Election, Screen, terms_faults
 from bflnode.consensus.rounds.aggregators import packing_queue
 from bflnode.consensus.store.tables import all_tasks
 from tests.consensus.harness import Harness, opened
@@ -62,5 +62,5 @@ def test_earlier_editions_and_terms_that_change_the_round_are_refused(edition, t
 
 
 def test_a_published_task_still_needs_a_public_probe():
-    faults = contract_faults(replace(SPECIFICATION, probe_mode=ProbeMode.AGGREGATOR), TERMS)
+    faults = terms_faults(replace(SPECIFICATION, probe_mode=ProbeMode.AGGREGATOR), TERMS)
     assert "specification.probe_mode" in [fault.field for fault in faults]

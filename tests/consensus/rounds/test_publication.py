@@ -17,7 +17,7 @@ from bflnode.consensus.rounds.aggregators import packing_queue
 from bflnode.consensus.rounds.duties import UnsealData
 from bflnode.consensus.rounds.publication import PUBLISHING_PRICE, publishing_price
 from bflnode.consensus.store.tables import TASKS, current_round
-from bflnode.consensus.store.task_tables import TASK_QUEUES, VALUING, WORTH, ShapleyValue
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, TASK_QUEUES, VALUING, ShapleyValue
 from tests.consensus.economy.contract_harness import (
     KEY,
     ORDER,
@@ -337,7 +337,7 @@ def test_a_task_paid_by_worth_keeps_its_part_until_the_models_are_valued() -> No
     assert (harness.task.status, harness.task.escrow) == (TaskStatus.DONE, 0)
     gained = [harness.balance(actor) - old for actor, old in enumerate(before)]
     assert sum(gained) == COST, "the requester gets nothing back, whoever is the centre"
-    paid = [WORTH.get(harness.tree, harness.task_id + harness.account(actor)) for actor in (0, 1, 2)]
+    paid = [SHAPLEY_VALUES.get(harness.tree, harness.task_id + harness.account(actor)) for actor in (0, 1, 2)]
     values = [entry.value for entry in paid if entry is not None]
     assert values == [2 * 1_000, 2 * 2_000, 2 * 4_000]
 
@@ -357,7 +357,7 @@ def test_other_tasks_learn_while_one_is_valued_and_its_deadlines_need_blocks() -
         harness.wait(due_ms - harness.now_ms)
     harness.task_id = valued
     assert harness.task.status is TaskStatus.DONE
-    each = [WORTH.get(harness.tree, valued + harness.account(actor)) for actor in (0, 1, 2)]
+    each = [SHAPLEY_VALUES.get(harness.tree, valued + harness.account(actor)) for actor in (0, 1, 2)]
     assert each == [ShapleyValue(0, ORDER.reward * 7 // 10 // 3)] * 3, "without a key by rounds"
 
 

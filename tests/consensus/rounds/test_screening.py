@@ -18,7 +18,7 @@ from bflnode.consensus.economy.audit import due_round, first_wrong, stated_round
 from bflnode.consensus.economy.reputation import present_entry
 from bflnode.consensus.rounds.screening import MEDIAN_CLIP_MULTIPLE, context_for, screen_updates
 from bflnode.consensus.store.tables import SETTLED, settled_key
-from bflnode.consensus.store.task_tables import WORTH
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
 from bflnode.node.queries.rounds import clusters_json, round_json
 from bflnode.node.queries.task_remarks import left_out_cautions
 from bflnode.node.runtime.duty_health import task_findings
@@ -158,7 +158,7 @@ def test_oversized_updates_earn_nothing_and_three_expel_their_site(terms, caplog
     assert caplog.text.count("has expelled this node") == 1
     while harness.task.status is TaskStatus.VALUING:
         harness.offer(*value_answers(harness))
-    assert WORTH.get(harness.tree, harness.task_id + harness.account(0)) is None
+    assert SHAPLEY_VALUES.get(harness.tree, harness.task_id + harness.account(0)) is None
     entries = [present_entry(harness.tree, harness.task.requester, harness.account(actor)) for actor in (0, 1)]
     assert [(entry.good, entry.bad) for entry in entries] == [(0, 1), (1, 0)]
     assert findings(harness, 0) == [("left-out", False)]

@@ -7,7 +7,7 @@ import pytest
 from bflnode.consensus.chain.specification import AggregationFunctionId, Similarity, Weighting
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.task import MAX_ATTEMPTS, Phase, TaskStatus
-from bflnode.consensus.chain.terms import Election, contract_faults
+from bflnode.consensus.chain.terms import Election, terms_faults
 from bflnode.consensus.chain.transaction import (
     MaskedCommit,
     Reveal,
@@ -198,7 +198,7 @@ def test_aggregations_of_the_wrong_form_are_refused():
     ],
 )
 def test_contradictory_terms_are_named(chosen, changes, field):
-    assert [fault.field for fault in contract_faults(replace(ORDER, **SHAPE | changes), chosen)] == [field]
+    assert [fault.field for fault in terms_faults(replace(ORDER, **SHAPE | changes), chosen)] == [field]
 
 
 def test_terms_fit_into_a_proposal_and_a_genesis_file():

@@ -12,7 +12,7 @@ from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds import duties as owed
 from bflnode.consensus.store.membership import current_key, is_removed
 from bflnode.consensus.store.tables import all_tasks, round_of
-from bflnode.consensus.store.task_tables import WORTH
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
 from bflnode.consensus.store.workspace import Workspace
 from tests.consensus.deciding import decision, grant, member, new_actor, removal
 from tests.consensus.economy.contract_harness import ORDER, TERMS, VALUED_TERMS, network
@@ -67,7 +67,7 @@ class RandomChain:
 
     def _amount(self):
         tasks = all_tasks(self.harness.tree)
-        shares = [share.amount for task in tasks for _, share in WORTH.scan(self.harness.tree, task.id)]
+        shares = [share.amount for task in tasks for _, share in SHAPLEY_VALUES.scan(self.harness.tree, task.id)]
         shares += [task.reserved // 3 for task in tasks]
         return self.random.choice([PRICE, self.reward, 2 * self.reward, *filter(None, shares)])
 

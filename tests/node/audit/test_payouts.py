@@ -15,7 +15,7 @@ from bflnode.consensus.codec.records import Record
 from bflnode.consensus.economy.audit import due_round, due_values, first_wrong, stated_round, stated_values
 from bflnode.consensus.economy.contribution import packed, unpacked
 from bflnode.consensus.store.tables import SETTLED, TASKS, settled_key
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, ShapleyEvaluation
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation
 from bflnode.consensus.store.tree import StateReader, StateTree, StateView, Table
 from bflnode.node.audit.payouts import PayoutAudit, audit_payouts
 from bflnode.node.config.home import Home
@@ -147,7 +147,12 @@ def test_a_changed_number_of_a_valuing_is_named(
 @pytest.mark.parametrize(("field", "name"), [("value", "worth of "), ("amount", "amount for ")])
 def test_a_changed_worth_or_amount_is_named(home: Home, valued: Harness, field: str, name: str) -> None:
     account = valued.account(1)
-    change(home, WORTH, valued.task_id + account, lambda worth: replace(worth, **{field: getattr(worth, field) + 1}))
+    change(
+        home,
+        SHAPLEY_VALUES,
+        valued.task_id + account,
+        lambda worth: replace(worth, **{field: getattr(worth, field) + 1}),
+    )
     fault = audit(home).verification.fault
     assert fault is not None
     assert fault.subject.endswith(name + account_text(account))
@@ -176,7 +181,7 @@ def test_a_refund_that_its_requester_did_not_get_is_named(tmp_path: Path) -> Non
     assert int(fault.expected) - int(fault.got) == ORDER.reward
 
 
-@pytest.mark.parametrize("table", [SETTLED, VALUATIONS, WORTH])
+@pytest.mark.parametrize("table", [SETTLED, VALUATIONS, SHAPLEY_VALUES])
 @pytest.mark.parametrize("value", [None, b"\xc1"])
 def test_a_payout_that_is_gone_or_unreadable_is_named(home: Home, table: Table[Record], value: bytes | None) -> None:
     database = plyvel.DB(str(home.chain))
@@ -218,9 +223,9 @@ def test_the_formula_alone_finds_a_changed_amount_from_the_state(valued: Harness
     assert wrong is not None
     assert wrong.name == f"share of {account_text(settled.clients[0].account)}"
 
-    worth = WORTH.get(view, task.id + account)
+    worth = SHAPLEY_VALUES.get(view, task.id + account)
     assert worth is not None
-    WORTH.put(view, task.id + account, replace(worth, amount=worth.amount + 1))
+    SHAPLEY_VALUES.put(view, task.id + account, replace(worth, amount=worth.amount + 1))
     assert value_fault(view, valued) == f"amount for {account_text(account)}"
 
 

@@ -606,7 +606,7 @@ async def test_the_block_interval_includes_consensus_unless_a_precommit_is_missi
         driver, chain = made[0].driver, made[0].chain
         await eventually(lambda: len(driver._filter.decided.commit.signatures) == present)
     chain.genesis = replace(chain.genesis, parameters=replace(PARAMETERS, block_interval_ms=100_000))
-    driver._outlets = replace(driver._outlets, now_ms=lambda: chain.tip_time_ms + 90_000)
+    driver._callbacks = replace(driver._callbacks, now_ms=lambda: chain.tip_time_ms + 90_000)
 
     async def waited_s() -> float:
         driver.decided_s = 0.0

@@ -27,7 +27,7 @@ class Case:
         self.site = Site(Wires(), 0, folder, genesis_of(4), stack)
         self.sent: list[Transaction] = []
         self.refusal: Rejection | None = None
-        self.accusations = self.open()
+        self.evidence_pool = self.open()
 
     def open(self) -> EvidencePool:
         return EvidencePool(self.folder, self.site.chain, self.site.key, self._submit)
@@ -41,8 +41,8 @@ class Case:
 
     async def accuse(self, number: int, round_: int = 0) -> None:
         """Accuse, and do what `run` does then."""
-        self.accusations.accuse(self.proof(number, round_))
-        await self.accusations.pursue()
+        self.evidence_pool.accuse(self.proof(number, round_))
+        await self.evidence_pool.pursue()
 
     async def include(self) -> None:
         """A block with what was sent last, as if it were final."""
@@ -67,12 +67,12 @@ async def test_a_proof_is_kept_and_sent_until_the_offender_is_punished(case: Cas
     await case.accuse(1)
     assert [transaction.body for transaction in case.sent] == [case.proof(1)]
     assert len(list(case.folder.iterdir())) == 1
-    await case.accusations.pursue()
+    await case.evidence_pool.pursue()
     assert [transaction.id for transaction in case.sent] == [case.sent[0].id] * 2
     await case.include()
     assert stake_of(case.site.chain.tree, key_of(1).account).is_tombstoned
-    await case.accusations.pursue()
-    assert (len(case.sent), len(case.accusations), list(case.folder.iterdir())) == (2, 0, [])
+    await case.evidence_pool.pursue()
+    assert (len(case.sent), len(case.evidence_pool), list(case.folder.iterdir())) == (2, 0, [])
 
 
 async def test_a_second_proof_against_the_same_account_changes_nothing(case: Case) -> None:
@@ -80,7 +80,7 @@ async def test_a_second_proof_against_the_same_account_changes_nothing(case: Cas
     await case.accuse(1, round_=3)
     assert [transaction.body for transaction in case.sent] == [case.proof(1)] * 2
     await case.accuse(2)
-    assert len(case.accusations) == 2
+    assert len(case.evidence_pool) == 2
 
 
 async def test_a_proof_survives_the_end_of_the_node(case: Case) -> None:
@@ -100,7 +100,7 @@ async def test_a_node_does_not_accuse_itself_but_says_that_its_key_is_used_twice
     case: Case, caplog: pytest.LogCaptureFixture
 ) -> None:
     await case.accuse(0)
-    assert (case.sent, len(case.accusations)) == ([], 0)
+    assert (case.sent, len(case.evidence_pool)) == ([], 0)
     assert "another node signs with this node's key" in caplog.text
 
 
@@ -108,7 +108,7 @@ async def test_a_refused_transaction_is_tried_again(case: Case) -> None:
     case.refusal = Rejection(Reason.LIMIT, waiting=5_000)
     await case.accuse(1)
     case.refusal = None
-    await case.accusations.pursue()
+    await case.evidence_pool.pursue()
     assert len(case.sent) == 2
 
 

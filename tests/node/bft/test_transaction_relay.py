@@ -125,7 +125,7 @@ async def test_an_upgrade_is_never_pushed_or_gossiped_and_refused_where_it_is(
 
     async with opened(old_network(tmp_path, edition=1).homes, training=NO_TRAINING) as [holder]:
         monkeypatch.setattr(holder.network, "publish", publish)
-        holder.agreement.gathering.end()
+        holder.consensus.quorum_wait.end()
         upgrade, other = upgrade_of(holder), transfer(holder)
         holder.relay.submit(upgrade)
         holder.relay.submit(other)
@@ -268,7 +268,7 @@ async def test_what_waits_is_told_to_a_peer_even_behind_a_large_one(node: Node, 
 
 async def test_a_waiting_transaction_is_sent_once_to_each_later_proposer(node, monkeypatch):
     pushed = []
-    monkeypatch.setattr(node.agreement, "leader_accounts", lambda _: ("first",))
+    monkeypatch.setattr(node.consensus, "leader_accounts", lambda _: ("first",))
     monkeypatch.setattr(node.relays, "next_hops", tuple)
     monkeypatch.setattr(node.network, "push", lambda peer, _, data: pushed.append((peer, data)))
     transaction = transfer(node)

@@ -12,7 +12,7 @@ from bflnode.node.cli import bflnode
 from bflnode.node.config.home import Home, replace_key_file
 from bflnode.node.diagnosis import doctor as limits
 from bflnode.node.diagnosis.checks import Check, CheckResult
-from bflnode.node.diagnosis.doctor import examine, patient_of
+from bflnode.node.diagnosis.doctor import examine, inspect_node
 from bflnode.node.keys.keystore import ProtectedKey
 from bflnode.node.p2p.messages import HELLO, PROTOCOL_VERSION
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
@@ -28,7 +28,7 @@ SOMEBODY = "12D3KooWGC6TvWhfajpgX6wvJHhYvKpTGRW4xGdjw3cPhZ7fkgcz"
 async def verdicts(home: Home, *addresses: str, running: Node | None = None) -> dict[str, Check]:
     """The last check of each name."""
     information = None if running is None else network_information(running)
-    return {check.name: check for check in await examine(patient_of(home, information), addresses)}
+    return {check.name: check for check in await examine(inspect_node(home, information), addresses)}
 
 
 def bad(found: dict[str, Check]) -> dict[str, str]:
@@ -56,7 +56,7 @@ async def test_what_a_running_node_finds_wrong_with_itself_is_a_check_of_its_own
 
         async def found(*causes: str) -> list[Check]:
             findings = [{"cause": cause, **parts} for cause in causes]
-            checks = await examine(patient_of(home, network_information(node), findings), ())
+            checks = await examine(inspect_node(home, network_information(node), findings), ())
             return [check for check in checks if check.name in ("blocks", "disk", "syncing", "no-quorum")][1:]
 
         assert [check.text for check in await found()] == ["no block is late, and the node is participating normally"]
@@ -104,7 +104,7 @@ def test_a_key_under_a_passphrase_needs_none_to_be_examined(tmp_path: Path) -> N
     sealed = ProtectedKey.seal(bytes.fromhex(home.account_key_file.read_text().strip()), b"correct horse battery")
     replace_key_file(home.account_key_file, sealed.to_text())
 
-    assert patient_of(home, None).account == account
+    assert inspect_node(home, None).account == account
 
 
 async def test_another_genesis_is_named_with_the_parts_that_differ(tmp_path: Path) -> None:
@@ -138,7 +138,7 @@ async def test_a_network_key_that_one_side_lacks_or_that_differs_is_named(tmp_pa
         give_key(homes[0], "b")
         with homes[0].configuration_file.open("a") as file:
             file.write("\n")
-        patient = patient_of(homes[0], None)
+        patient = inspect_node(homes[0], None)
         for key, text in (
             ("b" * 64, {"network-key": "its pre-shared key differs from this node's, or it is not a bflnode"}),
             ("a" * 64, {}),
@@ -176,7 +176,7 @@ async def test_a_clock_that_differs_and_a_key_that_is_online_are_named(
         real = limits.now_ms
         monkeypatch.setattr(limits, "now_ms", lambda: real() - 3_600_000)
         # The node runs, but the doctor is told that it doesn't, as on another machine with a copy of its key.
-        patient = replace(patient_of(homes[0], None), peer_seed=bytes(32))
+        patient = replace(inspect_node(homes[0], None), peer_seed=bytes(32))
         found = {check.name: check for check in await examine(patient, [other.network.addresses[0]])}
         assert bad(found)["key"] == "this account is online there, although this node is stopped"
         assert found["clock"].verdict is CheckResult.FAILED

@@ -36,7 +36,7 @@ async def validator(directory: Path) -> AsyncIterator[tuple[Node, TaskSpecificat
 
 
 async def accept(node: Node, specification: TaskSpecification, terms: Terms = BFLN_TERMS) -> TaskAccept:
-    return await node.participant._acceptance.accept(AcceptTask(TASK, specification, node.key.account, terms))
+    return await node.duty_runner._acceptance.accept(AcceptTask(TASK, specification, node.key.account, terms))
 
 
 def samples(side: int, label: int = 0) -> bytes:

@@ -88,7 +88,7 @@ async def test_a_late_site_and_one_with_new_data_train_from_their_group_s_model(
         held.clear()
         await until_done(nodes)
         rounds = settled_rounds(nodes[0], 1)
-        released = [one for one in nodes[count].participant.gate.ledger.entries() if one.event is Event.MODEL]
+        released = [one for one in nodes[count].duty_runner.gate.ledger.entries() if one.event is Event.MODEL]
 
     def groups(number):
         labels = {at: client_of(rounds[number - 1], node.key.account).cluster for at, node in enumerate(nodes[:count])}
@@ -140,7 +140,7 @@ async def test_under_paa_a_late_site_trains_its_own_model_from_that_of_a_cluster
 async def test_a_private_task_gets_no_choice_whatever_its_other_terms_ask_for(tmp_path, monkeypatch):
     homes = small_network(tmp_path, validators=1, agreed={"epsilon": 2, "wait_for_all": True}).homes
     async with opened(homes) as [node]:
-        work, execute, duties, jobs = node.participant._work, node.trainer._execute, [], []
+        work, execute, duties, jobs = node.duty_runner._work, node.workers._execute, [], []
         train = work.train
 
         async def intercept(duty, _last):
@@ -152,7 +152,7 @@ async def test_a_private_task_gets_no_choice_whatever_its_other_terms_ask_for(tm
             return await execute(job, on_progress)
 
         monkeypatch.setattr(work, "train", intercept)
-        monkeypatch.setattr(node.trainer, "_execute", recorded)
+        monkeypatch.setattr(node.workers, "_execute", recorded)
         async with going([node]):
             await eventually(lambda: duties)
             terms = replace(duties[0].terms, has_group_models=True, screen=Screen.ON)

@@ -227,4 +227,4 @@ def site_a(home):
 
 
 def task_of(node):
-    return node.participant.context().tasks[0].key
+    return node.duty_runner.context().tasks[0].key

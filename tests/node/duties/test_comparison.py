@@ -107,14 +107,14 @@ class Manual:
 
 def hold_round_three(node, monkeypatch, numbers):
     """In these tasks, round 3 lasts until the task is cancelled, so that no assertion depends on a race."""
-    execute = node.trainer._execute
+    execute = node.workers._execute
 
     async def held(job, on_progress):
         if isinstance(job, StatisticJob) and job.round.number == 3 and task(node).number in numbers:
             await until(node, lambda: task(node).is_cancelled)
         return await execute(job, on_progress)
 
-    monkeypatch.setattr(node.trainer, "_execute", held)
+    monkeypatch.setattr(node.workers, "_execute", held)
 
 
 async def ended(nodes, number):
@@ -214,7 +214,7 @@ async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_m
         assert [WARNING in await said(node, "health") for node in (north, west)] == [False, True]
         await said(east, "model", "export", "--wait", "-o", "east.safetensors")
 
-        (dataset,) = west.participant.gate.store.names()
+        (dataset,) = west.duty_runner.gate.store.names()
         assert WARNING in await manual.run(west, "bflnode data labels")
         write_export("corrected.csv", "west")
         refusal = await said(west, "data", "add", dataset, "corrected.csv", "--force")
@@ -228,7 +228,7 @@ async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_m
 
         write_export("slipped.csv", "east", shift=1)
         await said(east, "data", "add", dataset, "slipped.csv", "--force")
-        await eventually(lambda: finding_warnings(east.participant.gate.store, dataset))
+        await eventually(lambda: finding_warnings(east.duty_runner.gate.store, dataset))
         assert "a join that has slipped" in await said(east, "health")
     assert manual.unused == set()
 
@@ -237,7 +237,7 @@ async def test_a_site_that_keeps_differing_gets_only_one_task_cancelled(monkeypa
     async with opened(network("--rounds", 2, sites=SITES[1:])) as nodes:
         north, south, west = nodes
         hold_round_three(south, monkeypatch, {2})
-        plan_model = south.participant.gate.plan_model
+        plan_model = south.duty_runner.gate.plan_model
 
         def with_more_noise_in_task_1(context, view, number):
             plan = plan_model(context, view, number)
@@ -251,7 +251,7 @@ async def test_a_site_that_keeps_differing_gets_only_one_task_cancelled(monkeypa
             await ended(nodes, number)
             return await concluded(north, number)
 
-        monkeypatch.setattr(south.participant.gate, "plan_model", with_more_noise_in_task_1)
+        monkeypatch.setattr(south.duty_runner.gate, "plan_model", with_more_noise_in_task_1)
         async with going(nodes):
             await until_done(nodes)
             assert "named no site, because south reported 9 times the usual noise" in await retrained(1)

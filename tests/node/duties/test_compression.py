@@ -35,7 +35,7 @@ def verified(home):
 
 def watch_training(node, monkeypatch):
     """Each of a node's trained models, which a second run of the job gives uncompressed, and its held files."""
-    seen, execute = [], node.trainer._execute
+    seen, execute = [], node.workers._execute
 
     async def watched(job, on_progress):
         if isinstance(job, TrainJob):
@@ -43,7 +43,7 @@ def watch_training(node, monkeypatch):
             seen.append((parse(Path(job.output_path).read_bytes(), MODEL.table), list(node.home.held.glob("*"))))
         return await execute(job, on_progress)
 
-    monkeypatch.setattr(node.trainer, "_execute", watched)
+    monkeypatch.setattr(node.workers, "_execute", watched)
     return seen
 
 
@@ -110,7 +110,7 @@ async def test_a_model_that_the_gate_refuses_leaves_no_update(tmp_path, monkeypa
 
     monkeypatch.setattr(Gate, "release", refuse)
     async with running(small_network(tmp_path, validators=1, rounds=2, agreed=INT8).homes) as [node]:
-        await eventually(lambda: refused and node.participant.failures.all())
+        await eventually(lambda: refused and node.duty_runner.failures.all())
         await eventually(lambda: not [*node.home.held.glob("*"), *node.home.scratch.iterdir()])
 
 
@@ -150,13 +150,13 @@ async def test_sites_that_learn_nothing_reveal_their_base_model_and_the_task_con
     async with opened(homes) as nodes:
         for node in nodes:
 
-            async def lazy(job, on_progress, execute=node.trainer._execute):
+            async def lazy(job, on_progress, execute=node.workers._execute):
                 result = await execute(job, on_progress)
                 if isinstance(job, TrainJob):
                     write_trained(job, MODEL, parse(Path(job.base_path).read_bytes(), MODEL.table))
                 return result
 
-            monkeypatch.setattr(node.trainer, "_execute", lazy)
+            monkeypatch.setattr(node.workers, "_execute", lazy)
         async with going(nodes):
             await until_done(nodes)
         rounds = settled_rounds(nodes[0])

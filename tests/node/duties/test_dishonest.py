@@ -35,9 +35,9 @@ class Cheat(DutyWork):
     """Does its duties with an own idea of honesty."""
 
     def __init__(self, node: Node) -> None:
-        super().__init__(node.participant._work._tools)
+        super().__init__(node.duty_runner._work._tools)
         self.node = node
-        node.participant._work = self
+        node.duty_runner._work = self
 
     async def commit_to(self, duty: Train, model: BlobId) -> Commit:
         """Commit to any model, and remember it for REVEAL."""

@@ -115,19 +115,19 @@ class FailingTrainer(WorkerHandle):
 
 
 async def score(node, tools, _task):
-    scorer = Scorer(node.chain, tools, tools.trainer)
+    scorer = Scorer(node.chain, tools, tools.workers)
     await eventually_true(scorer.catch_up)
     return "failed" if scorer.problem else "no problem"
 
 
 async def score_finally(node, tools, _task):
-    scorer = FinalScorer(node.chain, tools, tools.trainer, None)
+    scorer = FinalScorer(node.chain, tools, tools.workers, None)
     await eventually_true(scorer.catch_up)
     return "failed" if scorer.problem else "no scores"
 
 
 async def train_baseline(node, tools, task):
-    controls = BaselineTrainer(tools, tools.trainer, None)
+    controls = BaselineTrainer(tools, tools.workers, None)
     view = tools.context().task(task.hex())
     is_over = await controls._try_round(view, PendingRound(Slot(task, 1, 0), view.specification.initial_model))
     assert controls.problem
@@ -154,7 +154,7 @@ async def reaction(job, node, error, is_in_worker):
     try:
         result = await job(
             node,
-            replace(node.participant.personaliser._tools, trainer=trainer, device="cpu"),
+            replace(node.duty_runner.personaliser._tools, workers=trainer, device="cpu"),
             all_tasks(node.chain.tree)[0].id,
         )
     except StorageError:
@@ -175,7 +175,7 @@ async def end_with_all_four_jobs_undone(node, patch):
     patch.setattr(failures, "FIRST_RETRY_S", 1000)
     async with going([node]):
         await until_ended(node)
-        await eventually(lambda: node.participant.personaliser.problem and node.participant._controls.problem)
+        await eventually(lambda: node.duty_runner.personaliser.problem and node.duty_runner._baselines.problem)
 
 
 @pytest.mark.slow

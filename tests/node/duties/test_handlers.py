@@ -61,7 +61,7 @@ class Bench:
 
     def __init__(self, node: Node) -> None:
         self.node = node
-        self.work: DutyWork = node.participant._work
+        self.work: DutyWork = node.duty_runner._work
         task = all_tasks(node.chain.tree)[0]
         self.specification: TaskSpecification = replace(
             task.specification, clusters=2, similarity=Similarity.PROTOTYPES
@@ -135,10 +135,10 @@ async def test_who_aggregated_attests_the_same_result_without_computing_it_again
     async with bench(tmp_path) as at:
         right = await honest(at)
         await at.work.aggregate(at.aggregate_duty())
-        await at.node.trainer.stop()
+        await at.node.workers.stop()
         stopped_s = trio.current_time()
         good = await at.work.attest(at.attest_duty(right))
-        assert (good.fault, at.node.trainer.status().process_id) == (Fault.NONE, None)
+        assert (good.fault, at.node.workers.status().process_id) == (Fault.NONE, None)
         assert trio.current_time() - stopped_s >= at.work._aggregated_in_s, "the others are still at it"
         at.work._aggregated_in_s = math.inf
         with trio.fail_after(DEADLINE_S):
@@ -191,7 +191,7 @@ async def test_a_probe_that_nobody_serves_or_that_is_none_is_named(
 async def test_a_validators_full_disk_is_not_held_against_the_probe(tmp_path, monkeypatch):
     async with bench(tmp_path) as at:
         opening = ProbeOpening(at.node.blobs.put(b"samples"), Hash(bytes(32)))
-        duty, run = at.attest_duty(replace(await honest(at), opening=opening), seconds=0), at.node.trainer.run
+        duty, run = at.attest_duty(replace(await honest(at), opening=opening), seconds=0), at.node.workers.run
         full = OSError(errno.ENOSPC, "No space left on device")
 
         async def run_on_full_disk(job):
@@ -199,7 +199,7 @@ async def test_a_validators_full_disk_is_not_held_against_the_probe(tmp_path, mo
                 raise JobError(job, RefusalReason.BAD_INPUT, str(full), cause=cause_in_worker(full))
             return await run(job)
 
-        monkeypatch.setattr(at.node.trainer, "run", run_on_full_disk)
+        monkeypatch.setattr(at.node.workers, "run", run_on_full_disk)
         with pytest.raises(JobError, match="No space left"):
             await at.work.attest(duty)
 
@@ -384,7 +384,7 @@ async def test_what_a_private_model_tells_is_written_down_before_anybody_hears_o
 
         assert at.node.blobs.list() == trained
         [entry] = at.node.journal.entries()
-        count = at.node.participant.gate.ledger.binding(entry.task).count
+        count = at.node.duty_runner.gate.ledger.binding(entry.task).count
         assert entry.exposure == pytest.approx(cost_at(2, delta_of(count)) / at.specification.rounds)
         assert (await at.work.reveal(RevealModel(at.slot, commit.commitment, at.soon_ms()))).model.hex() == entry.model
 
@@ -449,7 +449,7 @@ async def test_momentum_fades_with_the_number_of_the_learning_round(tmp_path: Pa
                 slot=slot,
             )
             ahead = LookAhead(str(at.node.blobs.path(last.base)), share)
-            await at.work._tools.trainer.run(replace(job, training=SiteTraining(has_prior=True), ahead=ahead))
+            await at.work._tools.workers.run(replace(job, training=SiteTraining(has_prior=True), ahead=ahead))
             revealed = at.node.journal.entry(slot).model
             assert revealed is not None
             sent = at.node.blobs.get(BlobId(bytes.fromhex(revealed)))

@@ -84,7 +84,7 @@ def is_held(nodes, number):
 
 
 def reports(node):
-    return [entry for entry in node.participant.gate.ledger.entries() if entry.event is Event.LABEL_CHECK]
+    return [entry for entry in node.duty_runner.gate.ledger.entries() if entry.event is Event.LABEL_CHECK]
 
 
 @pytest.mark.slow
@@ -118,7 +118,7 @@ async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_co
         await until_done(nodes)
         assert "confuses" not in await health(nodes[0])
         rounds, released = settled_rounds(nodes[0], 1), reports(nodes[0])
-        gate, context = nodes[0].participant.gate, nodes[0].participant.context()
+        gate, context = nodes[0].duty_runner.gate, nodes[0].duty_runner.context()
         task = context.task(released[0].task)
         with pytest.raises(PolicyError, match="no report of the label check"):
             gate.release(context, replace(task, terms=replace(task.terms, epsilon_milli=1000)), released[0])

@@ -50,7 +50,7 @@ def trained(node: Node, number: int, base: BlobId | None = None) -> Trained:
 
 
 def controls_of(node: Node) -> BaselineTrainer:
-    controls = node.participant._controls
+    controls = node.duty_runner._baselines
     assert controls is not None
     return controls
 
@@ -209,8 +209,8 @@ async def test_the_control_has_a_process_of_its_own_with_lower_priority(tmp_path
             slot = trained(node, 1).slot
             await eventually(lambda: node.journal.entry(slot).control_accuracy is not None)
             nursery.cancel_scope.cancel()
-        process = controls._trainer.status().process_id
-        assert node.trainer.status().process_id is None
+        process = controls._worker.status().process_id
+        assert node.workers.status().process_id is None
         assert Path(f"/proc/{process}/stat").read_text().rsplit(") ", 1)[1].split()[16] == "10"
 
 
@@ -240,14 +240,14 @@ async def test_a_large_baseline_ends_for_the_next_task_unless_it_is_overdue(tmp_
         return await train(controls, replace(job, epochs=10**6))
 
     async with running([home]) as [node]:
-        controls, worker = controls_of(node), controls_of(node)._trainer
+        controls, worker = controls_of(node), controls_of(node)._worker
         with monkeypatch.context() as patch:
             patch.setattr(BaselineTrainer, "_train", long_training)
             await eventually(lambda: worker.status().job == "TrainJob" and worker.status().process_id)
         [task], process = all_tasks(node.chain.tree), worker.status().process_id
         assert not controls.schedule.gives_way(task.id)
         with monkeypatch.context() as patch:
-            registering = replace(node.participant.context().tasks[0], status=TaskStatus.REGISTRATION)
+            registering = replace(node.duty_runner.context().tasks[0], status=TaskStatus.REGISTRATION)
             patch.setattr(GateContext, "open_tasks", (registering,))
             assert controls.schedule.gives_way(task.id)
         monkeypatch.setattr(controls.schedule, "is_site_training", lambda: is_training[0])
@@ -302,9 +302,9 @@ async def test_a_small_baseline_has_idle_priority_while_a_task_runs_until_it_is_
     monkeypatch.setattr(BaselineTrainer, "_train", lambda controls, job: train(controls, replace(job, epochs=10**6)))
     monkeypatch.setattr(baseline_schedule, "MAX_ROUNDS_BEHIND", 1000)
     async with running([home]) as [node]:
-        worker, schedule = controls_of(node)._trainer, controls_of(node).schedule
+        worker, schedule = controls_of(node)._worker, controls_of(node).schedule
         await eventually(lambda: (process := worker.status().process_id) and priority(process)[0] == os.SCHED_IDLE)
-        assert priority(node.trainer.status().process_id)[0] == os.SCHED_OTHER
+        assert priority(node.workers.status().process_id)[0] == os.SCHED_OTHER
         monkeypatch.setattr(baseline_schedule, "MAX_ROUNDS_BEHIND", 1)
         await eventually(lambda: not schedule.gives_way(all_tasks(node.chain.tree)[0].id))
         await eventually(lambda: priority(worker.status().process_id)[1] != "19")

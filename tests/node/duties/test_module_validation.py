@@ -5,7 +5,7 @@ import json
 import pytest
 
 from bflnode.consensus.store.tables import all_tasks
-from bflnode.consensus.store.task_tables import WORTH
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
 from bflnode.fl.recipes import own_model
 from bflnode.node.data.recipes import RecipeStore
 from tests.fl.recipes.modules import module_recipe
@@ -43,7 +43,7 @@ async def test_prototypes_and_losses_are_recomputed_exactly_where_the_code_is_ap
         await until_done(nodes, 300)
         task, (settled,) = all_tasks(first.chain.tree)[1], settled_rounds(first, 1)
         assert settled.aggregation.aggregator != without_code.key.account
-        assert all(WORTH.get(first.chain.tree, task.id + node.key.account).amount for node in nodes[:2])
+        assert all(SHAPLEY_VALUES.get(first.chain.tree, task.id + node.key.account).amount for node in nodes[:2])
 
         complete = (await audit(first))["reexecution"][1]
         assert (complete["reexecuted"], complete["not_recomputed"]) == (1, [])

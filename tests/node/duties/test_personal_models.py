@@ -44,7 +44,7 @@ def network(folder, agreed=(), **options):
 
 def simulated(node, method, slot, base, kept):
     """A node's round by an experiment's method."""
-    specification, tools = all_tasks(node.chain.tree)[0].specification, node.participant._work._tools
+    specification, tools = all_tasks(node.chain.tree)[0].specification, node.duty_runner._work._tools
     job = training_job(specification, tools, base="", output="", slot=slot)
     config = TrainingConfig(epochs=job.epochs, learning_rate=job.learning_rate, seed=job.seed, device="cpu")
     shard, received = load_shard(node.home.shard), parse(node.blobs.get(base), MLP.table)
@@ -150,7 +150,7 @@ async def test_compression_and_a_final_evaluation_round_do_not_change_the_served
 
 async def test_rejected_training_leaves_the_average_and_is_served_only_with_a_warning(tmp_path, monkeypatch):
     async with opened(network(tmp_path, validators=3, rounds=4, alpha=0)) as nodes:
-        continued, stored, execute = [], [], nodes[0].trainer._execute
+        continued, stored, execute = [], [], nodes[0].workers._execute
 
         def averages():
             return sorted(path.suffixes[0] for path in nodes[0].home.own_models.glob("*.average"))
@@ -162,7 +162,7 @@ async def test_rejected_training_leaves_the_average_and_is_served_only_with_a_wa
                 job = replace(job, learning_rate=1.0) if len(continued) % 2 == 0 else job
             return await execute(job, on_progress)
 
-        monkeypatch.setattr(nodes[0].trainer, "_execute", diverging)
+        monkeypatch.setattr(nodes[0].workers, "_execute", diverging)
         for module in ("client", "personalisation"):  # at the task's end
             monkeypatch.setattr(f"bflnode.node.duties.{module}.discard_averages", lambda *_: None)
         async with going(nodes):
@@ -177,7 +177,7 @@ async def test_rejected_training_leaves_the_average_and_is_served_only_with_a_wa
 
 async def test_the_average_counts_each_round_once_and_only_on_the_same_data(tmp_path, monkeypatch):
     async with opened(network(tmp_path, validators=1, rounds=9)) as [node]:
-        work, home, duties = node.participant._work, node.home, []
+        work, home, duties = node.duty_runner._work, node.home, []
         train = work.train
 
         async def intercept(duty: Train, _last):

@@ -51,7 +51,7 @@ pytestmark = pytest.mark.slow
 
 def hold_personalisation(node, monkeypatch, number, *, runs_first=False):
     """Hold the node's job of one round, before or after it computes. Returns the events `is_held` and `may_go`."""
-    execute, is_held, may_go, jobs = node.trainer._execute, trio.Event(), trio.Event(), []
+    execute, is_held, may_go, jobs = node.workers._execute, trio.Event(), trio.Event(), []
 
     async def held(job, on_progress):
         jobs.append(type(job))
@@ -62,7 +62,7 @@ def hold_personalisation(node, monkeypatch, number, *, runs_first=False):
         await may_go.wait()
         return result or await execute(job, on_progress)
 
-    monkeypatch.setattr(node.trainer, "_execute", held)
+    monkeypatch.setattr(node.workers, "_execute", held)
     return is_held, may_go
 
 
@@ -92,7 +92,7 @@ async def test_the_task_ends_without_it_and_a_restarted_node_makes_the_same_fina
     for path in pruned:
         path.unlink()
     async with opened(homes) as nodes:
-        assert nodes[0].participant.personaliser.is_behind()  # the round's log line waits from the start
+        assert nodes[0].duty_runner.personaliser.is_behind()  # the round's log line waits from the start
     async with running(homes) as nodes:
         assert (await scored(nodes[0]))["status"] == "scored"
         assert nodes[0].journal.entry(last.slot).post == measure(expected, load_shard(home.shard).test)
@@ -112,13 +112,13 @@ async def test_the_next_round_the_log_and_a_command_wait_for_it(tmp_path, monkey
         async def counted(self, method, *arguments, **options):
             answers.append(method)
             if answers.count("pending_work") == 2:
-                assert "Train" in node.participant.activity
+                assert "Train" in node.duty_runner.activity
                 assert [entry.number for entry in node.journal.entries()] == [1]
                 may_go.set()
             return await call(self, method, *arguments, **options)
 
         async with going([node]):
-            await until(node, lambda: settled_rounds(node) and "Train" in node.participant.activity)
+            await until(node, lambda: settled_rounds(node) and "Train" in node.duty_runner.activity)
             monkeypatch.setattr(RpcMethods, "call", counted)
             result = await by_command(node, "model", "eval", "--prior")
             assert (result.exit_code, may_go.is_set(), "not finished" in result.output) == (0, True, False)
@@ -190,7 +190,7 @@ async def test_a_cancelled_task_keeps_the_model_of_its_last_round(tmp_path, monk
     async with opened(network(tmp_path, validators=1, rounds=3)) as [node]:
         _, may_go = hold_personalisation(node, monkeypatch, 1)
         async with going([node]):
-            await until(node, lambda: settled_rounds(node) and "Train" in node.participant.activity)
+            await until(node, lambda: settled_rounds(node) and "Train" in node.duty_runner.activity)
             result = await by_command(node, "task", "cancel", "digits")
             assert result.exit_code == 0, result.output
             assert stored_models(node.home, "personalised") == []
@@ -203,27 +203,27 @@ async def test_a_cancelled_task_keeps_the_model_of_its_last_round(tmp_path, monk
 
 def fill_disk(node, monkeypatch):
     """Fail the node's personalisation as its worker does on a full disk."""
-    execute = node.trainer._execute
+    execute = node.workers._execute
 
     async def failing(job, on_progress):
         if isinstance(job, PersonalJob):
             raise JobError(job, RefusalReason.DISK, "No space left on device")
         return await execute(job, on_progress)
 
-    monkeypatch.setattr(node.trainer, "_execute", failing)
+    monkeypatch.setattr(node.workers, "_execute", failing)
 
 
 async def test_a_lost_worker_is_replaced_and_a_lasting_failure_postpones_the_round(tmp_path, monkeypatch):
     monkeypatch.setattr(failures, "FIRST_RETRY_S", 1000)
     async with opened(network(tmp_path, validators=1, rounds=2)) as [node]:
-        execute, fails = node.trainer._execute, iter([True, False])
+        execute, fails = node.workers._execute, iter([True, False])
 
         async def failing(job, on_progress):
             if isinstance(job, PersonalJob) and next(fails, True):
                 raise WorkerError("the trainer process was killed")
             return await execute(job, on_progress)
 
-        monkeypatch.setattr(node.trainer, "_execute", failing)
+        monkeypatch.setattr(node.workers, "_execute", failing)
         async with going([node]):
             await until_ended(node)
             site = await scored(node)
@@ -233,7 +233,7 @@ async def test_a_lost_worker_is_replaced_and_a_lasting_failure_postpones_the_rou
             assert "is postponed: the trainer process was killed" in problem
             said = (await by_command(node, "model", "eval", "--prior")).stderr
             assert ("postponed" in said, "waiting" in said) == (True, False)
-            assert not node.participant.personaliser.is_behind()
+            assert not node.duty_runner.personaliser.is_behind()
             assert [one["number"] for one in await RpcMethods(node, "").call("journal", {})] == [1, 2]
             assert [one.round for one in stored_models(node.home, "personalised")] == [1]
 
@@ -251,9 +251,9 @@ async def test_a_later_round_replaces_a_postponed_one_and_removing_the_dataset_e
         fill_disk(node, monkeypatch)
         async with going([node]):
             await until_ended(node)
-            await eventually(lambda: "of round 2" in node.participant.personaliser.problem)
-            node.participant.gate.store.remove("shard")
-            await eventually(lambda: not node.participant.personaliser.problem)
+            await eventually(lambda: "of round 2" in node.duty_runner.personaliser.problem)
+            node.duty_runner.gate.store.remove("shard")
+            await eventually(lambda: not node.duty_runner.personaliser.problem)
     assert tasks_with_pending_files(node.home) == []
 
 
@@ -277,7 +277,7 @@ async def test_the_manuals_restore_finishes_the_pending_round_of_an_own_model(tm
         shutil.copytree(lost / folder, home.root / folder)
 
     async with running([peer, home]) as [_, node]:
-        await eventually(lambda: "dataset images is missing" in node.participant.personaliser.problem)
+        await eventually(lambda: "dataset images is missing" in node.duty_runner.personaliser.problem)
         await eventually(lambda: node.blobs.has(all_tasks(node.chain.tree)[1].terms.manifest))
     for step in (("add", "images", tmp_path / "images1", "--task", "colours"), ("withdraw", "--confirm-list", "--yes")):
         result = await trio.to_thread.run_sync(run, "data", *step, "--home", home.root)
@@ -300,7 +300,7 @@ async def test_a_withdrawal_after_the_commitment_leaves_no_personalised_model(tm
         is_held, may_go = hold_personalisation(nodes[0], monkeypatch, 2, runs_first=moment == "after the job")
         if moment == "postponed":
             fill_disk(nodes[0], monkeypatch)
-        personaliser = nodes[0].participant.personaliser
+        personaliser = nodes[0].duty_runner.personaliser
         async with going(nodes):
             await until_ended(nodes[0])
             await eventually(lambda: is_held.is_set() or "of round 2" in personaliser.problem)

@@ -40,7 +40,7 @@ async def never(*_, **__):
 
 
 def count_jobs(node, monkeypatch, before_aggregating=trio.lowlevel.checkpoint):
-    counts, execute = Counter(), node.trainer._execute
+    counts, execute = Counter(), node.workers._execute
 
     async def counted(job, on_progress):
         counts[type(job)] += 1
@@ -48,7 +48,7 @@ def count_jobs(node, monkeypatch, before_aggregating=trio.lowlevel.checkpoint):
             await before_aggregating()
         return await execute(job, on_progress)
 
-    monkeypatch.setattr(node.trainer, "_execute", counted)
+    monkeypatch.setattr(node.workers, "_execute", counted)
     return counts
 
 
@@ -66,7 +66,7 @@ async def test_all_validators_aggregate_at_the_same_time_and_only_once(tmp_path,
 
 async def test_a_validator_aggregates_while_others_still_fetch_and_does_not_repeat_it(tmp_path, monkeypatch):
     async with opened(small_network(tmp_path, validators=3).homes) as nodes:
-        counts, work = [count_jobs(node, monkeypatch) for node in nodes], nodes[0].participant._work
+        counts, work = [count_jobs(node, monkeypatch) for node in nodes], nodes[0].duty_runner._work
         vote = work.fetch_and_vote
 
         async def after_the_others(duty):  # AVAILABLE needs all three votes
@@ -84,7 +84,7 @@ async def test_validators_start_again_together_if_a_model_is_excluded_after_thei
     async with opened(small_network(tmp_path, validators=4).homes) as nodes:
 
         def drop_a_model_after_an_early_start(node, count):
-            work = node.participant._work
+            work = node.duty_runner._work
             vote = work.fetch_and_vote
 
             async def without_the_first(duty):
@@ -127,11 +127,11 @@ async def test_a_validator_that_the_quorum_overtakes_keeps_its_outputs(tmp_path,
 async def test_outputs_that_are_ready_when_the_task_ends_survive_the_sweep(tmp_path, monkeypatch):
     async with opened(small_network(tmp_path, validators=4).homes) as nodes:
         late, store = nodes[0], Computed.store
-        monkeypatch.setattr(late.participant._work, "attest", never)
+        monkeypatch.setattr(late.duty_runner._work, "attest", never)
 
         def after_a_sweep(self, blobs, wanted):
             if blobs is late.blobs:
-                late.participant._work._tools.discard_scratch(trio.from_thread.run_sync(late.participant.context))
+                late.duty_runner._work._tools.discard_scratch(trio.from_thread.run_sync(late.duty_runner.context))
             store(self, blobs, wanted)
 
         monkeypatch.setattr(Computed, "store", after_a_sweep)
@@ -143,7 +143,7 @@ async def test_outputs_that_are_ready_when_the_task_ends_survive_the_sweep(tmp_p
 
 async def test_files_of_cancelled_jobs_are_deleted(tmp_path):
     async with opened(small_network(tmp_path, validators=1).homes) as [node]:
-        task = node.participant.context().tasks[0].key[:32]
+        task = node.duty_runner.context().tasks[0].key[:32]
         left, foreign = (node.home.scratch / f"output0-{key}-1-7.safetensors.partial" for key in (task, "0" * 32))
         for path in (left, foreign):
             path.touch()
@@ -228,13 +228,13 @@ async def test_a_replacement_does_not_hold_its_result_back_until_it_is_late(tmp_
     monkeypatch.setattr(validator, "HOLD_BACK_SHARE", 1 if void_attempts else 0.001)
     async with slow_validators(tmp_path, monkeypatch) as (nodes, _, may_finish):
         for node in nodes:
-            (run,) = node.participant._work.precomputations._runs.values()
+            (run,) = node.duty_runner._work.precomputations._runs.values()
             run.computing_since_s -= 3600
 
-            async def unless_elected(duty, node=node, aggregate=node.participant._work.aggregate):
+            async def unless_elected(duty, node=node, aggregate=node.duty_runner._work.aggregate):
                 return await (never if learning_round(node).aggregator == node.key.account else aggregate)(duty)
 
-            monkeypatch.setattr(node.participant._work, "aggregate", unless_elected)
+            monkeypatch.setattr(node.duty_runner._work, "aggregate", unless_elected)
         await until(nodes[0], lambda: is_aggregating(nodes[0], 0))
         if void_attempts:
             await miss_the_deadline(nodes, monkeypatch, 0)
@@ -275,12 +275,12 @@ async def test_similarities_that_differ_within_the_tolerance_need_no_second_aggr
         counts = [count_jobs(node, monkeypatch) for node in nodes]
         for node in nodes:
 
-            async def on_another_processor(duty, aggregate=node.participant._work.aggregate):
+            async def on_another_processor(duty, aggregate=node.duty_runner._work.aggregate):
                 body = await aggregate(duty)
                 first = int.from_bytes(body.triangle[:2], signed=True) - 1
                 return replace(body, triangle=first.to_bytes(2, signed=True) + body.triangle[2:])
 
-            monkeypatch.setattr(node.participant._work, "aggregate", on_another_processor)
+            monkeypatch.setattr(node.duty_runner._work, "aggregate", on_another_processor)
         async with going(nodes):
             await until_done(nodes)
     assert [(count[ScreenJob], count[MatrixJob], count[AggregateJob]) for count in counts] == [(1, 1, 1)] * 3

@@ -12,7 +12,7 @@ from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.store.tables import all_tasks
-from bflnode.consensus.store.task_tables import WORTH
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.recipes.installation import SECRET_SEEDS
@@ -75,8 +75,8 @@ async def test_a_failing_recipe_costs_only_that_clients_round(tmp_path, monkeypa
             await eventually(lambda number=number, sign=sign: sign in logs(homes[number]))
             await until(first, lambda: sum(one.committed is not None for one in learning_round(first).clients) == 2)
             if number == 0:
-                await eventually(lambda: "round 1 failed" in first.participant.reason_against(task))
-                assert "4711" not in first.participant.reason_against(task)
+                await eventually(lambda: "round 1 failed" in first.duty_runner.reason_against(task))
+                assert "4711" not in first.duty_runner.reason_against(task)
             await let_pass(nodes, monkeypatch, lambda: learning_round(first).phase is not Phase.COMMIT)
             await until(first, lambda number=number: len(settled_rounds(first, 1)) > number)
         await until_done(nodes)
@@ -118,7 +118,7 @@ if config.node_config.get("faulty"):
 
 @pytest.mark.slow
 async def test_a_recipes_processes_end_with_its_cancelled_task(tmp_path, monkeypatch):
-    monkeypatch.setattr("bflnode.node.runtime.node.CONTROL_NICENESS", 0)  # or a busy machine starves the baseline
+    monkeypatch.setattr("bflnode.node.runtime.node.BASELINE_NICENESS", 0)  # or a busy machine starves the baseline
     homes, folder = small_network(tmp_path, validators=3, control=True).homes, tiny_recipe(tmp_path / "own")
     with (folder / "recipe.py").open("a") as source:
         source.write("BASELINE = True\nprint('process', os.getpid())")
@@ -187,12 +187,12 @@ async def test_shapley_pay_waits_for_approvals_and_gives_a_harmful_client_nothin
         )
         await until(nodes[0], lambda: len(all_tasks(nodes[0].chain.tree)) == 2)
         task = all_tasks(nodes[0].chain.tree)[1].id
-        await eventually(lambda: "--validate" in nodes[2].participant.reason_against(task))
+        await eventually(lambda: "--validate" in nodes[2].duty_runner.reason_against(task))
         assert all_tasks(nodes[0].chain.tree)[1].status is TaskStatus.PROPOSED
 
         broken.touch()
         assert (await by_command(nodes[2], "recipe", "add", folder, "--validate", "--no-sandbox")).exit_code == 0
-        await eventually(lambda: "cannot build the model" in nodes[2].participant.reason_against(task))
+        await eventually(lambda: "cannot build the model" in nodes[2].duty_runner.reason_against(task))
         refused = await by_command(nodes[2], "task", "approve", "own")
         assert (refused.exit_code, "cannot build the model" in refused.stderr) == (1, True)
         assert all_tasks(nodes[0].chain.tree)[1].status is TaskStatus.PROPOSED
@@ -200,7 +200,7 @@ async def test_shapley_pay_waits_for_approvals_and_gives_a_harmful_client_nothin
         broken.unlink()
         RecipeStore(homes[2]).add(folder, ["shard"], sandbox=sandbox)
         await until_done(nodes)
-        paid = [WORTH.get(nodes[0].chain.tree, task + node.key.account).amount for node in nodes]
+        paid = [SHAPLEY_VALUES.get(nodes[0].chain.tree, task + node.key.account).amount for node in nodes]
         assert min(paid[:2]) > paid[2] == 0
 
 

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 async def test_the_duty_of_an_old_block_is_neither_attempted_nor_reported(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(runner, "LOOK_AGAIN_S", 0.01)
     async with opened(founded(tmp_path)) as [node]:
-        participant, attempts = node.participant, []
+        participant, attempts = node.duty_runner, []
 
         async def refuse_after_the_deadline(duty):
             attempts.append(duty)

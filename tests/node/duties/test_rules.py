@@ -37,9 +37,9 @@ class RuleBreaker(DutyWork):
     """Makes outputs by the paper's rule when it aggregates first in line, whatever the task's is."""
 
     def __init__(self, node: Node) -> None:
-        super().__init__(node.participant._work._tools)
+        super().__init__(node.duty_runner._work._tools)
         self.node = node
-        node.participant._work = self
+        node.duty_runner._work = self
 
     async def aggregate(self, duty: Aggregate) -> AggregateBody:
         current = learning_round(self.node)
@@ -80,7 +80,7 @@ async def test_one_model_for_all_is_made_by_rows_and_an_aggregator_that_breaks_t
         first, second = settled_rounds(watcher)
         verdicts = _verdicts(watcher)
         verification = await _verified(watcher)
-        entry = nodes[1].participant._work._tools.journal.entry(second.slot)
+        entry = nodes[1].duty_runner._work._tools.journal.entry(second.slot)
     assert first.aggregation is not None
     assert second.aggregation is not None
     assert first.aggregation.aggregator == successor != breaker
@@ -165,14 +165,14 @@ async def _assert_trained_ahead(node: Node, scratch: Path) -> None:
     """Train and measure again what a node has revealed: first from the base, then 0.7 of a round ahead."""
     before: dict[str, Any] = {}
     for settled in settled_rounds(node):
-        own, tools = client_of(settled, node.key.account), node.participant._work._tools
+        own, tools = client_of(settled, node.key.account), node.duty_runner._work._tools
         assert own.revealed is not None
         specification, again = all_tasks(node.chain.tree)[0].specification, scratch / "again"
         base, sent = (node.blobs.path(blob) for blob in (own.base, own.revealed.model))
         job = training_job(specification, tools, base=base, output=again, slot=settled.slot)
         job = replace(job, class_counts=stored_counts(sent.read_bytes()))
         share = share_of_training(INTERPOLATION, settled.slot.number)
-        repeated = await tools.trainer.run(
+        repeated = await tools.workers.run(
             replace(job, training=replace(job.training, has_prior=True), share=share, **before)
         )
         assert again.read_bytes() == sent.read_bytes()

@@ -36,7 +36,7 @@ from tests.node.nodes import (
 
 def fail_first(node: Node, monkeypatch: pytest.MonkeyPatch, failure: Exception, times: int) -> Callable[[], int]:
     """Let the first trainings fail; returns how often training was tried."""
-    work, tried = node.participant._work, 0
+    work, tried = node.duty_runner._work, 0
     train = work.train
 
     async def failing(duty: Train, last: SettledClient | None) -> Commit:
@@ -84,7 +84,7 @@ async def test_a_duty_takes_no_nonce_from_what_the_accounts_owner_has_sent(tmp_p
     async with running(small_network(tmp_path, validators=1).homes) as [node]:
         sent = transfer(node)
         node.relay.submit(sent)
-        signed = await node.participant._sign(sent.body)
+        signed = await node.duty_runner._sign(sent.body)
         assert signed.nonce > sent.nonce
         assert node.mempool.was_included(sent.id)
 
@@ -119,11 +119,11 @@ async def test_a_duty_that_the_state_no_longer_asks_for_is_dropped(
                 dropped.set()
             raise AssertionError
 
-        monkeypatch.setattr(nodes[0].participant._work, "train", slow)
+        monkeypatch.setattr(nodes[0].duty_runner._work, "train", slow)
         async with going(nodes):
             await go_on_without(nodes[0], nodes, monkeypatch)
             await dropped.wait()
-            await eventually(lambda: "Train" not in nodes[0].participant.activity)
+            await eventually(lambda: "Train" not in nodes[0].duty_runner.activity)
 
 
 @pytest.mark.slow
@@ -158,7 +158,7 @@ async def test_a_refused_transaction_is_made_anew(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(limits, "RETRY_S", 0.05)
     net = small_network(tmp_path, validators=1)
     async with opened(net.homes) as [node]:
-        work, tried = node.participant._work, 0
+        work, tried = node.duty_runner._work, 0
         reveal = work.reveal
 
         async def confused(duty: RevealModel) -> Reveal:

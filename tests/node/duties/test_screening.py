@@ -9,7 +9,7 @@ import pytest
 from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.consensus.store.tables import all_tasks, stake_of
-from bflnode.consensus.store.task_tables import WORTH
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.tensors.arithmetic import moved
 from bflnode.fl.tensors.weights import parse
@@ -37,7 +37,7 @@ def network(folder, rounds, **settings):
 
 def scale_updates(node, monkeypatch, *factors):
     """Multiply the node's update by one factor per round."""
-    execute = node.trainer._execute
+    execute = node.workers._execute
 
     async def scaled(job, on_progress):
         if not isinstance(job, TrainJob):
@@ -48,7 +48,7 @@ def scale_updates(node, monkeypatch, *factors):
         write_trained(job, MODEL, moved(start, trained, factors[len(settled_rounds(node))]))
         return result
 
-    monkeypatch.setattr(node.trainer, "_execute", scaled)
+    monkeypatch.setattr(node.workers, "_execute", scaled)
 
 
 def verdict(settled, node):
@@ -68,7 +68,7 @@ async def test_a_faulty_site_is_unpaid_and_told_why_and_the_chain_reexecutes(tmp
                 assert "rejected as oversized" in " ".join((await by_command(faulty, *command)).output.split())
             assert "rejected as oversized: its L2 norm" in await get(faulty, "/rounds/2")
             rounds, state = settled_rounds(faulty), faulty.chain.tree
-            assert WORTH.get(state, all_tasks(state)[0].id + faulty.key.account) is None
+            assert SHAPLEY_VALUES.get(state, all_tasks(state)[0].id + faulty.key.account) is None
     for settled in rounds:
         own = client_of(settled, faulty.key.account)
         assert (own.exclusion, own.gross, len(settled.included)) == (Exclusion.OVERSIZED, 0, 3)
@@ -106,13 +106,13 @@ async def test_false_or_missing_measurements_are_refused_by_validators_and_by_th
         scale_updates(nodes[3], monkeypatch, 1000)
 
         def lie_until_caught(node):
-            honest = node.participant._work.aggregate
+            honest = node.duty_runner._work.aggregate
 
             async def aggregate(duty):
                 body = await honest(duty)
                 return body if slashed(node) else replace(body, norms=tuple(norm + 1 for norm in body.norms))
 
-            monkeypatch.setattr(node.participant._work, "aggregate", aggregate)
+            monkeypatch.setattr(node.duty_runner._work, "aggregate", aggregate)
 
         def slashed(node):
             return sum(stake_of(node.chain.tree, other.key.account).bonded < STAKE for other in nodes)

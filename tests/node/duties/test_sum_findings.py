@@ -50,13 +50,13 @@ def network(*options):
 
 
 def break_in(node, monkeypatch, rounds):
-    execute = node.trainer._execute
+    execute = node.workers._execute
 
     async def scaled(job, on_progress):
         is_broken = isinstance(job, StatisticJob) and job.round.number in rounds
         return await execute(replace(job, update_scale=100.0) if is_broken else job, on_progress)
 
-    monkeypatch.setattr(node.trainer, "_execute", scaled)
+    monkeypatch.setattr(node.workers, "_execute", scaled)
 
 
 def notifier(node):
@@ -214,7 +214,7 @@ async def test_scaling_and_a_slightly_too_large_import_are_warned_of_before_any_
     change_settings(homes[1], {"training": {"update_scale": 8.0}})
     async with opened(homes) as nodes:
         for node in nodes:
-            node.trainer._execute = never
+            node.workers._execute = never
         async with going(nodes):
             await until(nodes[0], lambda: task_status(nodes[0]) is TaskStatus.RUNNING)
             assert ["sums by 8" in await said(node, "health") for node in nodes] == [False, True, False]

@@ -42,13 +42,13 @@ def network(folder, sites, rounds, validators=1, **settings):
 
 
 def break_in_rounds(node, monkeypatch, *numbers):
-    execute = node.trainer._execute
+    execute = node.workers._execute
 
     async def scaled(job, on_progress):
         is_broken = isinstance(job, StatisticJob) and job.round.number in numbers
         return await execute(replace(job, update_scale=100.0) if is_broken else job, on_progress)
 
-    monkeypatch.setattr(node.trainer, "_execute", scaled)
+    monkeypatch.setattr(node.workers, "_execute", scaled)
 
 
 def audit(node, settled, **changes):
@@ -105,7 +105,7 @@ async def test_an_aggregator_cannot_frame_a_site_or_hide_impossible_sums(tmp_pat
         lied, stake = set(), stake_of(nodes[0].chain.tree, nodes[0].key.account).bonded
 
         def lie_once_per_round(node):
-            honest = node.participant._work.aggregate
+            honest = node.duty_runner._work.aggregate
 
             async def aggregate(duty):
                 body = await honest(duty)
@@ -117,7 +117,7 @@ async def test_an_aggregator_cannot_frame_a_site_or_hide_impossible_sums(tmp_pat
                 framed = replace(body.measurements[0], deficit=10**9)
                 return replace(body, measurements=(framed, *body.measurements[1:]))
 
-            monkeypatch.setattr(node.participant._work, "aggregate", aggregate)
+            monkeypatch.setattr(node.duty_runner._work, "aggregate", aggregate)
 
         for node in nodes:
             lie_once_per_round(node)

@@ -55,7 +55,7 @@ async def test_who_leaves_a_task_is_not_back_a_block_later(tmp_path: Path) -> No
         assert left.exit_code == 0, left.output
         await until(node, lambda: learning_round(node) is None)
         assert not is_back()
-        assert "Register" not in node.participant.activity
+        assert "Register" not in node.duty_runner.activity
         assert "does not take part" in complaint(await by_command(node, "task", "leave"), 1)
         assert (await by_command(node, "task", "register")).exit_code == 0
         assert is_back()
@@ -82,7 +82,7 @@ async def test_a_running_node_takes_part_once_it_has_data_that_fit(
     home.shard.unlink()
     async with running([home]) as [node]:
         task = all_tasks(node.chain.tree)[0].id
-        await eventually(lambda: "`bflnode data add`" in node.participant.reason_against(task))
+        await eventually(lambda: "`bflnode data add`" in node.duty_runner.reason_against(task))
         added = await by_command(node, "data", "add", "mine", "digits")
         assert added.exit_code == 0, added.output
         await until(node, lambda: part(node) is not None)

@@ -44,7 +44,7 @@ class Valued:
 
     def valuer(self) -> ShapleyEvaluator:
         """One that remembers nothing."""
-        return ShapleyEvaluator(self.node.participant._work._tools)
+        return ShapleyEvaluator(self.node.duty_runner._work._tools)
 
     def duty(self, seconds: float = 60.0) -> ValueModels:
         return ValueModels(Hash(bytes(32)), self.specification, KEY, now_ms() + int(1000 * seconds), self.terms)
@@ -58,7 +58,7 @@ class Valued:
 async def valued(directory: Path) -> AsyncIterator[Valued]:
     async with opened(small_network(directory, validators=4).homes[:1], p2p={"persistent_peers": ()}) as [node]:
         task = all_tasks(node.chain.tree)[0]
-        work = node.participant._work
+        work = node.duty_runner._work
         test = load_shard(work._tools.shard).test
         samples = serialize_samples(as_float(test.inputs), test.labels)
         specification = replace(

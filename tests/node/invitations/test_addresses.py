@@ -15,7 +15,7 @@ from bflnode.node.commands.operations.new_home import JoinRequest
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import change_settings, load_configuration
 from bflnode.node.diagnosis.checks import CheckResult
-from bflnode.node.diagnosis.doctor import examine, patient_of
+from bflnode.node.diagnosis.doctor import examine, inspect_node
 from bflnode.node.founding.own_address import store_address
 from bflnode.node.invitations import dial_back
 from bflnode.node.invitations.invitation import Invitation
@@ -33,7 +33,7 @@ founder = test_joining.founder
 async def failed_checks(home: Home) -> list[str]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("bflnode.node.diagnosis.doctor.machine_checks", lambda _: [])  # which take seconds
-        checks = await examine(patient_of(home, None), [])
+        checks = await examine(inspect_node(home, None), [])
     return [check.name for check in checks if check.verdict is CheckResult.FAILED]
 
 
@@ -156,6 +156,6 @@ async def test_doctor_dials_a_member_that_is_not_configured_at_its_new_address(
             async with running([home], **IDLE):
                 await eventually(lambda host=host: host in str(north.peers.discovery.book.members))
             await eventually(lambda: not north.peers.ids())
-    moved, dialled = (one for one in await examine(patient_of(founder, None), []) if "127.0.0.9" in one.subject)
+    moved, dialled = (one for one in await examine(inspect_node(founder, None), []) if "127.0.0.9" in one.subject)
     assert "moved here from /ip4/127.0.0.2" in moved.text
     assert (dialled.name, dialled.verdict) == ("tcp", CheckResult.WARNING)

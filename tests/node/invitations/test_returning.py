@@ -53,7 +53,7 @@ async def publish(node: Node, name: str, epsilon: float, site: Node) -> bytes:
     Path("task.toml").write_text(f'schema = "schema.toml"\noutcome = "died"\n{settings}')
     await command(node, "task", "publish", "task.toml", "--name", name, "--yes")
     task = bytes.fromhex((await command(node, "task", "show", name))["id"])
-    await eventually(lambda: site.participant.reason_against(task) and has_schema(site, task))
+    await eventually(lambda: site.duty_runner.reason_against(task) and has_schema(site, task))
     return task
 
 
@@ -189,7 +189,7 @@ async def test_exact_sums_of_the_earlier_key_count_as_changed_data(founder: Home
 
     async def approval(site: Node, name: str, *options: str):
         task = bytes.fromhex((await command(north, "task", "show", name))["id"])
-        await eventually(lambda: site.participant.reason_against(task) and has_schema(site, task))
+        await eventually(lambda: site.duty_runner.reason_against(task) and has_schema(site, task))
         await command(site, "data", "policy", "shard", "--privacy", "optional")
         consents = ("--exact", "--allow", "unmasked-sums", *options)
         return task, await by_command(site, "task", "approve", name, "--yes", *consents)

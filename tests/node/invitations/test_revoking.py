@@ -68,7 +68,7 @@ async def test_an_informed_validator_neither_keeps_nor_proposes_a_revoked_reques
     with monkeypatch.context() as patch:
         patch.setattr(decision_relay, "POLL_S", 3600)  # so that only the proposer can notice the revocation
         async with opened([founder], **IDLE) as (north,):
-            waiting = await north.participant.send(request.decision)
+            waiting = await north.duty_runner.send(request.decision)
             SentDecisions(founder).add_approvals(request)
             revoke_request(founder, SentDecisions(founder).copy_of(request))
             assert waiting.id in north.mempool

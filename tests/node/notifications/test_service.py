@@ -7,7 +7,7 @@ import trio
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.config.settings import change_settings
 from bflnode.node.diagnosis.debug_dump import write_dump
-from bflnode.node.diagnosis.doctor import patient_of
+from bflnode.node.diagnosis.doctor import inspect_node
 from bflnode.node.diagnosis.machine import _notification_checks
 from bflnode.node.notifications import service
 from bflnode.node.notifications.messages import new_notification
@@ -51,7 +51,7 @@ async def test_each_event_is_reported_once_across_failures_and_restarts(tmp_path
             assert "HTTP 503" in (await by_command(node, "health")).output
             assert (await by_command(node, "notifications", "test")).exit_code == 1
         hook.status = 204
-        checks = _notification_checks(patient_of(home, None))
+        checks = _notification_checks(inspect_node(home, None))
         assert [(one.verdict, "HTTP 503" in one.text) for one in checks] == [("warning", True)]
         async with notifying(home) as node:
             await eventually(lambda: not read_outbox(home).queues["webhook"])

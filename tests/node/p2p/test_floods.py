@@ -210,7 +210,7 @@ async def test_statuses_and_requests_for_models_in_masses_leave_the_node_answeri
     async with opened(homes, **ALONE) as [node], stranger_of(node) as stranger:
         blob = node.chain.genesis.tasks[0].specification.initial_model
         for _ in range(900):
-            stranger.push(STATUS, node.agreement.machine.status().to_bytes())
+            stranger.push(STATUS, node.consensus.machine.status().to_bytes())
         await eventually(lambda: node.network.statistics()["throttled"].get(STATUS, 0) > 500)
         with pytest.raises(RemoteRefusal):
             await stranger.ask(CHUNKS, blob)

@@ -58,10 +58,10 @@ async def test_a_star_decides_without_pulling_gossip_or_timeouts(
         await eventually(lambda: all(one.relays.next_hops([other.key.account]) for one, other in pairs))
         relayed = 0
         while relayed < 3:
-            leader = hub.agreement.machine.leader
+            leader = hub.consensus.machine.leader
             sender = next(node for node in spokes if node.key.account != leader)
             await send(sender, Transfer(hub.key.account, 1))
-            await eventually(lambda end=sender.chain.height: all(node.agreement.machine.height > end for node in nodes))
+            await eventually(lambda end=sender.chain.height: all(node.consensus.machine.height > end for node in nodes))
             assert hub.chain.tip_commit.round == 0
             relayed += leader != hub.key.account
         assert [len(node.peers.ids()) for node in nodes] == [3, 1, 1, 1]
@@ -80,10 +80,10 @@ async def test_a_relay_bounds_the_messages_of_one_validator(tmp_path: Path, monk
         pushed, chain_id = [], hub.chain.genesis.chain_id
         monkeypatch.setattr(hub.relays, "subscribers_of", lambda _: ["subscriber"])
         monkeypatch.setattr(hub.network, "push", lambda *message: pushed.append(message))
-        hub.agreement._filter.begin(hub.agreement.machine, current_validators(hub.chain.tree))
+        hub.consensus._filter.begin(hub.consensus.machine, current_validators(hub.chain.tree))
         for round_ in range(20):
             vote = sign_vote(key_of(1), chain_id, VoteKind.PREVOTE, height=1, round_=round_, block_id=NIL)
-            hub.agreement._take_message(vote, "sender")
+            hub.consensus._take_message(vote, "sender")
         assert len(pushed) == ROUNDS_AHEAD + 1
         for number in range(20):
             hub._forwarder.forward_message(replace(vote, signature=bytes([number] * 64)), "sender")

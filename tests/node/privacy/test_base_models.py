@@ -167,7 +167,7 @@ async def test_a_running_node_stays_out_and_tells_its_owner(tmp_path):
     async with running(homes) as nodes:
         await until_done(nodes)
         node, task = nodes[0], await publish(nodes[0], tmp_path, 'initial = "start"')
-        failures = node.participant.failures.all
+        failures = node.duty_runner.failures.all
         await eventually(lambda: any(one.duty == "Register" for one in failures()))
         [failure] = [one for one in failures() if one.duty == "Register"]
         approved = await by_command(node, "task", "approve", "own")

@@ -81,7 +81,7 @@ async def answer(node, *words):
 def sent_from(node):
     """The datasets of all outputs for the latest task, and the sample count that the chain has."""
     task = all_tasks(node.chain.tree)[-1]
-    entries = node.participant.gate.ledger.entries(task.id.hex())
+    entries = node.duty_runner.gate.ledger.entries(task.id.hex())
     assert Event.MODEL in {one.event for one in entries}
     samples = PARTICIPANTS.get(node.chain.tree, participant_key(task.id, node.key.account)).samples
     return {one.dataset for one in entries if one.event in RELEASES}, samples
@@ -336,7 +336,7 @@ async def test_the_repetitions_of_a_task_keep_the_named_dataset(tmp_path):
     read("task", "approve", "0", "--data", "current", "--home", home.root)
     async with running([home]) as [node]:
         await until(node, lambda: len(all_tasks(node.chain.tree)) > 3)
-        ledger, tasks = node.participant.gate.ledger, all_tasks(node.chain.tree)[:3]
+        ledger, tasks = node.duty_runner.gate.ledger, all_tasks(node.chain.tree)[:3]
     for task in tasks:
         assert {one.dataset for one in ledger.entries(task.id.hex()) if one.event in RELEASES} == {"current"}
         assert recorded_choice(ledger, task.id.hex()) == NAMED

@@ -37,8 +37,8 @@ async def test_public_queries_get_no_local_metrics(tmp_path, monkeypatch, epsilo
     async with running(homes, training={"control": False}) as [node]:
         await until_done([node])
         await node.scorer.catch_up()
-        training = replace(node.trainer.status(), note="epoch 1 of 9, loss 0.7110")
-        monkeypatch.setattr(node.trainer, "status", lambda: training)
+        training = replace(node.workers.status(), note="epoch 1 of 9, loss 0.7110")
+        monkeypatch.setattr(node.workers, "status", lambda: training)
         assert "loss 0.7110" not in str(await PublicMethods(node, "").call("status", {}))
         transport = httpx.ASGITransport(make_application(RpcMethods(node, ""), "token"))
         for headers, is_shown in (({"authorization": "Bearer token"}, True), ({}, False)):
@@ -73,7 +73,7 @@ async def test_a_restored_home_releases_nothing_before_it_has_caught_up_and_keep
         added = read("data", "add", "shard", tmp_path / "south.csv", "--home", restored.root)
         async with running([restored], **settings) as [node]:
             await until_done([node])
-            assert Event.COUNT not in {entry.event for entry in node.participant.gate.ledger.entries()}
+            assert Event.COUNT not in {entry.event for entry in node.duty_runner.gate.ledger.entries()}
     assert added["policy"]["unit"] == "patient"
     assert read("status", "--home", restored.root)["privacy"]["epsilon"] == pytest.approx(4)
 

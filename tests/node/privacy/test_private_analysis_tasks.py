@@ -7,7 +7,7 @@ import pytest
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.task import Phase, TaskStatus
-from bflnode.consensus.chain.terms import contract_faults, unsupported_term
+from bflnode.consensus.chain.terms import terms_faults, unsupported_term
 from bflnode.fl.dp.accounting import DELTA, cost_at
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
 from bflnode.node.privacy.owner.overview import budget_json
@@ -91,7 +91,7 @@ def test_the_chain_takes_an_epsilon_only_for_describe_and_evaluate_from_edition_
         return replace(TERMS, epsilon_milli=1000, sums=SumTerms(method, 8, is_masked=True, version=version))
 
     def is_refused(asked):
-        return "terms.epsilon_milli" in [fault.field for fault in contract_faults(ORDER, asked)]
+        return "terms.epsilon_milli" in [fault.field for fault in terms_faults(ORDER, asked)]
 
     analyses = [method for method in Method if terms(method).sums.is_analysis]
     assert [method for method in analyses if not is_refused(terms(method))] == [*ROUNDS]

@@ -13,7 +13,7 @@ from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.ledger import next_deadline_ms
 from bflnode.consensus.store.tables import current_round
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
 from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.queries.rewards import rewards_json
 from bflnode.node.queries.tasks import task_line
@@ -75,7 +75,7 @@ def test_a_valued_task_says_what_each_round_was_worth_and_what_that_paid(tmp_pat
     harness = learned()
     while harness.task.status is TaskStatus.VALUING:
         harness.step()
-    worth = WORTH.get(harness.tree, harness.task_id + harness.account(1))
+    worth = SHAPLEY_VALUES.get(harness.tree, harness.task_id + harness.account(1))
     assert worth is not None
     terms = explained(tmp_path, harness, actor=1)["worth"]
     assert (terms["worth"], terms["amount"], terms["by_rounds"]) == (worth.value, worth.amount, "")

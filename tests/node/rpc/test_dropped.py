@@ -30,7 +30,7 @@ async def test_a_follower_explains_a_publication_above_the_limit(tmp_path, caplo
         waiting = [await asked.result("tx", reference=one.id.hex()) for one in (fourth, fifth)]
         assert [one["awaited_nonce"] for one in waiting] == [None, 3]
         harness.block(fourth)
-        await asked.node.agreement.adopt(FinalBlock(harness.blocks[-1], harness.last_commit), is_fresh=True)
+        await asked.node.consensus.adopt(FinalBlock(harness.blocks[-1], harness.last_commit), is_fresh=True)
 
         expected = f"transaction {fifth.id.hex()} was dropped: {LIMIT}"
         error = (await asked.call("tx", reference=fifth.id.hex().upper()))["error"]

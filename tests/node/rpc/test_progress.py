@@ -187,7 +187,7 @@ async def test_every_view_shows_the_phase_and_only_the_owner_sees_the_steps(tmp_
         hold_jobs(monkeypatch, scored, SiteScoreJob, here)
         async with going(nodes):
             await eventually(lambda: (now := learning_round(here)) and any(one.committed for one in now.clients))
-            await eventually(lambda: here.trainer.status().note == "step 12 of 80")
+            await eventually(lambda: here.workers.status().note == "step 12 of 80")
 
             assert f"{phase}; this node: {steps}" in " ".join((await by_command(here, "status")).output.split())
             assert f"{phase}; this node: {steps}." in await get(here, "/")

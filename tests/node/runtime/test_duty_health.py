@@ -60,7 +60,7 @@ async def test_any_exception_is_reported_until_the_duty_succeeds_and_only_the_ow
 async def test_late_private_training_survives_being_dropped_under_manual_approval(tmp_path, monkeypatch, command):
     homes = small_network(tmp_path, validators=1, agreed={"epsilon": 2, "architecture": "linear"}).homes
     async with opened(homes, tasks={"automatic": False}, training={"epsilon": 2}) as [node]:
-        trainings, may_finish, run = [], trio.Event(), node.trainer.run
+        trainings, may_finish, run = [], trio.Event(), node.workers.run
 
         async def slowly(job):
             if isinstance(job, TrainJob):
@@ -69,15 +69,15 @@ async def test_late_private_training_survives_being_dropped_under_manual_approva
             return await run(job)
 
         def events():
-            return [entry.event for entry in node.participant.gate.ledger.entries()]
+            return [entry.event for entry in node.duty_runner.gate.ledger.entries()]
 
-        monkeypatch.setattr(node.trainer, "run", slowly)
+        monkeypatch.setattr(node.workers, "run", slowly)
         async with going([node]):
             result = await by_command(node, "task", command, "0")
             assert result.exit_code == 0, result.output
             await eventually(lambda: trainings)
             await let_pass([node], monkeypatch, lambda: all_tasks(node.chain.tree)[0].attempt == MISSES_BEFORE_LEAVING)
-            await eventually(lambda: events().count(Event.REGISTRATION) == 2 and "Train" in node.participant.activity)
+            await eventually(lambda: events().count(Event.REGISTRATION) == 2 and "Train" in node.duty_runner.activity)
             [finding] = node.watch.look()
             assert (finding.cause, "times.training" in finding.remedy) == ("training-late", True)
             may_finish.set()

@@ -150,7 +150,7 @@ async def test_a_node_whose_chain_is_lost_fetches_it_again_and_votes_again(tmp_p
         async with running([lost]) as [after]:
             await until_done([after, *nodes])
             assert after.chain.tree.root == nodes[0].chain.tree.root
-            assert after.agreement.machine._account == after.key.account
+            assert after.consensus.machine._account == after.key.account
 
 
 async def test_a_disk_that_fails_stops_the_node_with_one_clear_error(

@@ -68,7 +68,7 @@ async def test_a_rebuilt_home_does_not_run_a_task_that_the_lost_one_rejected(fou
         )
         rejected, approved = await publish(north, "rejected"), await publish(north, "approved")
         async with running([lost]) as (south,):
-            await eventually(lambda: "your approval" in south.participant.reason_against(approved))
+            await eventually(lambda: "your approval" in south.duty_runner.reason_against(approved))
             await eventually(lambda: has_schema(south, approved))
             await command(south, "task", "reject", "rejected")
             await command(south, "task", "approve", "approved", "--yes")
@@ -88,13 +88,13 @@ async def test_a_rebuilt_home_does_not_run_a_task_that_the_lost_one_rejected(fou
 
         async with running([home]) as (south,):
             await eventually(lambda: load_origin(home).earlier_tasks)
-            await eventually(lambda: "--confirm-list" in south.participant.reason_against(rejected))
+            await eventually(lambda: "--confirm-list" in south.duty_runner.reason_against(rejected))
             assert "--confirm-list" in complaint(await by_command(south, "task", "approve", "rejected", "--yes"), 1)
             assert (await command(south, "status"))["privacy"]["epsilon"] >= budget["epsilon"] > 0
             await command(south, "data", "withdraw", "--confirm-list", "--yes")
             later = await publish(north, "later")
             await until(south, lambda: takes_part(south, later))
-            await eventually(lambda: "may have been rejected" in south.participant.reason_against(rejected))
+            await eventually(lambda: "may have been rejected" in south.duty_runner.reason_against(rejected))
             assert {one["name"] for one in (await command(south, "status"))["pending_tasks"]} == {
                 "rejected",
                 "approved",

@@ -18,7 +18,7 @@ async def test_a_node_ends_all_workers_after_a_task_and_warms_one_up_for_the_nex
     async with running(small_network(tmp_path, validators=1, control=True).homes) as [node]:
 
         def workers():
-            return {trainer.status().process_id for trainer in (node.trainer, node._background)} - {None}
+            return {trainer.status().process_id for trainer in (node.workers, node._background)} - {None}
 
         await until_done([node])
         await eventually(node.pending.is_empty)
@@ -26,7 +26,7 @@ async def test_a_node_ends_all_workers_after_a_task_and_warms_one_up_for_the_nex
         assert list(node.home.own_models.glob("*.local"))
 
         await succeed(node, "task", "publish", tmp_path / "task.toml", "--yes")
-        await eventually(lambda: workers() and node.trainer.status().job is None)
-        warm = node.trainer.status().process_id
+        await eventually(lambda: workers() and node.workers.status().job is None)
+        warm = node.workers.status().process_id
         await trio.sleep(2 * resting.REST_S)
         assert Path(f"/proc/{warm}").exists(), "the open task keeps it"

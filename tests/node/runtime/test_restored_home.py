@@ -37,7 +37,7 @@ def restored(home: Home, root: Path) -> Home:
 
 async def silence(home: Home, new_log: str = "wait") -> str:
     async with opened([home], signing={"new_log": new_log}) as [node]:
-        return node.agreement.silence or ""
+        return node.consensus.silence or ""
 
 
 @pytest.mark.parametrize("is_marked", [True, False], ids=["this version", "0.3.0"])
@@ -101,5 +101,5 @@ async def test_a_restored_founder_follows_its_peer_and_signs_nothing(
         change_settings(home, {"p2p": {"persistent_peers": [peer.network.addresses[0]]}})
         async with opened([home]) as [node], going([node]):
             await until(node, lambda: node.chain.height >= 3)
-            assert node.agreement.silence is not None
+            assert node.consensus.silence is not None
             assert (node.chain.tip_header, node._wal.mark[0]) == (harness.blocks[-1].header, 0)

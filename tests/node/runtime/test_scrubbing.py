@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from bflnode.node.diagnosis.doctor import patient_of
+from bflnode.node.diagnosis.doctor import inspect_node
 from bflnode.node.diagnosis.stored_copies import stored_copy_checks
 from bflnode.node.runtime import scrubbing
 from bflnode.node.runtime.health import Cause
@@ -137,7 +137,7 @@ async def test_a_result_is_repaired_from_a_peer_and_reported_while_no_peer_has_i
         assert lost_results(node) == []
         await eventually(lambda: peer.blobs.has(blob))
 
-    assert stored_copy_checks(patient_of(node.home, None)) == []
+    assert stored_copy_checks(inspect_node(node.home, None)) == []
     paths[0].unlink()
-    assert [check.text for check in stored_copy_checks(patient_of(node.home, None))] == [missing]
+    assert [check.text for check in stored_copy_checks(inspect_node(node.home, None))] == [missing]
     assert missing in complaint(run("chain", "check", "--models", "--home", node.home.root), 4)

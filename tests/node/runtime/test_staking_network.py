@@ -75,7 +75,7 @@ async def test_an_equivocator_is_caught_by_one_node_and_slashed_by_all(
         assert offence["reporter"] == account_text(nodes[0].key.account)
         assert offence["evidence"]["height"] == height
         await send(nodes[1], Transfer(nodes[1].key.account, 1))
-        await eventually(lambda: not len(nodes[0].accusations) and not list(honest[0].evidence.iterdir()))
+        await eventually(lambda: not len(nodes[0].evidence_pool) and not list(honest[0].evidence.iterdir()))
         async with opened([last], training=IDLE) as [late], going([late]):
             await until(late, lambda: standing_at(late, key.account) is ValidatorStatus.TOMBSTONED)
             assert "tombstoned: this account signed two different messages" in caplog.text

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from bflnode.node.config.home import Home
-from bflnode.node.diagnosis.doctor import patient_of
+from bflnode.node.diagnosis.doctor import inspect_node
 from bflnode.node.diagnosis.stored_copies import stored_copy_checks
 from bflnode.node.state.recovery import open_chain
 from bflnode.node.state.stored_chain import LostChainError
@@ -49,7 +49,7 @@ def unmount(home: Home, folder: str, leaves: str) -> Path:
 
 
 def verdicts(home: Home) -> list[tuple[str, str]]:
-    return [(check.name, check.verdict.value) for check in stored_copy_checks(patient_of(home, None))]
+    return [(check.name, check.verdict.value) for check in stored_copy_checks(inspect_node(home, None))]
 
 
 UNMOUNTED = [(folder, leaves) for folder in ("data/chain", "data") for leaves in ("folder", "link")]

@@ -39,7 +39,7 @@ class Returning:
     real: Harness
     forged: Harness
 
-    def absence(self, days: float, trusted: Trust | None = None) -> WeakSubjectivityCheck:
+    def weak_subjectivity(self, days: float, trusted: Trust | None = None) -> WeakSubjectivityCheck:
         """What the node makes of it after so many days."""
         return WeakSubjectivityCheck(self.chain, trusted, lambda: self.chain.tip_time_ms + int(days * DAY_MS))
 
@@ -71,7 +71,7 @@ def node(tmp_path: Path) -> Iterator[Returning]:
 
 async def test_who_was_off_for_too_long_follows_nobody_and_asks_its_operator(node: Returning) -> None:
     for history in (node.forged, node.real):
-        absence = node.absence(days=31)
+        absence = node.weak_subjectivity(days=31)
         assert not absence.may_follow(final(history, SHARED + 1))
         assert absence.problem is not None
         assert "the last block here is 31 days old, and peers are ahead" in absence.problem
@@ -81,13 +81,13 @@ async def test_who_was_off_for_too_long_follows_nobody_and_asks_its_operator(nod
 
 async def test_who_was_off_for_less_goes_by_signatures(node: Returning) -> None:
     """Two thirds of the time: in the rest who signs a forgery can still be punished."""
-    assert node.absence(days=14).may_follow(final(node.real, SHARED + 1))
-    assert not node.absence(days=14.001).may_follow(final(node.real, SHARED + 1))
+    assert node.weak_subjectivity(days=14).may_follow(final(node.real, SHARED + 1))
+    assert not node.weak_subjectivity(days=14.001).may_follow(final(node.real, SHARED + 1))
 
 
 async def test_a_trusted_block_leads_through_the_networks_history_and_no_other(node: Returning) -> None:
     height = SHARED + 2
-    absence = node.absence(days=31, trusted=Trust(height, node.real.blocks[height - 1].id))
+    absence = node.weak_subjectivity(days=31, trusted=Trust(height, node.real.blocks[height - 1].id))
     assert not absence.may_agree
     for step in range(SHARED + 1, height + 1):
         found = final(node.real, step)
@@ -97,19 +97,19 @@ async def test_a_trusted_block_leads_through_the_networks_history_and_no_other(n
 
 
 async def test_another_block_in_the_place_of_the_trusted_one_is_refused(node: Returning) -> None:
-    absence = node.absence(days=31, trusted=Trust(SHARED + 1, node.real.blocks[SHARED].id))
+    absence = node.weak_subjectivity(days=31, trusted=Trust(SHARED + 1, node.real.blocks[SHARED].id))
     assert not absence.may_follow(final(node.forged, SHARED + 1))
     assert absence.problem is not None
     assert "not the trusted one" in absence.problem
 
 
 async def test_a_trusted_block_that_is_too_old_itself_leads_no_further(node: Returning) -> None:
-    absence = node.absence(days=31, trusted=Trust(SHARED, node.real.blocks[SHARED - 1].id))
+    absence = node.weak_subjectivity(days=31, trusted=Trust(SHARED, node.real.blocks[SHARED - 1].id))
     assert not absence.may_follow(final(node.real, SHARED + 1))
 
 
 async def test_a_stranger_that_has_no_next_block_cannot_hold_a_node_up(node: Returning) -> None:
-    absence = node.absence(days=31)
+    absence = node.weak_subjectivity(days=31)
     found = final(node.forged, SHARED + 1)
     unsigned = FinalBlock(found.block, found.block.last_commit)
     with pytest.raises(Rejection) as refused:
@@ -118,7 +118,7 @@ async def test_a_stranger_that_has_no_next_block_cannot_hold_a_node_up(node: Ret
 
 
 async def test_a_network_that_rested_as_a_whole_goes_on_by_itself(node: Returning, autojump_clock: object) -> None:
-    absence = node.absence(days=400)
+    absence = node.weak_subjectivity(days=400)
     assert not absence.may_agree
     await trio.sleep(LISTEN_S)
     assert absence.may_agree
@@ -137,8 +137,8 @@ async def test_who_begins_a_chain_follows_it_from_its_genesis_on(node: Returning
 
 async def test_where_stake_is_free_within_a_day_nobody_is_asked(tmp_path: Path) -> None:
     for node in returning(tmp_path / "chain", DAY_MS - 1):
-        assert node.absence(days=400).may_agree
-        assert node.absence(days=400).may_follow(final(node.real, SHARED + 1))
+        assert node.weak_subjectivity(days=400).may_agree
+        assert node.weak_subjectivity(days=400).may_follow(final(node.real, SHARED + 1))
 
 
 async def test_a_returning_node_says_what_to_do_and_catches_up_through_the_block_that_it_is_given(
@@ -154,8 +154,8 @@ async def test_a_returning_node_says_what_to_do_and_catches_up_through_the_block
     async with opened([helper]) as [other]:
         peers = {"persistent_peers": other.network.addresses}
         async with running([late], p2p=peers) as [node]:
-            await eventually(lambda: node.synchroniser.problem is not None)
-            assert "Look up the last block of a node that you trust" in (node.synchroniser.problem or "")
+            await eventually(lambda: node.block_sync.problem is not None)
+            assert "Look up the last block of a node that you trust" in (node.block_sync.problem or "")
             assert node.chain.height == SHARED
         trusted = f"{harness.height}:{harness.blocks[-1].id.hex()}"
         async with running([late], p2p=peers, sync={"state_sync": trusted}) as [node]:

@@ -160,12 +160,12 @@ async def test_no_run_passes_the_trusted_block_unchecked(harness, newcomer, writ
     pin = f"27:{harness.blocks[26 if is_on_chain else 0].id.hex()}"
     answer = serving([final.to_bytes() for final in finals_of(harness)])
     async with opened([newcomer], sync={"state_sync": pin}) as [node], going([node]), telling(node, answer, height=TIP):
-        await eventually(lambda: node.chain.height > 27 or node.synchroniser.problem is not None)
+        await eventually(lambda: node.chain.height > 27 or node.block_sync.problem is not None)
         if is_on_chain:
             assert writes[:5] == [UPGRADED, BONDED, 26, 27, 32]
         else:
             assert node.chain.height == 26
-            assert "not the trusted one" in node.synchroniser.problem
+            assert "not the trusted one" in node.block_sync.problem
 
 
 @pytest.mark.parametrize(
@@ -187,11 +187,11 @@ async def test_the_signer_guard_sees_every_block_of_a_run(tmp_path, writes, abse
         home.signer_wal.touch()
     first, *later = finals_of(harness)
     async with opened([home]) as [node], trio.open_nursery() as nursery:
-        nursery.start_soon(node.agreement.run)
-        await node.agreement.adopt(first, later=[(final.block, final.commit) for final in later])
-        await eventually(lambda: node.agreement.machine.height == 7)
+        nursery.start_soon(node.consensus.run)
+        await node.consensus.adopt(first, later=[(final.block, final.commit) for final in later])
+        await eventually(lambda: node.consensus.machine.height == 7)
         assert writes == [6]
-        assert silence in node.agreement.silence
+        assert silence in node.consensus.silence
         nursery.cancel_scope.cancel()
 
 

@@ -171,7 +171,7 @@ async def test_a_validator_confirms_another_tasks_update_only_if_its_author_has_
 
     monkeypatch.setattr(validator, "fetch_update_check", is_fine)
     async with star(tmp_path, harness, VALIDATOR, OUTSIDER) as [node, outsider]:
-        work, duty = node.participant._work, replace(duty, deadline_ms=now_ms() + 60_000)
+        work, duty = node.duty_runner._work, replace(duty, deadline_ms=now_ms() + 60_000)
         for name in ("_gather", "_fetch_model"):
             monkeypatch.setattr(validator.ValidatorDuties, name, is_fine)
         assert (await work.fetch_and_vote(duty)).bitmap == bytes([0b011])
@@ -195,7 +195,7 @@ async def test_a_validator_does_not_accept_a_task_that_names_another_tasks_updat
         monkeypatch.setattr(acceptance, name, lambda *_: None)
     duty = replace(duty, specification=replace(duty.specification, architecture="linear/1x1x2/2"))
     async with star(tmp_path, harness, VALIDATOR, OUTSIDER) as [node, outsider]:
-        accepting = acceptance.Acceptance(node.participant._work._tools)
+        accepting = acceptance.Acceptance(node.duty_runner._work._tools)
         with pytest.raises(CannotFulfilError, match="its validation set is a restricted file of another task"):
             await accepting.accept(duty)
         outsider.blobs.put(contents[update])

@@ -124,7 +124,7 @@ async def telling(node: Node, answer: Answer, *, height: int, delay_s: float = 0
     async with stranger_of_kind(Teller, node, greets=False) as teller:
         teller.answer, teller.delay_s, teller.height = answer, delay_s, height
         await teller.ask(HELLO, teller.hello())
-        node.synchroniser.notice(teller.network.peer_id, height)
+        node.block_sync.notice(teller.network.peer_id, height)
         yield teller
 
 
@@ -147,7 +147,7 @@ async def test_a_node_without_blocks_fetches_all_of_them(network: Network) -> No
     async with catching_up(network) as (node, [helper]), going([node]):
         await until(node, lambda: node.chain.height == BLOCKS_MADE)
         assert node.chain.tree.root == helper.chain.tree.root
-        await eventually(lambda: not node.synchroniser.is_syncing)
+        await eventually(lambda: not node.block_sync.is_syncing)
 
 
 async def test_several_peers_share_the_work(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -211,14 +211,14 @@ async def test_a_claim_that_is_not_backed_by_blocks_loses_its_weight(
     ):
         await honest.network.dial(node.network.addresses[0])
         await eventually(lambda: node.peers.get(honest.network.peer_id) is not None)
-        nursery.start_soon(node.synchroniser.run)
+        nursery.start_soon(node.block_sync.run)
         nursery.start_soon(claim_for_ever, liar)
-        await eventually(lambda: not node.synchroniser._claims.may_be_asked(liar.network.peer_id))
+        await eventually(lambda: not node.block_sync._claims.may_be_asked(liar.network.peer_id))
         asked = liar.asked.count(BLOCKS)
         assert asked <= limits.REQUESTS_IN_FLIGHT * claims.MAX_FAILURES
         for _ in range(20):
             assert {finding.cause for finding in node.watch.look()} <= {"no-quorum"}  # the other validator is absent
-            assert not node.synchroniser.knows_of_more
+            assert not node.block_sync.knows_of_more
             await trio.sleep(0.02)
         assert liar.asked.count(BLOCKS) == asked
         assert score_of(node, liar) > 0
@@ -247,7 +247,7 @@ async def test_whose_word_lost_its_weight_is_asked_again_later_and_counts_once_i
     ):
         nursery.start_soon(claim_for_ever, peer)
         await until(node, lambda: node.chain.height > 0)
-        await eventually(lambda: node.synchroniser.is_syncing)
+        await eventually(lambda: node.block_sync.is_syncing)
         nursery.cancel_scope.cancel()
 
 
@@ -259,11 +259,11 @@ async def test_a_node_catches_up_from_an_honest_peer_that_comes_after_the_liars(
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(claim_for_ever, liar)
-        await eventually(lambda: not node.synchroniser._claims.may_be_asked(liar.network.peer_id))
+        await eventually(lambda: not node.block_sync._claims.may_be_asked(liar.network.peer_id))
         async with opened(network.helpers[:1]) as [helper]:
             await node.network.dial(helper.network.addresses[0])
             await until(node, lambda: node.chain.height == BLOCKS_MADE)
-            await eventually(lambda: not node.synchroniser.is_syncing)
+            await eventually(lambda: not node.block_sync.is_syncing)
         nursery.cancel_scope.cancel()
 
 
@@ -385,7 +385,7 @@ async def test_a_peer_whose_chain_starts_later_is_asked_for_what_it_has(network:
 async def test_where_all_chains_start_later_the_operator_is_told(network: Network) -> None:
     make_later(network.helpers[0], 40, network.harness)
     async with catching_up(network) as (node, _), going([node]):
-        await eventually(lambda: node.synchroniser.problem is not None)
+        await eventually(lambda: node.block_sync.problem is not None)
         assert node.chain.height == 0
         reasons = RpcMethods(node, "").unready_reasons()
         assert "no peer has block 1: the peers' chains start at 41" in " ".join(reasons)

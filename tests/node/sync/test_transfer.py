@@ -48,9 +48,9 @@ class Peers:
 
     async def fetch(self, **settings: float) -> bool:
         download = self.blobs.begin_download(MANIFEST.id, MANIFEST)
-        outlets = TransferCallbacks(self.request, lambda peer, _reason: self.punished.append(peer), **settings)
+        callbacks = TransferCallbacks(self.request, lambda peer, _reason: self.punished.append(peer), **settings)
         with trio.fail_after(1000):
-            is_complete = await Transfer(download, self.answers, outlets).run()
+            is_complete = await Transfer(download, self.answers, callbacks).run()
         if is_complete:
             download.finish()
             assert self.blobs.get(MANIFEST.id) == DATA

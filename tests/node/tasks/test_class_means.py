@@ -13,7 +13,7 @@ import bflnode
 from benchmarks.private_heads import run_task
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.sum_terms import Method
-from bflnode.consensus.chain.terms import NO_BLOB, contract_faults, unsupported_term
+from bflnode.consensus.chain.terms import NO_BLOB, terms_faults, unsupported_term
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.fl.data.samples import load_shard, save_shard
@@ -109,7 +109,7 @@ def test_class_means_need_noise_and_edition_5():
 
 def test_the_chain_refuses_other_rounds_and_sums_without_noise():
     body = drafted({}).body
-    faults = contract_faults(replace(body.specification, rounds=4), replace(body.terms, epsilon_milli=0))
+    faults = terms_faults(replace(body.specification, rounds=4), replace(body.terms, epsilon_milli=0))
     assert [fault.field for fault in faults] == ["specification.rounds", "terms.epsilon_milli"]
 
 

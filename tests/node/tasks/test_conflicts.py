@@ -10,7 +10,7 @@ from bflnode.node.tasks.builder import toml_spelling
 from bflnode.node.tasks.conditions import SETTING, Conflict, equals, used, violations, without
 from bflnode.node.tasks.conflicts import CONFLICTS
 from bflnode.node.tasks.task_file import DEFAULTS, setting_schemas
-from bflnode.node.tasks.venues import VENUES
+from bflnode.node.tasks.venues import ENTRY_POINTS
 from bflnode.node.testnets.task import flag_spelling
 
 GENERATOR = Path(__file__).parents[3] / "docs" / "tools" / "task_reference.py"
@@ -35,7 +35,7 @@ def test_every_message_can_be_written_and_names_only_settings_that_exist() -> No
 
 
 def test_venues_name_only_settings_that_exist() -> None:
-    named = {key for venue in VENUES for key in (*venue.defaults, *venue.computed, *venue.tolerated)}
+    named = {key for venue in ENTRY_POINTS for key in (*venue.defaults, *venue.computed, *venue.tolerated)}
     assert named - setting_schemas().keys() == set()
 
 

@@ -21,7 +21,7 @@ from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry, Priv
 from bflnode.node.tasks.policy import TaskPolicy, longest_round_ms
 from tests.consensus.harness import Harness
 
-WORTH = replace(BFLN_TERMS, pay=Pay.SHAPLEY)
+SHAPLEY_VALUES = replace(BFLN_TERMS, pay=Pay.SHAPLEY)
 ROUND_S = 240
 
 
@@ -44,7 +44,7 @@ def reason(settings: dict[str, Any], *, terms: Terms | None = BFLN_TERMS, is_kno
 
 def test_automatic_approval_takes_everything_that_fits() -> None:
     assert reason({}) == ""
-    assert reason({}, terms=WORTH) == ""
+    assert reason({}, terms=SHAPLEY_VALUES) == ""
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,9 @@ def test_what_a_contract_just_satisfies_is_enough() -> None:
 
 def test_the_minimum_reward_is_one_participants_net_pay() -> None:
     assert "about 4.687500 tokens" in reason({"least_reward": 5})
-    assert "about 0.500000 tokens" in reason({"least_reward": 1}, terms=replace(WORTH, value=1000, centre=9000))
+    assert "about 0.500000 tokens" in reason(
+        {"least_reward": 1}, terms=replace(SHAPLEY_VALUES, value=1000, centre=9000)
+    )
 
 
 def test_the_size_limit_covers_vectors() -> None:
@@ -78,9 +80,9 @@ def test_the_size_limit_covers_vectors() -> None:
 
 
 def test_a_requester_is_trusted_with_unpaid_rounds_once_it_is_known() -> None:
-    assert "after 3 learning rounds, tasks.most_unpaid is 2" in reason({"most_unpaid": 2}, terms=WORTH)
-    assert reason({"most_unpaid": 2}, terms=WORTH, is_known=True) == ""
-    assert reason({"most_unpaid": 3}, terms=WORTH) == ""
+    assert "after 3 learning rounds, tasks.most_unpaid is 2" in reason({"most_unpaid": 2}, terms=SHAPLEY_VALUES)
+    assert reason({"most_unpaid": 2}, terms=SHAPLEY_VALUES, is_known=True) == ""
+    assert reason({"most_unpaid": 3}, terms=SHAPLEY_VALUES) == ""
     assert reason({"most_unpaid": 0}, terms=BFLN_TERMS) == "", "each learning round is paid when it ends"
 
 

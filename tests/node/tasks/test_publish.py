@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from PIL import Image
 
 from bflnode.consensus.chain.specification import Similarity, StrategyId
-from bflnode.consensus.chain.terms import Election, Pay, contract_faults, seal_of
+from bflnode.consensus.chain.terms import Election, Pay, seal_of, terms_faults
 from bflnode.consensus.chain.transaction import MAX_TRANSACTION_BYTES, TaskPublish
 from bflnode.consensus.codec.keys import SecretKey, account_text
 from bflnode.consensus.codec.types import TOKEN, BlobId
@@ -66,7 +66,7 @@ def refusal(folder: Path, text: str) -> str:
 def require_acceptable(made: Draft, scratch: Path) -> None:
     """See that a validator with the files would accept the task."""
     specification, terms = made.body.specification, made.body.terms
-    assert list(contract_faults(specification, terms)) == []
+    assert list(terms_faults(specification, terms)) == []
     blobs = BlobStore(scratch / "blobs")
     stored = {blobs.put(content) for content in made.files}
     named = {specification.initial_model, specification.probe_set, specification.validation_set}

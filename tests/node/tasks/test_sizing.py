@@ -11,7 +11,7 @@ from bflnode.consensus.chain.terms import (
     NO_BLOB,
     SHAPLEY_TERMS,
     Compression,
-    contract_faults,
+    terms_faults,
     unsupported_term,
 )
 from bflnode.node.config.settings import Tasks
@@ -111,7 +111,7 @@ def test_faster_links_keep_the_deadline_that_the_chain_requires():
     task = build_specification(
         given, TaskInputs("any", 1, 1000 * MB, NO_BLOB), replace(default_deadlines(), available_ms=1)
     )
-    assert "specification.deadlines.available_ms" not in [fault.field for fault in contract_faults(task, BFLN_TERMS)]
+    assert "specification.deadlines.available_ms" not in [fault.field for fault in terms_faults(task, BFLN_TERMS)]
 
 
 def test_a_founding_task_takes_the_link_rates(tmp_path):
@@ -175,13 +175,13 @@ def test_the_chain_and_validators_check_the_terms_of_compression(tmp_path):
     task, terms = order.body.specification, order.body.terms
     assert [unsupported_term(terms, rules_of(edition)) for edition in (3, 4)] == ["compression", ""]
     for wrong in (replace(terms, compressed_bytes=0), replace(terms, compression=Compression.NONE)):
-        assert [fault.field for fault in contract_faults(task, wrong)] == ["terms.compressed_bytes"]
+        assert [fault.field for fault in terms_faults(task, wrong)] == ["terms.compressed_bytes"]
     check_model(task, terms, order.model)
     with pytest.raises(ValueError, match="but its terms say 7"):
         check_model(task, replace(terms, compressed_bytes=7), order.model)
     masked = build_draft(settings(secure_aggregation=True), tmp_path).body
     both = replace(terms, sums=masked.terms.sums, election=masked.terms.election)
-    assert [fault.field for fault in contract_faults(masked.specification, both)] == ["terms.compression"]
+    assert [fault.field for fault in terms_faults(masked.specification, both)] == ["terms.compression"]
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import pytest
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.sum_terms import Method
-from bflnode.consensus.chain.terms import contract_faults, terms_in_force, tree_version, unsupported_term
+from bflnode.consensus.chain.terms import terms_faults, terms_in_force, tree_version, unsupported_term
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
@@ -79,7 +79,7 @@ def test_the_documented_size_limits_hold_and_the_advice_works(tmp_path, columns,
 def test_consensus_refuses_trees_with_noise_without_masks_or_before_edition_5(tmp_path):
     task = drafted(tmp_path).body
     changed = replace(task.terms, epsilon_milli=2000, sums=replace(task.terms.sums, is_masked=False))
-    faults = {fault.field for fault in contract_faults(task.specification, changed)}
+    faults = {fault.field for fault in terms_faults(task.specification, changed)}
     assert faults == {"terms.epsilon_milli", "terms.sums.is_masked"}
     assert (unsupported_term(task.terms, rules_of(4)), unsupported_term(task.terms, rules_of(5))) == ("sums.method", "")
 
@@ -99,10 +99,10 @@ def test_only_edition_6_has_the_second_version(tmp_path):
     old, new = (terms_in_force(task.terms, rules_of(edition)) for edition in (5, 6))
     assert (tree_version(old), tree_version(new)) == (1, 2)
     assert [unsupported_term(new, rules_of(edition)) for edition in (5, 6)] == ["sums.version", ""]
-    assert not list(contract_faults(task.specification, new))
+    assert not list(terms_faults(task.specification, new))
     for name, value in {"version": 3, "stages": 1, "plan": new.schema}.items():
         changed = replace(new, sums=replace(new.sums, **{name: value}))
-        assert [fault.field for fault in contract_faults(task.specification, changed)] == [f"terms.sums.{name}"]
+        assert [fault.field for fault in terms_faults(task.specification, changed)] == [f"terms.sums.{name}"]
 
 
 DICTIONARY = {"schema": {"columns": {"x0": {}, "x1": {}, "y": {}}}, "outcome": "y"}

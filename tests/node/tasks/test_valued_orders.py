@@ -15,7 +15,7 @@ from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.economy.contribution import TOLERANCE, packed, unpacked
 from bflnode.consensus.rounds.duties import ValueModels
 from bflnode.consensus.store.tables import TASKS, all_tasks
-from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, ShapleyEvaluation, ShapleyValue
+from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, ShapleyValue
 from bflnode.node.duties.valuation import ShapleyEvaluator
 from bflnode.node.keys.sealing import seal
 from bflnode.node.runtime.node import Node
@@ -69,9 +69,9 @@ async def order(
         specification = replace(specification, validation_set=requester.blobs.put(files[-1]))
     for content in files:
         requester.blobs.put(content)
-    assert requester.participant._seals is not None
+    assert requester.duty_runner._seals is not None
     if key_is_lost is None or is_withheld:
-        requester.participant._seals.keep(made.key)
+        requester.duty_runner._seals.keep(made.key)
     if is_withheld:
         (requester.home.seals / f"{terms.seal.hex()}.withheld").touch()
     task = Hash(await send(requester, TaskPublish(specification, terms)))
@@ -91,7 +91,7 @@ def found(node: Node, task: Hash) -> tuple[ShapleyEvaluation, list[ShapleyValue]
     """How a task was valued, and what its clients got."""
     valuation = VALUATIONS.get(node.chain.tree, task)
     assert valuation is not None
-    return valuation, [worth for _, worth in WORTH.scan(node.chain.tree, task)]
+    return valuation, [worth for _, worth in SHAPLEY_VALUES.scan(node.chain.tree, task)]
 
 
 def lie(node: Node) -> None:
@@ -102,8 +102,8 @@ def lie(node: Node) -> None:
         first, *others = unpacked(honest.losses)
         return replace(honest, losses=packed((first + 2 * TOLERANCE, *others)))
 
-    valuer = node.participant._valuer
-    node.participant._valuer.value = MethodType(value, valuer)  # type: ignore[method-assign]  # a dishonest node
+    valuer = node.duty_runner._shapley_evaluator
+    node.duty_runner._shapley_evaluator.value = MethodType(value, valuer)  # type: ignore[method-assign]  # a dishonest node
 
 
 def silence(node: Node, pass_time: Callable[[Callable[[], bool]], Awaitable[None]]) -> None:
@@ -117,7 +117,7 @@ def silence(node: Node, pass_time: Callable[[Callable[[], bool]], Awaitable[None
         await pass_time(is_over)
         await trio.sleep_forever()
 
-    node.participant._valuer.value = MethodType(value, node.participant._valuer)  # type: ignore[method-assign]  # gone
+    node.duty_runner._shapley_evaluator.value = MethodType(value, node.duty_runner._shapley_evaluator)  # type: ignore[method-assign]  # gone
 
 
 @pytest.mark.slow

@@ -158,12 +158,12 @@ async def test_host_and_guest_take_the_series_but_not_each_others_tasks():
             await command(host, "task", "publish", "--name", "ours", *SMALL_TASK)
             theirs, ours = (task for task in all_tasks(host.chain.tree) if not task.repeats)
 
-            await until(host, lambda: theirs.id in host.participant._policy.reasons and takes_part(host, ours))
-            await until(guest, lambda: ours.id in guest.participant._policy.reasons)
+            await until(host, lambda: theirs.id in host.duty_runner._policy.reasons and takes_part(host, ours))
+            await until(guest, lambda: ours.id in guest.duty_runner._policy.reasons)
 
-            assert host.participant._policy.reasons[theirs.id].startswith("its requester is not among tasks.requesters")
+            assert host.duty_runner._policy.reasons[theirs.id].startswith("its requester is not among tasks.requesters")
             assert [task["name"] for task in await command(host, "task", "pending")] == ["theirs"]
-            assert guest.participant._policy.reasons[ours.id].startswith("it waits for your approval")
+            assert guest.duty_runner._policy.reasons[ours.id].startswith("it waits for your approval")
             assert (takes_part(host, theirs), takes_part(guest, theirs), takes_part(guest, ours)) == (False,) * 3
             assert "digits" not in [task["name"] for task in (await command(guest, "status"))["pending_tasks"]]
             await command(host, "task", "approve", "theirs")

@@ -62,7 +62,7 @@ async def test_a_recipe_returns_to_the_worker_in_which_it_has_trained(monkeypatc
     monkeypatch.setattr(pool, "make_worker", lambda *_: SleepingTrainer())
     workers = pool.WorkerPool(Path("run"), None, None, parallel_jobs=2)
     first, second = workers._members[0], workers._add_member()
-    first.trainer.process_id, second.trainer.process_id = 7, 8
-    job = second.trainer.last_training = TrainJob("", "", "", "", recipe=SimpleNamespace(task=b"task"))
+    first.worker.process_id, second.worker.process_id = 7, 8
+    job = second.worker.last_training = TrainJob("", "", "", "", recipe=SimpleNamespace(task=b"task"))
     await workers.run(job, trio.lowlevel.checkpoint)
-    assert (first.trainer.process_id, second.trainer.process_id) == (7, 1)
+    assert (first.worker.process_id, second.worker.process_id) == (7, 1)

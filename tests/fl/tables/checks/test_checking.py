@@ -14,7 +14,7 @@ from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, Targ
 from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, ColumnMapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import Reading, Table
-from bflnode.node.data.mapping_file import add_answers
+from bflnode.node.data.mapping_file import add_to_mapping
 from tests.fl.tables.tables import table_of
 
 SCHEMA = Schema(
@@ -94,7 +94,7 @@ def test_a_question_comes_with_the_lines_that_settle_it(
     assert not before.fits
     assert any(text in finding.text for finding in before.findings)
     assert [line for finding in before.findings for line in finding.answers] == answers
-    after = check(add_answers(tmp_path / "site.toml", answers), **changed)
+    after = check(add_to_mapping(tmp_path / "site.toml", answers), **changed)
     assert after.fits
     assert not [line for finding in after.findings for line in finding.answers]
 
@@ -129,7 +129,7 @@ def test_what_only_a_person_can_settle_is_said(changed: dict[str, object], text:
 
 
 def test_a_mapping_to_an_unlisted_level_is_quoted(tmp_path: Path) -> None:
-    answers = add_answers(tmp_path / "site.toml", ['value.sex.homme = "mael"'])
+    answers = add_to_mapping(tmp_path / "site.toml", ['value.sex.homme = "mael"'])
     (finding,) = check(answers, sex=["diverse"] + ["homme", "female"] * 29 + ["female"]).findings
     assert """The mapping's value.sex.homme = "mael" names none of these""" in finding.text
     assert 'write value.sex.homme = "…"' in finding.text
@@ -145,7 +145,7 @@ def test_a_code_for_missing_comes_with_the_line_that_settles_it(tmp_path: Path) 
     assert finding.text == "has '999' in 20 rows, far from all other values. Is that a missing value code?"
     assert finding.is_serious
 
-    answers = add_answers(tmp_path / "site.toml", finding.answers)
+    answers = add_to_mapping(tmp_path / "site.toml", finding.answers)
     assert not checked(read_table(file, answers.reading), SCHEMA, answers).findings
 
 

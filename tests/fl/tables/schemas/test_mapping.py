@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.tables.schemas.mapping import ColumnMapping, answers_beside, parse_mapping
+from bflnode.fl.tables.schemas.mapping import ColumnMapping, mapping_beside, parse_mapping
 from bflnode.fl.tables.values.table import Reading
-from bflnode.node.data.mapping_file import add_answers
+from bflnode.node.data.mapping_file import add_to_mapping
 
 FILE = Path("site.toml")
 LINES = """
@@ -37,11 +37,11 @@ def test_answers_are_lines_of_toml() -> None:
 
 
 def test_lines_are_added_to_what_a_person_wrote(tmp_path: Path) -> None:
-    file = answers_beside(tmp_path / "site.csv")
-    add_answers(file, ["factor.chol = 38.67"])
+    file = mapping_beside(tmp_path / "site.csv")
+    add_to_mapping(file, ["factor.chol = 38.67"])
     file.write_text(file.read_text() + "# asked the laboratory\ndecimal = ','")
     file.chmod(0o600)
-    answers = add_answers(file, ['value.sex.m = "male"'])
+    answers = add_to_mapping(file, ['value.sex.m = "male"'])
     assert file.stat().st_mode & 0o777 == 0o600
     assert (
         answers
@@ -55,7 +55,7 @@ def test_a_contradicting_line_is_refused_and_nothing_written(tmp_path: Path) -> 
     file = tmp_path / "site.toml"
     file.write_text("factor.chol = 1\n")
     with pytest.raises(DatasetError, match="not valid TOML"):
-        add_answers(file, ["factor.chol = 38.67"])
+        add_to_mapping(file, ["factor.chol = 38.67"])
     assert file.read_text() == "factor.chol = 1\n"
     assert list(tmp_path.iterdir()) == [file]
 

@@ -90,7 +90,7 @@ async def follow(node, refusal, **placeholders):
 
 def latest(node):
     """The ledger's entries for the latest task."""
-    return node.participant.gate.ledger.entries(all_tasks(node.chain.tree)[-1].id.hex())
+    return node.duty_runner.gate.ledger.entries(all_tasks(node.chain.tree)[-1].id.hex())
 
 
 async def until_trained(node):

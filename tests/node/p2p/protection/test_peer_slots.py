@@ -162,7 +162,7 @@ async def test_connections_without_hello_give_way_to_a_validator(
         silent_peer(node, 98) as silent,
         stranger_of(node, seed=97, key=harness.keys[0]) as validator,
     ):
-        assert node.peers.worth_of(validator.network.peer_id) is PeerPriority.RESERVED
+        assert node.peers.priority_of(validator.network.peer_id) is PeerPriority.RESERVED
         await eventually(lambda: silent.network.peers() == ())
 
 
@@ -171,9 +171,9 @@ async def test_who_speaks_for_an_account_takes_the_place_of_a_stranger_once(tmp_
     home, harness = two_accounts(tmp_path / "home")
     member_key = harness.keys[1]
     async with opened([home], p2p={"max_peers": 1}) as [node], stranger_of(node) as stranger:
-        assert node.peers.worth_of(stranger.network.peer_id) is PeerPriority.STRANGER
+        assert node.peers.priority_of(stranger.network.peer_id) is PeerPriority.STRANGER
         async with stranger_of(node, seed=97, key=member_key) as member:
-            assert node.peers.worth_of(member.network.peer_id) is PeerPriority.MEMBER
+            assert node.peers.priority_of(member.network.peer_id) is PeerPriority.MEMBER
             assert [peer.id for peer in node.peers.all()] == [member.network.peer_id]
             await eventually(lambda: stranger.network.peers() == ())
             async with stranger_of(node, seed=96, key=member_key, greets=False) as again:
